@@ -12,8 +12,11 @@
 //!   members receive the snapshot.
 //!
 //! The limits follow the size of a large state. The next snapshot waits until the log has half the
-//! size of the last one, so snapshots write at most twice the bytes of the log. And the log is held
+//! size of the last one, so snapshots write about twice the bytes of the log. And the log is held
 //! up to four times that size, so a member can receive and install a snapshot while entries go on.
+//!
+//! All members have the same log. With the same limits they would all write a large snapshot at
+//! once, and every majority would be slow. So each member has its own share of the limits.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -33,6 +36,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The same interval while the log is small and no entry is applied.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Share of the limits at which each member writes a large snapshot, in eighths, by its rank.
+const EIGHTHS: [u64; 5] = [8, 7, 6, 9, 10];
 
 /// Transfers to members that lag behind.
 #[derive(Default)]
@@ -67,6 +73,8 @@ impl LaggingMembers {
 /// Sizes of the log, in bytes, beside a snapshot.
 #[derive(Debug, PartialEq, Eq)]
 struct Thresholds {
+    /// Number of entries after which a snapshot is taken.
+    entries: u64,
     /// Below this size no snapshot is taken, whatever the number of entries.
     snapshot_min: u64,
     /// Above this size one is taken, whatever that number.
@@ -75,11 +83,18 @@ struct Thresholds {
 }
 
 impl Thresholds {
-    fn beside(snapshot_bytes: u64, limits: &Limits) -> Self {
-        let state = if snapshot_bytes >= limits.large_snapshot_bytes { snapshot_bytes } else { 0 };
+    /// `rank` is the position of this member among all.
+    fn beside(snapshot_bytes: u64, rank: usize, limits: &Limits) -> Self {
+        let (state, eighths) = if snapshot_bytes >= limits.large_snapshot_bytes {
+            (snapshot_bytes, EIGHTHS[rank % EIGHTHS.len()])
+        } else {
+            (0, 8)
+        };
+        let share = |limit: u64| limit.saturating_mul(eighths).div_ceil(8);
         Self {
-            snapshot_min: state / 2,
-            snapshot_max: limits.snapshot_every_log_bytes.max(state / 2),
+            entries: share(limits.snapshot_every_entries),
+            snapshot_min: share(state / 2),
+            snapshot_max: share(limits.snapshot_every_log_bytes.max(state / 2)),
             held_max: limits.log_bytes_held_max.max(state.saturating_mul(4)),
         }
     }
@@ -101,13 +116,14 @@ pub(crate) async fn run(
         // An entry is committed before it is applied, so the mark covers this index.
         let applied = progress.index();
         log.write_commit_mark();
-        let (snapshot, purged) = {
+        let (snapshot, purged, rank) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
-            (metrics.snapshot.index().unwrap_or(0), metrics.purged.index().unwrap_or(0))
+            let rank = metrics.membership_config.nodes().filter(|(id, _)| **id < metrics.id).count();
+            (metrics.snapshot.index().unwrap_or(0), metrics.purged.index().unwrap_or(0), rank)
         };
         let bytes = counters.log.bytes();
-        let thresholds = Thresholds::beside(counters.snapshot_bytes.load(Ordering::Relaxed), limits);
+        let thresholds = Thresholds::beside(counters.snapshot_bytes.load(Ordering::Relaxed), rank, limits);
         let held = bytes > thresholds.held_max;
         if lagging.sending.load(Ordering::Relaxed) > 0 && !held {
             continue;
@@ -118,7 +134,7 @@ pub(crate) async fn run(
             // the snapshot.
             purged_at = snapshot;
             raft.trigger().purge_log(snapshot).await
-        } else if (since >= limits.snapshot_every_entries && bytes >= thresholds.snapshot_min) || (large && since > 0) {
+        } else if (since >= thresholds.entries && bytes >= thresholds.snapshot_min) || (large && since > 0) {
             raft.trigger().snapshot().await
         } else {
             if !large {
@@ -148,8 +164,8 @@ mod tests {
     fn the_limits_follow_a_large_snapshot() {
         let mib = 1 << 20;
         let beside = |size: u64| {
-            let Thresholds { snapshot_min, snapshot_max, held_max } =
-                Thresholds::beside(size * mib, &Limits::default());
+            let Thresholds { snapshot_min, snapshot_max, held_max, .. } =
+                Thresholds::beside(size * mib, 0, &Limits::default());
             [snapshot_min, snapshot_max, held_max].map(|bytes| bytes / mib)
         };
         assert_eq!(

@@ -178,6 +178,21 @@ async fn a_large_state_waits_for_a_log_of_half_its_size() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn members_take_their_large_snapshots_one_after_the_other() {
+    let mut cluster = Cluster::new(1..=3);
+    cluster.limits = Limits { snapshot_every_entries: 800, large_snapshot_bytes: 0, ..small() };
+    cluster.start_all().await;
+    for (entries, turn) in [(650, 3), (100, 2), (100, 1)] {
+        let last = cluster.fill(entries, 8, 10).await;
+        for id in 1..=3 {
+            cluster.reaches(id, last).await;
+        }
+        until("a member takes its snapshot", || cluster.raft(turn).status().snapshot).await;
+        assert!((1..turn).all(|id| cluster.raft(id).status().snapshot.is_none()), "the others wait");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_travels_slowly_is_followed_by_entries() {
     let (mut cluster, away, _) = with_one_away().await;
     cluster.stop_all().await;
