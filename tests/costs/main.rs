@@ -4,6 +4,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test ends where what it believes is wrong")]
 
+mod rare_work;
 mod system_calls;
 mod topics;
 
@@ -34,7 +35,11 @@ const ITEMS: u64 = 100;
 
 #[track_caller]
 fn check(what: &str, total: u64, count: u64, limit: f64) {
-    let each = total as f64 / count as f64;
+    check_each(what, total as f64 / count as f64, limit);
+}
+
+#[track_caller]
+fn check_each(what: &str, each: f64, limit: f64) {
     println!("{what}: {each:.1}");
     assert!(each <= limit, "{what}: {each:.1}, and the limit is {limit}");
 }
@@ -43,23 +48,25 @@ fn kept_bytes(counted: AllocationInfo) -> u64 {
     u64::try_from(counted.bytes_current).unwrap()
 }
 
-/// Entries that open a session, and register users with names of 21 bytes in it.
+/// Registration of a user with a name of 21 bytes.
+fn registration(serial: u64) -> Op {
+    Op::Register(Register {
+        serial,
+        user: format!("user:{:016x}", serial.wrapping_mul(0x9E37_79B9_7F4A_7C15)).into(),
+        device: "web".into(),
+        policy: Policy::multi(16),
+        since: None,
+        connected_at_ms: 1_700_000_000_000 + serial,
+        remote: Some("203.0.113.7:51234".into()),
+        meta: None,
+    })
+}
+
+/// Entries that open a session, and register users in it.
 fn entries() -> Vec<Entry> {
     let addresses = GatewayAddresses::default();
     let open = OpenSession { gateway: "gw-1".into(), nonce: "n".into(), attempt: 1, lease_ms: 3000, addresses };
-    let register = |serial: u64| {
-        Op::Register(Register {
-            serial,
-            user: format!("user:{:016x}", serial.wrapping_mul(0x9E37_79B9_7F4A_7C15)).into(),
-            device: "web".into(),
-            policy: Policy::multi(16),
-            since: None,
-            connected_at_ms: 1_700_000_000_000 + serial,
-            remote: Some("203.0.113.7:51234".into()),
-            meta: None,
-        })
-    };
-    let batch = |n| Batch { epoch: 1, seq: Some(n + 1), ops: (n * BATCH..(n + 1) * BATCH).map(register).collect() };
+    let batch = |n| Batch { epoch: 1, seq: Some(n + 1), ops: (n * BATCH..(n + 1) * BATCH).map(registration).collect() };
     let commands =
         [Command::OpenSession(open)].into_iter().chain((0..CONNECTIONS / BATCH).map(batch).map(Command::Batch));
     commands.map(|command| Entry { at_ms: 0, commands: vec![command] }).collect()

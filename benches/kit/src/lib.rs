@@ -1,6 +1,8 @@
 //! Processes of the release program. The benchmark starts and observes them, and ends them by their
 //! ids.
 
+mod rare_work;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +17,8 @@ use switchboard_test_kit::{
 };
 use switchboard_wire::http::Cluster as Group;
 use tempfile::TempDir;
+
+pub use rare_work::RareWork;
 
 /// Variable with the file of the cluster secret.
 pub const SECRET_VARIABLE: &str = "SWITCHBOARD_CLUSTER_SECRET_FILE";

@@ -1,5 +1,7 @@
 //! Resource usage of a process, from `/proc`.
 
+use std::path::Path;
+
 /// Ticks per second of the CPU times in `/proc`, fixed by the interface of Linux.
 const TICKS: f64 = 100.0;
 
@@ -35,10 +37,17 @@ pub fn thread_cpu_seconds(pid: u32) -> f64 {
 /// Times that the threads of a process have gone to sleep, without ended threads.
 pub fn thread_sleeps(pid: u32) -> u64 {
     let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let sleeps = |status: String| {
-        status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse::<u64>().ok())
-    };
-    threads.filter_map(|thread| sleeps(std::fs::read_to_string(thread.path().join("status")).ok()?)).sum()
+    threads.filter_map(|thread| sleeps(&thread.path())).sum()
+}
+
+/// Times that the calling thread has gone to sleep.
+pub fn own_thread_sleeps() -> u64 {
+    sleeps(Path::new("/proc/thread-self")).unwrap_or(0)
+}
+
+fn sleeps(thread: &Path) -> Option<u64> {
+    let status = std::fs::read_to_string(thread.join("status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse().ok())
 }
 
 /// Resident memory of a process in bytes; 0 if the process does not exist.
