@@ -376,10 +376,11 @@ async fn a_compaction_leaves_no_deleted_or_expired_text_and_a_smaller_file() {
         String::from_utf8_lossy(&files.flatten().collect::<Vec<u8>>()).into_owned()
     };
     let full_length = fs::metadata(folder.join("store.redb")).unwrap().len();
+    // After the deletion, each commit may overwrite the free pages, or cut them off the file.
+    assert!(contents().contains("deleted-deleted-"), "the search finds the text of a message");
     run(&cluster, "messages delete --user inbox-1").await;
     let has_expired = async || http.get(&api, "/v1/topics/brief/messages").await.body["messages"] == json!([]);
     eventually("the messages expire", async || has_expired().await.then_some(())).await;
-    assert!(contents().contains("deleted-deleted-"));
 
     under_load(&mut cluster, async |cluster| {
         let lengths: Value = serde_json::from_str(&run(cluster, "messages compact -o json").await).unwrap();
