@@ -96,15 +96,22 @@ for (const transport of ['websocket', 'sse'] satisfies Transport[]) {
     assert.deepEqual([gist(await cut), reasons()[2]], ['disconnected', 'connection_lost']);
   });
 
-  test(`of 600 calls at once, each gets its own answer or is refused unseen, over ${transport}`, async (context) => {
+  test(`of 600 open calls, each gets its own answer or is refused unseen, over ${transport}`, async (context) => {
     const { ask, held, troubles } = await connect(context, transport);
     const results: unknown[] = [];
     let refused = 0;
-    const all = Array.from({ length: 600 }, async (_, number) => {
+    const hold = async (number: number) => {
       results[number] = gist(await ask('hold', number));
       if (results[number] === 'too_many_calls') refused += 1;
-    });
-    await until(() => [held.length, refused], [OPEN_CALLS_MAX, 600 - OPEN_CALLS_MAX]);
+    };
+    const all: Promise<void>[] = [];
+    // The callers share the event loop with the client. All requests in one turn would block it on
+    // a busy machine for so long that the client takes its gateway for dead.
+    while (all.length < 600) {
+      for (let count = 0; count < 30; count++) all.push(hold(all.length));
+      await until(() => [held.length + refused, troubles], [all.length, []]);
+    }
+    assert.deepEqual([held.length, refused], [OPEN_CALLS_MAX, 600 - OPEN_CALLS_MAX]);
     // So many other frames at once would exceed the rate limit of the client.
     for (const { finish } of held.toReversed()) finish();
     await Promise.all(all);
