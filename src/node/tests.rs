@@ -317,14 +317,25 @@ async fn a_node_that_is_left_alone_answers_from_memory_only_where_it_is_asked_to
         answer.expect("it answers").status
     };
     assert_eq!(ask("").await, StatusCode::OK);
+    // A watch that begins at a node without a majority takes no stamps at all.
+    let mut watch = directory.watch(WatchFrom::After(epoch)).await.unwrap();
+    assert!(watch.stamper().try_send(Stamp(6)));
+    while !matches!(frame(&mut watch).await, WatchFrame::Progress { stamp: Some(6), .. }) {}
     group.nodes.clear();
     let since = Instant::now();
     while ask("?timeout_ms=500").await != StatusCode::SERVICE_UNAVAILABLE {
         assert!(since.elapsed() < patience(), "it notices that it is alone");
     }
+    expect_no_echo(watch).await;
     assert_eq!(ask("?consistency=cached").await, StatusCode::OK);
-    // The node may accept the watch for a while, and then ends it.
-    let Ok(mut watch) = directory.watch(WatchFrom::After(epoch)).await else { return };
+    // The node may refuse a new watch at once.
+    if let Ok(watch) = directory.watch(WatchFrom::After(epoch)).await {
+        expect_no_echo(watch).await;
+    }
+}
+
+/// Sends a stamp, and expects the watch to end without its echo.
+async fn expect_no_echo(mut watch: switchboard_peer::WatchStream) {
     assert!(watch.stamper().try_send(Stamp(7)));
     loop {
         match frame(&mut watch).await {
