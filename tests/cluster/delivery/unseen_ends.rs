@@ -2,7 +2,6 @@
 //! forgotten that, or can't reach its gateway.
 
 use serde_json::{Value, json};
-use switchboard_test_support::effort;
 
 use super::{connect, cut, post, resume};
 use crate::harness::{Cluster, eventually};
@@ -92,10 +91,8 @@ async fn expect_no_silent_loss(cluster: &Cluster, away: Vec<[Value; 4]>) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_ends_of_other_connections_hide_no_client() {
-    // The short form reaches the limit of the memory, the long one passes 100,000 ends.
-    let (others, limits, is_full) = effort((200, "former_connections=100", true), (110_000, "", false));
+/// Checks the pushes after so many other ends. Returns whether the node has forgotten some ends.
+async fn expect_no_hidden_client(others: u64, limits: &str) -> bool {
     let mut cluster = Cluster::found(1);
     cluster.environment.push(("SWITCHBOARD_TEST_LIMITS".to_owned(), limits.to_owned()));
     let mut cluster = start(cluster, &[]).await;
@@ -103,7 +100,19 @@ async fn the_ends_of_other_connections_hide_no_client() {
     let away = leave_all(&cluster).await;
     end_others(&cluster, others).await;
     expect_no_silent_loss(&cluster, away).await;
-    assert_eq!(cluster.metric(&cluster.node(1).api(), "switchboard_push_forgotten_total").await > 0.0, is_full);
+    cluster.metric(&cluster.node(1).api(), "switchboard_push_forgotten_total").await > 0.0
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_ends_of_other_connections_hide_no_client() {
+    assert!(expect_no_hidden_client(200, "former_connections=100").await, "the memory is full");
+}
+
+/// All ends have to fit into the longest resume window, so no other test may share the cores.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long run: .ci/full long"]
+async fn more_than_100_000_ends_are_remembered() {
+    assert!(!expect_no_hidden_client(110_000, "").await, "no end is forgotten");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
