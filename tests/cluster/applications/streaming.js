@@ -1,4 +1,4 @@
-/** Streamed answer over both transports: a reload, an outage, a drain, a kill, and a real loss. */
+/** Streamed answer over both transports: a real loss, a reload, an outage, a drain and a kill. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { eventually, inBrowser } from './browser.js';
@@ -107,12 +107,37 @@ await inBrowser(async (newProfile) => {
 
   await each((page, index) => page.goto(`${url}?transport=${TRANSPORTS[index]}`));
   await noted('Connected to');
+
+  // This comes first, while the inbox is small. Beside other tests, a store without optimization
+  // needs longer than its time limit to delete the thousands of words that the later steps leave.
+  console.log('Words that are deleted during an outage count as lost');
   await start(200);
-  await pagesGoOn();
+  const inbox = `${apis[0]}/v1/users/${stored.user}/messages`;
+  let firstKept = 0;
+  await network.outage(async () => {
+    await each((page) => eventually(async () => assert.match(await note(page), /^Connecting/)));
+    const { length } = await stored.read();
+    await eventually(async () => assert((await stored.read()).length > length + STRETCH, 'the back end has stopped'));
+    assert.equal((await fetch(inbox, { method: 'DELETE' })).status, 200);
+    await eventually(async () => void (firstKept = (await (await fetch(`${inbox}?last=12000`)).json()).messages[0].data.index));
+  });
+  await each(async (page) => {
+    await page.locator('mark.loss').waitFor();
+    const { text, marks, counts } = await stateOf(page);
+    const { at, label } = marks.at(-1) ?? assert.fail();
+    const wordsIn = (/** @type {string} */ part) => part.trim().split(/\s+/).length;
+    const lost = firstKept - wordsIn(text.slice(0, at));
+    assert.deepEqual([label, counts.lost, counts.repeated], [`${lost} words lost`, String(lost), '0']);
+    assert.equal(counts.words, wordsIn(text).toLocaleString('en'));
+  });
 
   console.log('A reload');
+  await start(200);
+  await pagesGoOn();
   const beforeReload = await Promise.all(pages.map(shown));
   await each((page) => page.reload());
+  // A new page goes through the former answer first.
+  await each((page, index) => eventually(async () => assert((await shown(page)).startsWith(beforeReload[index] ?? ''))));
   await pagesGoOn();
   await each((page) => hasSurvived(page, [/^Reload gw-\d/]));
   await each(async (page, index) => {
@@ -156,27 +181,6 @@ await inBrowser(async (newProfile) => {
   const text = await stored.read();
   assert.deepEqual([await each(shown), text.match(/\d+/g)], [[text, text], ['1', '2', '3']]);
   await each((page) => hasSurvived(page, []));
-
-  console.log('Words that are deleted during an outage count as lost');
-  await start(200);
-  const inbox = `${apis[0]}/v1/users/${stored.user}/messages`;
-  let firstKept = 0;
-  await network.outage(async () => {
-    await each((page) => eventually(async () => assert.match(await note(page), /^Connecting/)));
-    const { length } = await stored.read();
-    await eventually(async () => assert((await stored.read()).length > length + STRETCH, 'the back end has stopped'));
-    assert.equal((await fetch(inbox, { method: 'DELETE' })).status, 200);
-    await eventually(async () => void (firstKept = (await (await fetch(`${inbox}?last=12000`)).json()).messages[0].data.index));
-  });
-  await each(async (page) => {
-    await page.locator('mark.loss').waitFor();
-    const { text, marks, counts } = await stateOf(page);
-    const { at, label } = marks.at(-1) ?? assert.fail();
-    const wordsIn = (/** @type {string} */ part) => part.trim().split(/\s+/).length;
-    const lost = firstKept - wordsIn(text.slice(0, at));
-    assert.deepEqual([label, counts.lost, counts.repeated], [`${lost} words lost`, String(lost), '0']);
-    assert.equal(counts.words, wordsIn(text).toLocaleString('en'));
-  });
 
   const stranger = await (await newProfile()).newPage();
   await stranger.goto(url);
