@@ -224,3 +224,46 @@ impl WatchStream {
         &self.node
     }
 }
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use switchboard_wire::peer::{FRAME_BYTES_MAX, HelloAnswer, PREAMBLE};
+    use tokio::io::AsyncReadExt;
+    use tokio::net::{TcpListener, TcpSocket};
+
+    use super::*;
+    use crate::Settings;
+
+    /// Node that accepts a watch, and then sends heartbeats but reads nothing.
+    async fn deaf_node(listener: TcpListener) {
+        let mut stream = listener.accept().await.unwrap().0;
+        stream.read_exact(&mut [0; PREAMBLE.len()]).await.unwrap();
+        FrameReader::new(&mut stream, FRAME_BYTES_MAX).expect::<Hello>().await.unwrap();
+        let (name, version) = ("node 1".to_owned(), CONFIRMED_WATCHES);
+        let answer = HelloAnswer::Accepted { name, nonce: "n".into(), version, cluster: None };
+        framed::write(&mut stream, &answer).await.unwrap();
+        let (_open, mut nothing) = mpsc::channel::<Encoded<WatchMessage>>(1);
+        let _ = framed::write_all(stream, &mut nothing, WRITE_STALL).await;
+    }
+
+    #[tokio::test]
+    async fn a_watch_ends_when_its_node_still_sends_and_acknowledges_no_stamp() {
+        // Dropping packets needs root. A full buffer leaves the stamps unacknowledged, too.
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.set_recv_buffer_size(4096).unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let nodes = vec![socket.local_addr().unwrap().to_string()];
+        let mut tasks = JoinSet::new();
+        tasks.spawn(deaf_node(socket.listen(1).unwrap()));
+        let directory = Directory::new(Settings { cluster: "test".to_owned(), name: "a test".to_owned(), nodes });
+        let mut watch = directory.open_watch(WatchFrom::Sessions, true).await.unwrap();
+        let stamper = watch.stamper();
+        for _ in 0..2000 {
+            stamper.room().await.unwrap();
+            assert!(stamper.try_send(Stamp(u64::MAX)));
+        }
+        let ended = Deadline::after(Duration::from_secs(20)).limit(watch.next()).await;
+        let error = ended.expect("the watch ends").unwrap_err();
+        assert!(!error.to_string().contains("silent"), "the heartbeats did not arrive: {error}");
+    }
+}

@@ -117,7 +117,11 @@ pub enum IncomingLink {
 }
 
 /// Sends a hello on a new link, and reads the answer.
-pub(super) async fn greet_at(stream: Stream, hello: &Hello) -> io::Result<OutgoingLink> {
+pub(super) async fn greet_at(mut stream: Stream, hello: &Hello) -> io::Result<OutgoingLink> {
+    if matches!(hello.purpose, Purpose::Watch(_)) {
+        // The frames of a node may still arrive when the way to it is broken, but no stamp returns.
+        stream.limit_unacknowledged(LIVELY_SILENCE_MAX);
+    }
     let (read, mut writer) = stream.into_split();
     let mut start = PREAMBLE.to_vec();
     start.extend_from_slice(&framed::encode(hello));

@@ -82,7 +82,7 @@ impl Stream {
     }
 
     /// Ends the connection when written bytes stay unacknowledged for this time.
-    pub(super) fn limit_unacknowledged(&mut self, time: Duration) {
+    pub fn limit_unacknowledged(&mut self, time: Duration) {
         match &mut self.0 {
             Transport::Plain(socket) => streams::limit_unacknowledged(socket, time),
             Transport::Encrypted(tls, _) => tls.get_mut().0.limit_unacknowledged(time),
