@@ -225,7 +225,8 @@ impl WatchStream {
     }
 }
 
-#[cfg(all(test, target_os = "linux"))]
+#[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use switchboard_wire::peer::{FRAME_BYTES_MAX, HelloAnswer, PREAMBLE};
     use tokio::io::AsyncReadExt;
