@@ -24,6 +24,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, Epoch, Revision};
 use switchboard_peer::lease::stall_grace;
@@ -42,6 +43,9 @@ const RENEWAL_WINDOW: Duration = Duration::from_millis(20);
 /// Interval at which punctual renewals of our own gateways share one confirmation. They have most
 /// of their lease left, and no registration waits for them.
 const PUNCTUAL_WINDOW: Duration = Duration::from_millis(100);
+
+/// Maximum windows that wait for their confirmation. They cover more than a second.
+const WINDOWS_UNDER_WAY: usize = 64;
 
 /// Interval at which a renewal is checked again while its session is being ended.
 const DECISION_PAUSE: Duration = Duration::from_millis(5);
@@ -292,38 +296,39 @@ async fn gather(queue: &mut mpsc::Receiver<Renewal>, waiting: &mut Vec<Renewal>,
     }
 }
 
+/// Calls `confirm` with the renewals of each window, also while earlier calls last. Between distant
+/// nodes, a wait for those would double the time of an answer, and gateways would give it up.
+async fn in_windows<F: Future<Output = ()>>(queue: mpsc::Receiver<Renewal>, confirm: impl FnMut(Vec<Renewal>) -> F) {
+    let windows = stream::unfold((queue, Deadline::after(Duration::ZERO)), |(mut queue, earliest)| async move {
+        let mut waiting = vec![queue.recv().await?];
+        gather(&mut queue, &mut waiting, earliest).await;
+        while let Ok(more) = queue.try_recv() {
+            waiting.push(more);
+        }
+        Some((waiting, (queue, Deadline::after(RENEWAL_WINDOW))))
+    });
+    windows.for_each_concurrent(WINDOWS_UNDER_WAY, confirm).await;
+}
+
 /// Acknowledges renewals. One ReadIndex round confirms all renewals of a short window. Then their
 /// sessions are looked up in a state that is applied up to the read index.
 pub(super) async fn acknowledge(
     raft: Raft,
     state: Arc<ReplicatedDirectory>,
     leases: Leases,
-    mut queue: mpsc::Receiver<Renewal>,
+    queue: mpsc::Receiver<Renewal>,
     process: Arc<str>,
 ) {
     let renewed = metrics::counter!("switchboard_lease_renewals_total", "process" => process);
-    let mut waiting: Vec<Renewal> = Vec::new();
-    let mut earliest = Deadline::after(Duration::ZERO);
-    loop {
-        if waiting.is_empty() {
-            if queue.recv_many(&mut waiting, RENEWALS_WAITING_MAX).await == 0 {
-                return;
-            }
-            gather(&mut queue, &mut waiting, earliest).await;
-            earliest = Deadline::after(RENEWAL_WINDOW);
-        } else {
-            tokio::time::sleep(DECISION_PAUSE).await;
-        }
-        while let Ok(more) = queue.try_recv() {
-            waiting.push(more);
-        }
+    let (raft, state, leases, renewed) = (&raft, &state, &leases, &renewed);
+    let undecided_of = move |waiting: Vec<Renewal>| async move {
         let led = leases.table().leadership.clone();
         let confirmed = raft.read_index().await.is_ok();
         let confirmed = led.as_ref().filter(|_| confirmed);
         let directory = state.read();
         let mut table = leases.table();
         let mut undecided = Vec::new();
-        for renewal in waiting.drain(..) {
+        for renewal in waiting {
             match table.settle(&directory, &renewal, confirmed) {
                 Some(answer) => {
                     renewed.increment(u64::from(matches!(answer, Ok(Answer::Renewed { .. }))));
@@ -333,9 +338,16 @@ pub(super) async fn acknowledge(
                 None => undecided.push(renewal),
             }
         }
-        drop((directory, table));
-        waiting = undecided;
-    }
+        undecided
+    };
+    in_windows(queue, |waiting| async move {
+        let mut undecided = undecided_of(waiting).await;
+        while !undecided.is_empty() {
+            tokio::time::sleep(DECISION_PAUSE).await;
+            undecided = undecided_of(undecided).await;
+        }
+    })
+    .await;
 }
 
 #[cfg(test)]
@@ -382,6 +394,26 @@ mod tests {
         let mut table = leases.table();
         let leadership = table.leadership.clone();
         table.settle(directory, &renewal, leadership.as_ref())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_renewal_does_not_wait_for_the_confirmation_of_earlier_ones() {
+        let (leases, queue) = Leases::new();
+        leases.table().leadership = Some(Leadership::for_tests(1));
+        let confirming = in_windows(queue, |waiting| async move {
+            if waiting[0].epoch == 1 {
+                std::future::pending::<()>().await;
+            }
+            waiting.into_iter().for_each(|renewal| renewal.answer.send(Ok(Answer::Gone)).unwrap());
+        });
+        let renewing = async {
+            assert!(Deadline::after(RENEWAL_WINDOW).limit(leases.renew(1, 0, true)).await.is_err());
+            Deadline::after(2 * RENEWAL_WINDOW).limit(leases.renew(2, 0, true)).await
+        };
+        tokio::select! {
+            () = confirming => unreachable!("the queue is open"),
+            answer = renewing => assert_eq!(answer, Ok(Ok(Answer::Gone))),
+        }
     }
 
     #[tokio::test(start_paused = true)]
