@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use switchboard::directory::Op;
 use switchboard::directory::limits::OP_TOPICS_MAX;
-use switchboard_test_kit::thread_cpu_seconds;
+use switchboard_test_kit::{poll, thread_cpu_seconds};
 use tokio::time::{Instant, sleep};
 
-use super::crowd::{Crowd, Pace, arrive};
+use super::crowd::{Crowd, PATIENCE, Pace, arrive};
 use super::floors::connect;
 use super::processes::{Cluster, Process};
 use super::push::{DELIVERED, post};
@@ -24,6 +24,9 @@ const MODES: [&str; 2] = ["lru:10000", "full"];
 
 /// Wait before memory is measured, and length of the measurement of idle processes.
 const SETTLE: Duration = Duration::from_secs(3);
+
+/// Growth of a process in [`SETTLE`] that is not taken for a load.
+const NOISE_BYTES: u64 = 500_000;
 
 /// Topic with a name of 21 bytes. Consecutive numbers give unrelated names.
 pub(crate) fn name(prefix: &str, n: u64) -> Arc<str> {
@@ -54,6 +57,17 @@ async fn push(gateway: &Process, revision: u64) {
     assert!(answer.contains(DELIVERED), "{answer}");
 }
 
+/// Waits until the gateway grows no more. The nodes retain so few changes that a full replica loads
+/// again after the joins, and it delivers pushes meanwhile.
+async fn wait_until_loaded(gateway: &Process) {
+    let rests = async || {
+        let before = gateway.resident_bytes();
+        sleep(SETTLE).await;
+        (gateway.resident_bytes() < before + NOISE_BYTES).then_some(())
+    };
+    assert!(poll(PATIENCE, rests).await.is_some(), "a gateway keeps growing");
+}
+
 pub(crate) async fn run(table: &mut Table) {
     // Retained changes are a fixed cost of nodes, which `scale` measures.
     let (cluster, taps) = Taps::start(1, Duration::ZERO, &[("SWITCHBOARD_RETAIN_EVENTS", "1000")]).await;
@@ -75,7 +89,7 @@ pub(crate) async fn run(table: &mut Table) {
         let what = format!("{} topics: a subscription, to an uninvolved partial replica", shown(size as f64));
         table.line(&what, "B", target(0.1), each, None);
         join_all(gateways.iter().map(|gateway| push(gateway, revision))).await;
-        sleep(SETTLE).await;
+        wait_until_loaded(&gateways[1]).await;
         let places = [("that replica", 2.0), ("a full replica", 100.0), ("a node", 100.0)];
         // The first size also fills the caches of the log, which have limits.
         for (((place, most), process), held) in places.into_iter().zip(processes).zip(&mut held) {
