@@ -133,6 +133,20 @@ build() {
     touch "$scratch/built"
 }
 
+# each_with_toolchain SCRIPT ARGUMENTS...: runs a script of the libraries for Go and Java.
+each_with_toolchain() {
+    local entry
+    for entry in go:go java:javac; do
+        has "${entry#*:}" || { skip "clients/${entry%:*}/$1: ${entry#*:} is not installed"; continue; }
+        "clients/${entry%:*}/$1" "${@:2}"
+    done
+}
+
+build_libraries() {
+    each_with_toolchain test --build
+    each_with_toolchain conformance/run --build
+}
+
 # cluster_tests ARGUMENTS...
 cluster_tests() {
     $test_command --test cluster -- "$@"

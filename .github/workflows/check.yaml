@@ -1,4 +1,4 @@
-# The gate, advisories and Apache's Kafka for every change. Once a week, the second tier, too.
+# The gate, registries, advisories and Apache's Kafka for every change. Once a week, the second tier.
 name: Check
 
 on:
@@ -42,6 +42,19 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/machine
       - run: .ci/${{ matrix.script }}
+
+  registries:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/machine
+      - run: .ci/full programs build registries
 
   advisories:
     runs-on: ubuntu-24.04

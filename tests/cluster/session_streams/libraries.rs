@@ -57,7 +57,7 @@ macro_rules! frameworks {
     ($($module:ident: $folder:literal;)+) => {$(
         mod $module {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "starts many processes: .ci/run registries"]
+            #[ignore = "starts many processes: .ci/full registries"]
             async fn has_the_transcripts_of_redis() {
                 super::equal_redis($folder).await;
             }
@@ -75,13 +75,13 @@ macro_rules! libraries {
     ($($language:ident: $needs:literal, $server:literal, $tests:literal;)+) => {$(
         mod $language {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "starts many processes: .ci/run registries"]
+            #[ignore = "starts many processes: .ci/full registries"]
             async fn passes_the_black_box_suite() {
                 super::pass_the_suite($needs, $server).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "starts many processes: .ci/run registries"]
+            #[ignore = "starts many processes: .ci/full registries"]
             async fn passes_its_own_tests_and_runs_its_examples() {
                 super::pass_its_tests($needs, $tests).await;
             }
