@@ -6,7 +6,7 @@ import { namespaceTopic } from './routes.js';
 /**
  * @import { Socket } from 'socket.io'
  * @import { BroadcastOptions } from 'socket.io-adapter'
- * @import { Hub } from './hub.js'
+ * @import { Hub, Reply } from './hub.js'
  * @import { Message } from './messages.js'
  */
 
@@ -30,7 +30,7 @@ export class SwitchboardAdapter extends Adapter {
     super(nsp);
     this.#hub = hub;
     const localSockets = () => nsp.sockets.values();
-    this.#link = hub.open(nsp.name, { receive: (message) => this.#receive(message), localSockets });
+    this.#link = hub.open(nsp.name, { receive: this.#receive.bind(this), localSockets });
     // No public hook follows all middlewares.
     const { run } = Object.getPrototypeOf(nsp);
     nsp.run = (/** @type {Socket} */ socket, /** @type {(error?: Error) => void} */ next) =>
@@ -115,7 +115,9 @@ export class SwitchboardAdapter extends Adapter {
 
   /** @override */
   async serverCount() {
-    return this.#askedServers ?? 1 + (await this.#ask({ kind: 'count', nsp: this.nsp.name })).length;
+    const asked = this.#askedServers;
+    this.#askedServers = undefined;
+    return asked ?? 1 + (await this.#ask({ kind: 'count', nsp: this.nsp.name })).length;
   }
 
   /**
@@ -288,16 +290,19 @@ export class SwitchboardAdapter extends Adapter {
     return { ...options, except };
   }
 
-  /** @param {Message} message of another server */
-  #receive(message) {
+  /**
+   * @param {Message} message of another server
+   * @param {Reply} reply
+   */
+  #receive(message, reply) {
     const { kind, data, flags } = message;
     const options = /** @type {BroadcastOptions} */ ({ rooms: new Set(message.rooms), except: new Set(message.except), flags });
-    const answer = (/** @type {unknown} */ data) => this.#hub.answer(message, { kind: 'answer', data });
+    const answer = (/** @type {unknown} */ data) => reply({ kind: 'answer', data });
     switch (kind) {
       case 'emit': {
         const packet = { type: EVENT_PACKET, data };
         if (!message.ask) return this.#broadcastHere(packet, options);
-        const ack = (/** @type {unknown} */ data) => this.#hub.answer(message, { kind: 'ack', data });
+        const ack = (/** @type {unknown} */ data) => reply({ kind: 'ack', data });
         return super.broadcastWithAck(packet, this.#withoutFenced(options), answer, ack);
       }
       case 'join':

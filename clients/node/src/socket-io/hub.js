@@ -1,15 +1,14 @@
 /** Part of the adapter that all namespaces of a server share: the session, and its messages. */
-import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SwitchboardError } from '../errors.js';
 import { Registry, internalsOf } from '../registry/registry.js';
 import { EncodedPush } from '../registry/stream-pushes.js';
 import { Agreement } from './agreement.js';
-import { EVENT, encode, restore } from './messages.js';
+import { EVENT, encode, isPatterns, restore } from './messages.js';
 import { Outbox } from './outbox.js';
 import { Reassembly } from './parts.js';
 import { Questions } from './questions.js';
-import { BASE, Routes, fieldsOf, namespaceTopic } from './routes.js';
+import { BASE, Routes, fieldsOf, isAddress, namespaceTopic, newAddress } from './routes.js';
 
 /**
  * @import { Socket } from 'socket.io'
@@ -32,8 +31,9 @@ const CLOSE_WITHIN_MS = 2000;
 const JOINING_MAX = 32;
 
 /**
+ * @typedef {(answer: Message) => void} Reply does nothing for a message that is no question
  * @typedef {object} Namespace
- * @property {(message: Message) => void} receive
+ * @property {(message: Message, reply: Reply) => void} receive
  * @property {() => Iterable<Socket>} localSockets
  */
 
@@ -42,10 +42,12 @@ export class Hub {
   #joining = new Map();
   /** @type {Map<string, Namespace>} */
   #namespaces = new Map();
-  /** Topic of this process alone. Unlike a session, it outlasts a lost lease. */
-  #address = `${BASE}@${randomBytes(9).toString('base64url')}`;
+  #address = newAddress();
   #reassembly = new Reassembly();
-  #questions = new Questions((session) => this.#isGone(session));
+  #questions = new Questions({
+    isGone: (session) => this.#isGone(session),
+    onMalformed: (message) => this.#reportMalformed(message),
+  });
   /** @type {Set<Socket>} */
   #behind = new Set();
   #outbox;
@@ -124,7 +126,7 @@ export class Hub {
    * @param {number} [timeoutMs]
    */
   ask(topics, message, timeoutMs = this.requestsTimeout) {
-    return this.#questions.collect(this.#sender(topics, message), timeoutMs);
+    return this.#questions.collect(message, this.#sender(topics, message), timeoutMs);
   }
 
   /**
@@ -132,19 +134,11 @@ export class Hub {
    * @param {readonly string[]} topics
    * @param {Message} message
    * @param {number} timeoutMs
-   * @param {Parameters<Questions['acknowledge']>[2]} operator
+   * @param {Parameters<Questions['acknowledge']>[3]} operator
    */
   askClients(topics, message, timeoutMs, operator) {
     const report = (/** @type {any} */ error) => this.#outbox.lose(1, error);
-    return this.#questions.acknowledge(this.#sender(topics, message), timeoutMs, operator, report);
-  }
-
-  /**
-   * @param {Message} question
-   * @param {Message} answer
-   */
-  answer({ ask }, answer) {
-    if (ask) this.send([ask[0]], { ...answer, re: ask[1], from: this.registry.session });
+    return this.#questions.acknowledge(message, this.#sender(topics, message), timeoutMs, operator, report);
   }
 
   /**
@@ -272,15 +266,41 @@ export class Hub {
     const { kind, nsp = '/', joining } = message;
     if (joining) for (const topic of joining.slice(1)) this.routes.detour(topic, [joining[0]]);
     if (kind === 'answer' || kind === 'ack') return this.#questions.take(message);
+
+    const reply = this.#replier(message);
     if (kind === 'patterns') {
+      if (!isPatterns(message.data)) return this.#reportMalformed(message);
       this.#agreement.note(message);
-      return this.answer(message, this.#patterns('answer'));
+      return reply(this.#patterns('answer'));
     }
+
     const namespace = this.#namespaces.get(nsp);
-    if (namespace) namespace.receive(message);
-    else this.answer(message, { kind: 'answer', absent: true });
+    if (namespace) namespace.receive(message, reply);
+    else reply({ kind: 'answer', absent: true });
+  }
+
+  /**
+   * Way back to the sender of a question. The sender knows this server by the session that got the
+   * question, even if a client or a handler answers during a later one.
+   * @param {Message} question
+   * @returns {Reply}
+   */
+  #replier({ ask }) {
+    if (!ask || !isAddress(ask[0])) return ignore;
+
+    const [address, re] = ask;
+    const from = this.registry.session;
+    return (answer) => this.send([address], { ...answer, re, from });
+  }
+
+  /** @param {Message} message */
+  #reportMalformed({ kind, from }) {
+    const line = `the adapter drops a malformed message (${kind}) of the session ${from}`;
+    this.internals.log.refusal('malformed', new SwitchboardError('bad_request', line));
   }
 }
+
+function ignore() {}
 
 function closed() {
   return new SwitchboardError('unavailable', 'the server is closed');

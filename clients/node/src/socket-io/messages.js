@@ -5,6 +5,7 @@ export const EVENT = 'socket.io';
 
 /**
  * @typedef {string | number} Room
+ * @typedef {string | number} QuestionId a number in the questions of 0.4.0
  * @typedef {[type: 'bytes' | 'date', ...path: (string | number)[]]} Special
  */
 
@@ -18,9 +19,9 @@ export const EVENT = 'socket.io';
  * @property {{ volatile?: boolean, compress?: boolean }} [flags]
  * @property {any} [data]
  * @property {Special[]} [special] places in `data` of the values that JSON does not have
- * @property {[address: string, id: number]} [ask] sender of a question, and its number
- * @property {number} [re] number of the question that an `answer` or an `ack` belongs to
- * @property {string} [from] session of the sender of an `answer` or of `patterns`
+ * @property {[address: string, id: QuestionId]} [ask] sender of a question, and its ID
+ * @property {QuestionId} [re] ID of the question that an `answer` or an `ack` belongs to
+ * @property {string} [from] session that sends `patterns`, or that got the question of an answer
  * @property {boolean} [absent] whether the sender of an `answer` lacks the namespace
  * @property {[address: string, ...topics: string[]]} [joining] unconfirmed topics of the sender
  */
@@ -51,6 +52,25 @@ export function restore(message) {
     holder[key] = type === 'bytes' ? Buffer.from(holder[key], 'base64') : new Date(holder[key] ?? NaN);
   }
   return message;
+}
+
+/**
+ * Whether the data of an `answer` has the form that its question expects.
+ * @param {Message} question
+ * @param {Message} answer
+ */
+export function fits({ kind }, { data, absent }) {
+  if (absent) return kind !== 'patterns' && data === undefined;
+  if (kind === 'emit') return Number.isSafeInteger(data) && data >= 0;
+  if (kind === 'patterns') return isPatterns(data);
+  if (kind === 'rooms') return Array.isArray(data);
+  if (kind === 'sockets') return Array.isArray(data) && data.every((socket) => socket?.handshake instanceof Object);
+  return true;
+}
+
+/** @param {unknown} data */
+export function isPatterns(data) {
+  return Array.isArray(data) && data.every((pattern) => typeof pattern === 'string');
 }
 
 /** @param {any} value */

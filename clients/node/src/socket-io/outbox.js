@@ -2,7 +2,7 @@
 import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError } from '../errors.js';
 import { PART_BYTES, split } from './parts.js';
-import { TOPICS_MAX } from './routes.js';
+import { TOPICS_MAX, isAddress } from './routes.js';
 
 /** @import { PushResult, Refused } from '../pushes.js' */
 
@@ -172,6 +172,8 @@ export class Outbox {
     if (!parcel.splitTo && isSame(parcel.topics, topics)) return true;
     if (!this.#transport.splits || parcel.onReceipt || parcel.messages >= TOPICS_MAX) return false;
     if (topics.length !== 1 || parcel.topics.length !== 1) return false;
+    // The fallback of a room would carry an answer in the same push to all servers.
+    if (isAddress(topics[0]) !== isAddress(parcel.topics[0])) return false;
     (parcel.splitTo ??= Array(parcel.messages).fill(parcel.topics[0])).push(...topics);
     return true;
   }

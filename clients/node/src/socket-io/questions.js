@@ -1,8 +1,16 @@
-/** Questions to other servers. Each waits for the servers that got it, as long as they live. */
+/**
+ * Questions to other servers. Each waits for the servers that got it, as long as they live.
+ *
+ * No two questions in a fleet have the same ID, because a server of 0.4.0 sends its answers to all
+ * servers during an outage. Only the receipt of a question lists the sessions that got it. An answer
+ * can precede that receipt by seconds, and until then its ID is the proof that its sender was asked.
+ */
+import { randomBytes } from 'node:crypto';
 import { afterPatience } from '../registry/patience.js';
+import { fits } from './messages.js';
 
 /**
- * @import { Message } from './messages.js'
+ * @import { Message, QuestionId } from './messages.js'
  * @import { OnReceipt } from './outbox.js'
  */
 
@@ -11,41 +19,55 @@ const CHECK_EVERY_MS = 200;
 
 /**
  * @typedef {object} Question
+ * @property {Message} message
  * @property {(message: Message) => void} take handles an `answer` or an `ack`
  * @property {OnReceipt} onReceipt
+ * @property {Set<string | undefined>} [asked] sessions that may answer; unknown before the receipt
  * @property {Set<string>} [owing] sessions whose end completes their answer
  * @property {() => void} [review]
  */
 
-/** @typedef {(id: number, onReceipt: OnReceipt) => void} Send */
+/** @typedef {(id: string, onReceipt: OnReceipt) => void} Send */
 
 export class Questions {
-  /** @type {Map<number, Question>} */
+  /** @type {Map<QuestionId | undefined, Question>} */
   #open = new Map();
-  #id = 0;
+  #idPrefix = randomBytes(9).toString('base64url');
+  #ids = 0;
   #isGone;
+  #onMalformed;
   /** Sessions with a check in flight. @type {Set<string>} */
   #checked = new Set();
   /** @type {NodeJS.Timeout | undefined} */
   #checker;
 
-  /** @param {(session: string) => Promise<boolean>} isGone */
-  constructor(isGone) {
+  /**
+   * @param {{ isGone: (session: string) => Promise<boolean>,
+   *   onMalformed: (message: Message) => void }} hub
+   */
+  constructor({ isGone, onMalformed }) {
     this.#isGone = isGone;
+    this.#onMalformed = onMalformed;
   }
 
-  /** @param {Message} message */
+  /** @param {Message} message an `answer` or an `ack`, possibly for another server */
   take(message) {
-    this.#open.get(message.re ?? 0)?.take(message);
+    const question = this.#open.get(message.re);
+    if (!question || question.asked?.has(message.from) === false) return;
+
+    const isExpected = message.kind === 'ack' ? question.message.kind === 'emit' : fits(question.message, message);
+    if (isExpected && typeof message.from === 'string') question.take(message);
+    else this.#onMalformed(message);
   }
 
   /**
    * Collects one answer from each server that has the namespace.
+   * @param {Message} message
    * @param {Send} send
    * @param {number} timeoutMs
    * @returns {Promise<{ answers: Message[], error?: Error }>}
    */
-  collect(send, timeoutMs) {
+  collect(message, send, timeoutMs) {
     /** @type {Map<string | undefined, Message>} */
     const answers = new Map();
     /** @type {(result: { answers: Message[], error?: Error }) => void} */
@@ -57,13 +79,18 @@ export class Questions {
     };
     /** @type {Question} */
     const question = {
-      take: (message) => (answers.set(message.from, message), question.review?.()),
+      message,
+      take: (answer) => (answers.set(answer.from, answer), question.review?.()),
       review() {
         for (const session of question.owing ?? []) if (answers.has(session)) question.owing?.delete(session);
         if (question.owing?.size === 0) end(undefined);
       },
       onReceipt: (error, sessions) => {
         if (error) return end(error);
+
+        question.asked = new Set(sessions);
+        for (const session of answers.keys()) if (!question.asked.has(session)) answers.delete(session);
+
         question.owing = new Set(sessions);
         question.review?.();
         if (question.owing.size > 0) this.#checker ??= setInterval(() => this.#check(), CHECK_EVERY_MS).unref();
@@ -81,21 +108,36 @@ export class Questions {
   /**
    * Passes on the counts of clients and their acknowledgements. A server that dies is not struck,
    * because that would turn the loss of its clients' answers into a success.
+   * @param {Message} message
    * @param {Send} send
    * @param {number} timeoutMs
    * @param {{ count: (clients: number) => void, ack: (reply: unknown) => void }} operator
    * @param {(error: Error) => void} report
    * @returns {Promise<number>} number of servers that send a count; pending after a failure
    */
-  acknowledge(send, timeoutMs, { count, ack }, report) {
+  acknowledge(message, send, timeoutMs, { count, ack }, report) {
     /** @type {Set<string | undefined>} */
-    const servers = new Set();
+    const counted = new Set();
     /** @type {(servers: number) => void} */
     let resolve;
-    const id = this.#ask(send, {
-      take: ({ kind, from, data }) => (kind === 'ack' ? ack(data) : (servers.add(from), count(data ?? 0))),
-      onReceipt: (error, sessions) => (error ? report(error) : resolve(new Set([...servers, ...sessions]).size)),
-    });
+    /** @type {Question} */
+    const question = {
+      message,
+      take({ kind, from, data }) {
+        if (kind === 'ack') return ack(data);
+        if (counted.has(from)) return;
+        counted.add(from);
+        count(data ?? 0);
+      },
+      onReceipt(error, sessions) {
+        if (error) return report(error);
+        // The receipt of a repeated push can lack a server whose clients got the first one.
+        question.asked = new Set([...counted, ...sessions]);
+        resolve(question.asked.size);
+      },
+    };
+
+    const id = this.#ask(send, question);
     setTimeout(() => this.#open.delete(id), timeoutMs).unref();
     return new Promise((settle) => (resolve = settle));
   }
@@ -105,7 +147,7 @@ export class Questions {
    * @param {Question} question
    */
   #ask(send, question) {
-    const id = ++this.#id;
+    const id = `${this.#idPrefix}-${++this.#ids}`;
     send(id, (error, sessions) => this.#open.has(id) && question.onReceipt(error, sessions));
     this.#open.set(id, question);
     return id;

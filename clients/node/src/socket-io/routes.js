@@ -1,11 +1,14 @@
 /** Topics of namespaces and rooms, and the topics that a message is sent to. */
-import { createHash } from 'node:crypto';
+import { createHash, randomBytes } from 'node:crypto';
 import { EVENT } from './messages.js';
 
 /** @import { Room } from './messages.js' */
 
 /** Topic of all servers, and of the main namespace. */
 export const BASE = '$socket.io';
+
+/** Beginning of the topic of a single server. */
+const ADDRESS = `${BASE}@`;
 
 /** Most topics in the list of a push. */
 export const TOPICS_MAX = 256;
@@ -104,11 +107,23 @@ export class Routes {
 }
 
 /**
- * Fields of a push to the servers with these topics, as JSON without braces.
+ * Fields of a push to the servers with these topics, as JSON without braces. In an outage all
+ * servers stand in for a room or a namespace, but none for a single server.
  * @param {readonly string[]} topics
  */
 export function fieldsOf(topics) {
-  return `"sessions_of":${JSON.stringify(topics)},"fallback":"${BASE}","event":"${EVENT}"`;
+  const fallback = topics.every(isAddress) ? '' : `"fallback":"${BASE}",`;
+  return `"sessions_of":${JSON.stringify(topics)},${fallback}"event":"${EVENT}"`;
+}
+
+/** Creates the topic of a single server. Unlike a session, it outlasts a lost lease. */
+export function newAddress() {
+  return ADDRESS + randomBytes(9).toString('base64url');
+}
+
+/** @param {unknown} topic */
+export function isAddress(topic) {
+  return typeof topic === 'string' && topic.startsWith(ADDRESS);
 }
 
 /** @param {string} nsp */

@@ -1,0 +1,150 @@
+/** Answers between servers of Socket.IO: each goes only to its asker, and only that one takes it. */
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { connect, openServer } from './socket-io-testbed.js';
+import { LIMIT, PATIENCE_MS, apis, connectClient, eventually, openRegistry, openRelay } from './testbed.js';
+
+/** @import { TestContext } from 'node:test' */
+
+const BASE = '$socket.io';
+
+/** Address of the former server. */
+const ADDRESS = `${BASE}@former`;
+
+/**
+ * Stand-in for a server of 0.4.0 during an outage, when all its messages go to all servers. It
+ * answers the exchange of patterns, and leaves the other questions to the test.
+ * @param {TestContext} t
+ */
+async function openFormerServer(t) {
+  /** @type {any[]} */
+  const received = [];
+  /** @param {any} message */
+  const receive = (message) => {
+    if (message.isOfTest) return;
+    if (message.kind === 'patterns') answer(message, { data: ['t:*'] });
+    else received.push(message);
+  };
+  const { registry } = openRegistry(t, { onMessage: ({ data }) => /** @type {any[]} */ (data).forEach(receive) });
+
+  /** @type {(question: any, ...answers: object[]) => Promise<void>} */
+  const answer = ({ ask }, ...answers) =>
+    tellAll(...answers.map((fields) => ({ kind: 'answer', re: ask[1], from: registry.session, ...fields })));
+
+  /** @type {(count: number) => Promise<any[]>} */
+  const take = async (count) => {
+    await eventually(() => assert.equal(received.length, count));
+    return received.splice(0);
+  };
+
+  await connectClient(registry, 'former', [BASE, ADDRESS]);
+  return { answer, take };
+}
+
+/** @param {object[]} messages */
+async function tellAll(...messages) {
+  const data = messages.map((message) => ({ ...message, isOfTest: true }));
+  const items = [{ sessions_of: [BASE], event: 'socket.io', data, timeout_ms: PATIENCE_MS }];
+  const response = await fetch(`${apis[0]}/v1/push:batch`, { method: 'POST', body: JSON.stringify({ items }) });
+  assert.ok(response.ok, await response.text());
+}
+
+/**
+ * Opens a server, and waits until it gets messages.
+ * @type {typeof openServer}
+ */
+async function openReadyServer(t, settings) {
+  const server = await openServer(t, settings);
+  await connect(t, server.url, { rooms: ['own'] });
+  return server;
+}
+
+/** @param {string} id */
+function socketOf(id) {
+  return { id, handshake: { auth: { secret: id } }, rooms: [], data: {} };
+}
+
+test('servers that do the same work take only their own answers', LIMIT, async (t) => {
+  const former = await openFormerServer(t);
+  const servers = { ann: await openReadyServer(t), bob: await openReadyServer(t) };
+
+  const results = Object.entries(servers).map(async ([name, { io }]) => {
+    const operator = io.in(name).timeout(PATIENCE_MS);
+    const [sockets, replies] = await Promise.all([operator.fetchSockets(), operator.emitWithAck('secret')]);
+    return [sockets.map(({ handshake }) => handshake.auth.secret), replies];
+  });
+  for (const question of await former.take(4)) {
+    const [name] = question.rooms;
+    if (question.kind === 'sockets') await former.answer(question, { data: [socketOf(name)] });
+    else await former.answer(question, { data: 1 }, { kind: 'ack', data: name });
+  }
+
+  assert.deepEqual(await Promise.all(results), [[['ann'], ['ann']], [['bob'], ['bob']]]);
+});
+
+test('an answer has no fallback, and shares no push with an emit', LIMIT, async (t) => {
+  const former = await openFormerServer(t);
+  const relay = await openRelay(t);
+  const { io } = await openReadyServer(t, { apis: relay.url });
+  io.on('poll', (answer) => {
+    io.emit('before');
+    answer('secret');
+    io.emit('after');
+  });
+
+  await tellAll({ kind: 'server', data: ['poll'], ask: [ADDRESS, 7] });
+  const [, { re, data }] = await former.take(3);
+  assert.deepEqual([re, data], [7, 'secret']);
+
+  const pushes = relay.frames.filter(({ type }) => type === 'push').map(({ body }) => body);
+  const { sessions_of: topics, fallback } = pushes.find((push) => JSON.stringify(push).includes('secret'));
+  assert.deepEqual([topics, fallback], [[ADDRESS], undefined]);
+  await io.close();
+});
+
+test('a list takes no answer of another form, or of a session that was not asked', LIMIT, async (t) => {
+  const former = await openFormerServer(t);
+  const { io, log } = await openReadyServer(t);
+
+  const sockets = io.in('room').fetchSockets();
+  const [question] = await former.take(1);
+  await former.answer(question, { from: 's-0', data: [socketOf('unasked')] });
+  await former.answer(question, {}, { data: ['t:*'] }, { data: [null] }, { kind: 'ack', data: [socketOf('ack')] });
+  await former.answer(question, { data: [socketOf('right')] });
+
+  assert.deepEqual((await sockets).map(({ id }) => id), ['right']);
+  assert.match(log.join(), /malformed/);
+});
+
+test('an emit counts each server that it has asked once, and no other', LIMIT, async (t) => {
+  const former = await openFormerServer(t);
+  const { adapter } = (await openReadyServer(t)).io.of('/');
+  /** @type {unknown[]} */
+  const heard = [];
+  const hear = (/** @type {unknown} */ value) => void heard.push(value);
+
+  const options = { rooms: new Set(['room']), flags: { timeout: PATIENCE_MS } };
+  adapter.broadcastWithAck({ type: 2, data: ['question'] }, options, hear, hear);
+  // The count follows the receipt, which names the sessions that were asked.
+  await adapter.serverCount();
+
+  const [question] = await former.take(1);
+  await former.answer(question, { from: 's-0', data: 5 }, { from: 's-0', kind: 'ack', data: 'unasked' });
+  await former.answer(question, { data: [] }, { data: 1 }, { data: 1 }, { kind: 'ack', data: 'right' });
+  await eventually(() => assert.ok(heard.includes('right')));
+  assert.deepEqual(heard, [0, 1, 'right']);
+});
+
+test('an exchange of patterns survives answers without patterns', LIMIT, async (t) => {
+  /** @type {any[]} */
+  const questions = [];
+  const { registry } = openRegistry(t, { onMessage: ({ data }) => questions.push(.../** @type {any[]} */ (data)) });
+  await connectClient(registry, 'silent', [BASE]);
+  const { log } = await openServer(t);
+  await eventually(() => assert.ok(questions.length > 0));
+
+  const from = registry.session;
+  const answer = { kind: 'answer', re: questions[0].ask[1], from };
+  await tellAll(answer, { kind: 'patterns', from }, { ...answer, data: [] });
+  await eventually(() => assert.match(log.join(), /malformed/));
+});
