@@ -80,6 +80,7 @@ class Parcel:
 
 
 _UNAWAITED: Json = {"ack": "none"}
+_UNAWAITED_EXACTLY: Json = {"ack": "none", "fallback": None}
 _AWAITED: Json = {}
 _PROBING: Json = {}
 _PROBING_EXACTLY: Json = {"fallback": None}
@@ -105,9 +106,10 @@ class Outbox:
         """Time of the latest response, or of the first message after a pause."""
         self._settled = asyncio.Event()
 
-    def send(self, message: bytes, topics: Iterable[str]) -> None:
-        """Queues a message for the other processes that have any of the topics."""
-        self._put(message, tuple(topics), _UNAWAITED, None, None)
+    def send(self, message: bytes, topics: Iterable[str], *, falls_back: bool = True) -> None:
+        """Queues a message for the other processes that have any of the topics. Without
+        `falls_back`, it reaches no process without the topics, even in an outage."""
+        self._put(message, tuple(topics), _UNAWAITED if falls_back else _UNAWAITED_EXACTLY, None, None)
 
     def request(self, message: bytes, topics: Iterable[str], joins: str | None = None) -> Future[Receipt]:
         """Queues a message like `send`. `joins` is a topic that the message makes a receiver join.
@@ -117,8 +119,7 @@ class Outbox:
         return future
 
     def probe(self, message: bytes, topics: Iterable[str], *, falls_back: bool = True) -> Future[Receipt]:
-        """Queues a message like `request`, but only its receipt reports a loss. Without
-        `falls_back`, it reaches no process without the topics, even in an outage."""
+        """Queues a message like `send`, but only its receipt reports a loss."""
         future: Future[Receipt] = promise()
         self._put(message, tuple(topics), _PROBING if falls_back else _PROBING_EXACTLY, future, None)
         return future

@@ -72,7 +72,8 @@ class Agreement:
     async def _exchange(self) -> None:
         with contextlib.suppress(TimeoutError, SwitchboardError):
             async with asyncio.timeout(EXCHANGE):
-                answers = await self._questions.ask(SUBJECT, self._own.patterns, [self._relay.settings.base])
+                everybody = [self._relay.settings.base]
+                answers = await self._questions.ask(SUBJECT, self._own.patterns, everybody, _is_patterns)
             for session, patterns in answers.items():
                 self._note(patterns, session)
             self._has_heard_all.set()
@@ -90,3 +91,7 @@ class Agreement:
     def _apply(self) -> None:
         shared = set(self._own.patterns).intersection(*self._differing.values())
         self.routes = self._own.only(sorted(shared) if self._has_heard_all.is_set() else [])
+
+
+def _is_patterns(data: object) -> bool:
+    return isinstance(data, list) and all(isinstance(pattern, str) for pattern in data)

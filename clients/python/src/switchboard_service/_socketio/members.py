@@ -36,7 +36,7 @@ class Members:
     async def ask(self, namespace: str, room: Any, topics: list[str], seconds: float) -> list[Member]:
         try:
             async with asyncio.timeout(seconds):
-                answers = await self._questions.ask(SUBJECT, [namespace, room], topics)
+                answers = await self._questions.ask(SUBJECT, [namespace, room], topics, _is_members)
         except TimeoutError:
             raise NoAnswer(f"not all servers have listed their members within {seconds:g} s") from None
         everybody = itertools.chain(await self._local(namespace, room), *answers.values())
@@ -46,3 +46,7 @@ class Members:
         if self.latest_change and not self.latest_change.done():
             await asyncio.wait([asyncio.wrap_future(self.latest_change)], timeout=ROOMS_WAIT)
         return [[socket.sid, socket.user] for socket in self._sockets_in(namespace, room)]
+
+
+def _is_members(data: object) -> bool:
+    return isinstance(data, list) and all(isinstance(member, list) and len(member) >= 2 for member in data)

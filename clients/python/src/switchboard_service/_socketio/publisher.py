@@ -38,18 +38,21 @@ class Publisher:
         except (TypeError, ValueError, RecursionError) as error:
             outbox.lose("invalid", f"a message ({method}) has no JSON form: {error}")
             return
+
+        # The reply of a client is only for the server that has asked.
+        is_reply = method == "callback"
         if isinstance(mode, BlockingMode) and running_loop() is outbox.loop:
             # This is `on_error`, whose wait would stop the relay.
-            outbox.send(data, topics)
-        elif station is None:
-            # Such a process may end without a warning, as a worker of Celery does.
-            await mode.wait(outbox.request(data, topics, joins))
-        elif method in ("emit", "callback"):
-            outbox.send(data, topics)
+            outbox.send(data, topics, falls_back=not is_reply)
+        elif is_reply or (station and method == "emit"):
+            outbox.send(data, topics, falls_back=not is_reply)
             if relief := outbox.congestion():
                 await mode.wait(relief)
             elif next(self._emits) % EMITS_PER_TURN == 0:
                 await mode.give_way()
+        elif station is None:
+            # Such a process may end without a warning, as a worker of Celery does.
+            await mode.wait(outbox.request(data, topics, joins))
         else:
             # As with Redis, the change then precedes any later message of any server.
             await mode.wait(outbox.request(data, topics, joins), CHANGE_WAIT if station.relay.is_attached else 0)

@@ -3,6 +3,7 @@
 import asyncio
 import itertools
 import json
+import uuid
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -17,11 +18,15 @@ from . import messages
 Answerer = Callable[[Any, str], Awaitable[object]]
 """Answer to the data of a question from a session."""
 
+Form = Callable[[Any], bool]
+"""Test whether the data of an answer suits its question."""
+
 
 @dataclass
 class _Question:
-    answers: dict[str, tuple[str, Any]] = field(default_factory=dict)
-    """Session and answer, by the name of their relay."""
+    form: Form
+    answers: dict[str, Any] = field(default_factory=dict)
+    """Data by the session that got the question. An answer can precede the receipt."""
     answered: asyncio.Event = field(default_factory=asyncio.Event)
 
 
@@ -30,38 +35,53 @@ class Questions:
         self.answerers: dict[str, Answerer] = {}
         """Functions by subject. The answer for any other subject is `None`."""
         self._relay = relay
-        self._numbers = itertools.count()
-        self._open: dict[int, _Question] = {}
+        self._open: dict[str, _Question] = {}
+        """Questions by random IDs. A manager that starts again keeps its address, so a count would
+        meet the answers to its earlier questions."""
         self._background = Background()
 
-    async def ask(self, subject: str, data: object, topics: list[str]) -> dict[str, Any]:
+    async def ask(self, subject: str, data: object, topics: list[str], form: Form) -> dict[str, Any]:
         """Returns the answers by session. It waits for each receiver that is in the directory."""
         await self._relay.new_session(None)
         await self._relay.ready()
-        number, question = next(self._numbers), _Question()
-        text = self._encode(messages.QUESTION, {"id": number, "subject": subject, "data": data})
-        self._open[number] = question
+
+        name = uuid.uuid4().hex
+        text = self._encode(messages.QUESTION, {"id": name, "subject": subject, "data": data})
+        question = self._open[name] = _Question(form)
         try:
             receipt = await asyncio.wrap_future(self._relay.probe(text, topics))
             if receipt.error and not receipt.sessions:
                 raise receipt.error
             await self._collect(question, set(receipt.sessions))
         finally:
-            del self._open[number]
-        return dict(question.answers.values())
+            del self._open[name]
+
+        return {session: answer for session, answer in question.answers.items() if session in receipt.sessions}
 
     def take(self, data: bytes) -> None:
         """Takes a question or an answer of another server."""
         message = messages.decode(data, json)
         if data.startswith(messages.QUESTION):
             self._background.start(self._answer(message, self._relay.session))
-        # Without a majority, every server gets the answer.
-        elif message["to"] == self._relay.name and (question := self._open.get(message["id"])):
-            question.answers[message["from"]] = message["session"], message["data"]
-            question.answered.set()
+        else:
+            self._take_answer(message)
+
+    def _take_answer(self, answer: Json) -> None:
+        # In an outage, a server of 0.4.0 sends its answers to all servers.
+        question = self._open.get(str(answer.get("id")))
+        if question is None or answer.get("to") != self._relay.name:
+            return
+
+        session = answer.get("session")
+        if not (isinstance(session, str) and question.form(answer.get("data"))):
+            self._relay.lose("invalid", f"an answer of the session {session} is malformed")
+            return
+
+        question.answers[session] = answer.get("data")
+        question.answered.set()
 
     async def _collect(self, question: _Question, sessions: set[str]) -> None:
-        while owing := list(sessions - {session for session, _ in question.answers.values()}):
+        while owing := list(sessions - question.answers.keys()):
             question.answered.clear()
             await pause(PING, unless=question.answered)
             if not question.answered.is_set():
@@ -71,7 +91,8 @@ class Questions:
         answerer = self.answerers.get(question["subject"])
         data = await answerer(question["data"], question["session"]) if answerer else None
         answer = {"to": question["from"], "id": question["id"], "session": session, "data": data}
-        self._relay.probe(self._encode(messages.ANSWER, answer), [self._relay.settings.address(question["from"])])
+        address = self._relay.settings.address(question["from"])
+        self._relay.probe(self._encode(messages.ANSWER, answer), [address], falls_back=False)
 
     def _encode(self, kind: bytes, fields: Json) -> bytes:
         return messages.encode(kind, {"from": self._relay.name, "session": self._relay.session, **fields}, json)
