@@ -34,6 +34,8 @@ struct Receivers {
     places: Batch<(Epoch, usize)>,
     /// Whether the sender has one of the topics itself.
     has_sender: bool,
+    /// Whether the view lacks a topic for which no fallback stands in. Nobody gets such a push.
+    is_unknown: bool,
 }
 
 /// Part of a push that one process gets.
@@ -59,13 +61,15 @@ impl<V: View, L: Local> Router<V, L> {
         }
         terms.departure.into_iter().for_each(|departure| departure.expect(batches.len()));
         self.send_all(&mut batches, terms).await;
-        let conclude = |Receivers { places, has_sender }: Receivers| match (places.is_empty() && !has_sender, is_stale)
-        {
-            (true, true) => Err(PushRefused::Unavailable(self.view.obstacle())),
-            (true, false) => Err(PushRefused::Offline { as_of: revision, queued: 0, is_stale }),
-            (false, _) => {
+
+        let conclude = |Receivers { places, has_sender, is_unknown }: Receivers| {
+            if has_sender || !places.is_empty() {
                 let totals = BroadcastTotals { excepted: has_sender.into(), ..totals_of(&places, &batches) };
                 Ok(PushReport { revision, totals: Some(Box::new(totals)), ..PushReport::default() })
+            } else if is_stale || is_unknown {
+                Err(PushRefused::Unavailable(self.view.obstacle()))
+            } else {
+                Err(PushRefused::Offline { as_of: revision, queued: 0, is_stale })
             }
         };
         all.into_iter().map(conclude).collect()
@@ -87,6 +91,12 @@ impl<V: View, L: Local> Router<V, L> {
             let mut of_topics: Batch<_> = found.by_ref().take(processes.named(finds_fallback).count()).collect();
             let fallback = (of_topics.len() > topics.len()).then(|| of_topics.pop()).flatten();
             let fallback = fallback.filter(|_| lacks_joins || of_topics.iter().any(|of| !of.is_exact));
+
+            // A process does not learn the topics of a push, so it could not drop a foreign one.
+            if fallback.is_none() && of_topics.iter().any(|of| !of.is_exact) {
+                return Receivers { places: Batch::new(), has_sender: false, is_unknown: true };
+            }
+
             let whole = filter_of(processes.named(fallback.is_some()));
             let mut sessions = shares_of(processes, of_topics, fallback);
             let is_sender = |_: &Epoch, Share { session: of, .. }: &mut Share| {
@@ -102,7 +112,7 @@ impl<V: View, L: Local> Router<V, L> {
                 deliveries.push(Delivery { message, to: Recipients::Broadcast(filter), resolved, granted: 0 });
                 (epoch, deliveries.len() - 1)
             };
-            Receivers { places: sessions.into_iter().map(add).collect(), has_sender }
+            Receivers { places: sessions.into_iter().map(add).collect(), has_sender, is_unknown: false }
         };
         let all = requests.iter().map(resolve).collect();
         (resolved, batches, all)
@@ -141,7 +151,7 @@ fn shares_of(
 ) -> BTreeMap<Epoch, Share> {
     let attached = |of: TopicSessions| of.sessions.into_iter().filter(|(_, session)| session.attachment.is_some());
     let (mut shares, whole) = (BTreeMap::new(), |session| Share { session, indexes: Vec::new() });
-    for (index, of) in of_topics.into_iter().enumerate().filter(|(_, of)| of.is_exact || fallback.is_none()) {
+    for (index, of) in of_topics.into_iter().enumerate().filter(|(_, of)| of.is_exact) {
         for (epoch, session) in attached(of) {
             let share = shares.entry(epoch).or_insert_with(|| whole(session));
             share.indexes.extend((!processes.elements.is_empty()).then_some(index));

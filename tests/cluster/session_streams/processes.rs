@@ -148,6 +148,22 @@ async fn without_a_majority_the_processes_of_the_fallback_get_the_push() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_partial_replica_that_lacks_a_topic_gives_a_push_without_a_fallback_to_nobody() {
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.start_gateway_with("gw-1", &["--replica", "lru:10"]).await;
+    cluster.wait_ready().await;
+    let mut sender = start(&cluster, ("gw-1", "sender"), &[]).await;
+    let mut bystander = start(&cluster, ("gw-1", "bystander"), &[]).await;
+
+    cluster.nodes.get_mut(&1).unwrap().kill();
+    let (status, body) = sender.request("push", json!({ "sessions_of": ["unknown"], "data": 1 })).await;
+    assert_eq!(status, 503, "{body}");
+
+    sender.begin("push", push(&["unknown"], 2)).await;
+    assert_eq!(bystander.take().await["data"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_push_on_the_stream_of_a_former_session_does_not_return_to_its_process() {
     let cluster = Cluster::start(1, 1).await;
     let mut old = start(&cluster, ("gw-1", "sender"), &[]).await;
