@@ -9,11 +9,11 @@ use super::driver::{NODE, PYTHON};
 use crate::harness::packages::run_program;
 use crate::harness::{Cluster, patience, scaled};
 
-/// Runs a script with the address of a new cluster.
+/// Runs a script with the addresses of a new cluster.
 async fn run_with_cluster(script: &mut Command) {
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_steady_gateways(1).await;
-    run_with(&cluster, script).await;
+    run_with(&cluster, script.env("SWITCHBOARD_APIS", cluster.gateway("gw-1").api())).await;
 }
 
 /// Runs a script with a new cluster in which two gateways refuse gathered requests.
@@ -84,4 +84,18 @@ async fn python_gathers_concurrent_pushes() {
     let Some(folder) = PYTHON.sources.folder().await else { return };
     let mut python = Command::new(folder.join(".venv/bin/python"));
     run_with_mixed_cluster(python.arg(folder.join("tests/gathering.py")).env("PYTHONPATH", folder.join("src"))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answer_of_socket_io_is_only_for_its_question() {
+    let Some(folder) = NODE.sources.folder().await else { return };
+    run_with_cluster(Command::new("node").arg(folder.join("test/socket-io-answers.js"))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_answer_of_python_socketio_is_only_for_its_question() {
+    let Some(folder) = PYTHON.sources.folder().await else { return };
+    let mut python = Command::new(folder.join(".venv/bin/python"));
+    python.args(["-m", "unittest", "socketio_answers"]).current_dir(folder.join("tests"));
+    run_with_cluster(python.env("PYTHONPATH", folder.join("src"))).await;
 }
