@@ -249,8 +249,8 @@ async fn calls_go_alone_to_an_api_that_takes_one_push_in_a_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_go_alone_to_every_release() {
-    for program in RELEASES.into_iter().filter_map(released_program) {
+async fn calls_go_alone_to_every_release_before_0_4_0() {
+    for program in RELEASES.into_iter().take(3).filter_map(released_program) {
         let mut cluster = Cluster::found(1);
         cluster.program = program;
         cluster.start_all(&[], 1).await;

@@ -48,8 +48,8 @@ async fn pushes_to_many_users_share_requests_and_keep_the_order_of_each() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bridge_pushes_singly_to_the_latest_release() {
-    let Some(released) = released_program(RELEASES[RELEASES.len() - 1]) else { return };
+async fn a_bridge_pushes_singly_to_0_3_0() {
+    let Some(released) = released_program(RELEASES[2]) else { return };
     let Some(redis) = Redis::start().await else { return };
     let mut cluster = Cluster::found(1);
     let today = std::mem::replace(&mut cluster.program, released);

@@ -144,8 +144,8 @@ async fn clients_of_pusher_and_goim_and_workers_refuse() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_released_gateway_refuses_and_keeps_its_client() {
-    for release in RELEASES {
+async fn a_gateway_before_0_4_0_refuses_and_keeps_its_client() {
+    for release in &RELEASES[..3] {
         let Some(old) = released_program(release) else { return };
         let mut cluster = Cluster::start(1, 0).await;
         cluster.program = old;
@@ -155,6 +155,22 @@ async fn a_released_gateway_refuses_and_keeps_its_client() {
         assert_eq!(agent.greeting.get("answer_bytes_max"), None);
         assert_eq!(cluster.call_at_node("users/alice", json!({})).verdict().await, "409 no no_calls", "{release}");
         expect_nothing_else(&cluster, &mut agent).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_released_gateway_since_0_4_0_passes_a_call_on() {
+    for release in &RELEASES[3..] {
+        let Some(old) = released_program(release) else { return };
+        let mut cluster = Cluster::start(1, 0).await;
+        cluster.program = old;
+        cluster.start_gateway("gw-1").await;
+        cluster.wait_ready().await;
+
+        let mut agent = cluster.agent("gw-1", "alice").await;
+        let call = cluster.call_at_node("users/alice", json!({ "data": release }));
+        echo(&mut agent).await;
+        assert_eq!(call.answered().await["reply"], *release);
     }
 }
 

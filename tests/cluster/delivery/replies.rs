@@ -163,8 +163,8 @@ async fn a_custom_gateway_can_report_a_lacking_reply() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_process_of_the_last_release_gets_the_statuses_and_replies() {
-    let Some(old) = released_program(RELEASES[RELEASES.len() - 1]) else { return };
+async fn a_process_of_0_3_0_gets_the_statuses_and_replies() {
+    let Some(old) = released_program(RELEASES[2]) else { return };
     let mut cluster = Cluster::start(1, 1).await;
     cluster.program = old;
     cluster.start_gateway("gw-2").await;

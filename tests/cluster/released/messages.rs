@@ -8,7 +8,7 @@ use std::path::Path;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::archive::{API, copy, reserve_addresses, start};
+use super::archive::{API, copy, reserve_addresses, start, start_restored};
 use super::rolling::replace;
 use super::{Program, for_each_release, wait_usable};
 use crate::harness::{Cluster, Http, PROGRAM, Socket, eventually};
@@ -53,7 +53,7 @@ async fn assert_whole(what: &str, http: &Http, streams: &Value) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn archived_messages_of_both_engines_open_whole() {
+async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
     for release in Program::releases() {
         let archive = release.path.parent().unwrap();
         let Some(in_redis) = json_in(archive, "redis.json") else { continue };
@@ -84,6 +84,16 @@ async fn archived_messages_of_both_engines_open_whole() {
             start(&mut cluster, archive, engine).await;
             let what = format!("{} with {}", release.name, if is_redis { "Redis" } else { engine });
             assert_whole(&what, &cluster.http, &streams).await;
+        }
+
+        let backup = archive.join("backup.messages");
+        if backup.exists() {
+            let cluster = start_restored(archive).await;
+            wait_usable(&cluster).await;
+
+            let restored = Program::today().run_at(&cluster, &["messages", "restore", backup.to_str().unwrap()]).await;
+            assert_eq!((restored.code, &*restored.err), (0, ""), "{restored:?}");
+            assert_whole(&format!("the backup of {}", release.name), &cluster.http, &embedded("raft-log")).await;
         }
     }
 }

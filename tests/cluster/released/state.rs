@@ -8,7 +8,7 @@ use super::{assert_none, losses};
 use crate::harness::{Cluster, Http, eventually, patience};
 
 /// Users whose connections are shown.
-pub const USERS: [&str; 6] = ["ann", "bob", "exclusive", "nobody", "zoe", "Ünï cödé 😀"];
+pub const USERS: [&str; 7] = ["ann", "bob", "exclusive", "nobody", "zoe", "Ünï cödé 😀", "worker-user"];
 
 /// Apps, with the names of their results under `signed`.
 pub const APPS: [(&str, PusherApp); 2] = [
