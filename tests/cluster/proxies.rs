@@ -3,11 +3,11 @@
 
 pub mod programs;
 
-use axum::http::Method;
+use axum::http::{HeaderMap, HeaderValue, Method, header};
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Socket, eventually};
+use crate::harness::{Cluster, Socket, eventually, patience};
 use crate::javascript::program::{Client, built};
 use crate::session_streams::process::Stream;
 use programs::Proxy;
@@ -20,6 +20,9 @@ const FLAGS: [&str; 8] =
 
 /// Number of pings that take longer than the timeout of a client.
 const PINGS_OF_TIMEOUT: usize = 7;
+
+/// Largest body that the API takes: that of a batch of pushes, and of a restore.
+const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// Cluster, proxies, and the clients behind them.
 struct Site {
@@ -158,10 +161,25 @@ async fn check_requests(cluster: &Cluster, proxy: &Proxy) {
     stream.attached(&format!("behind-{name}"), 1, None).await.register(&[&format!("own.{name}")], &[]).await;
 }
 
+/// Checks that a proxy passes the largest body that the API takes.
+async fn check_largest_body(proxy: &Proxy) {
+    let mut body = json!({ "items": [{ "user": "nobody", "data": 1 }] }).to_string().into_bytes();
+    body.resize(BODY_BYTES_MAX, b' ');
+    let headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+
+    let client = switchboard_test_kit::http::Client::default();
+    let url = format!("{}/v1/push:batch", proxy.api);
+    let answer = client.request(Method::POST, &url, headers, body.into(), patience()).await;
+    assert_eq!(answer.unwrap_or_else(|error| panic!("{}: {error}", proxy.name)).status, 200, "{}", proxy.name);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_configuration_keeps_its_clients_through_drains_a_kill_and_a_lost_majority() {
     let Some(mut site) = Site::start().await else { return };
     join_all(site.proxies.iter().map(|proxy| check_requests(&site.cluster, proxy))).await;
+    for proxy in &site.proxies {
+        check_largest_body(proxy).await;
+    }
     site.add_clients("early").await;
     site.until_all_at("gw").await;
     site.lose_the_majority().await;

@@ -155,8 +155,10 @@ fn rewrite(folder: &Path, change: impl Fn(String) -> String) {
 }
 
 fn nginx(folder: &Path) -> Command {
-    // Nginx refuses to start if it can't write its access log.
-    rewrite(folder, |text| text.replace("http {", "http {\n    access_log off;"));
+    // Nginx refuses to start if it can't write its access log. Its workers write large bodies to a
+    // folder, so they have to remain the user of the test; nginx ignores `user` for any but root.
+    let own = format!("http {{\n    access_log off;\n    client_body_temp_path {};", folder.join("bodies").display());
+    rewrite(folder, |text| format!("user root;\n{}", text.replace("http {", &own)));
     let mut command = Command::new("nginx");
     let pid = format!("daemon off; pid {};", folder.join("pid").display());
     command.arg("-p").arg(folder).args(["-e", "stderr", "-c"]).arg(folder.join("conf")).args(["-g", &pid]);
