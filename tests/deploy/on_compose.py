@@ -75,8 +75,8 @@ class Project:
         expect(self.ids() == members, "the upgrade changed the members")
 
     def upgrade_from_release(self, data: Data) -> None:
-        """Stored pushes fail while the release restarts the store, and no gap shows."""
-        with data.load.judged(moves_all=False), data.messages.flowing(may_fail=True):
+        """No stored push fails while the release restarts the store, and no gap shows."""
+        with data.load.judged(moves_all=False), data.messages.flowing():
             self.upgrade(data)
 
     def stop_all(self, _: Data) -> None:

@@ -183,10 +183,10 @@ class Hosts:
         self.restart_in_turn(*self.nodes, *GATEWAYS)
 
     def upgrade_from_release(self, data: Data) -> None:
-        """Stored pushes fail while the release restarts the store, and no gap shows."""
+        """No stored push fails while the release restarts the store, and no gap shows."""
         self.program = "switchboard"
         with data.load.judged(moves_all=False):
-            with data.messages.flowing(may_fail=True):
+            with data.messages.flowing():
                 self.restart_in_turn(*self.nodes)
             data.check()
             with data.messages.flowing():
