@@ -8,7 +8,7 @@ use switchboard_directory::{
     Batch, BatchRefused, Command, Directory, Entry, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Outcome,
     Policy, Reason, Register, Serial,
 };
-use switchboard_wire::peer::{Answer, Failure};
+use switchboard_wire::peer::{Answer, Failure, FoundUsers};
 use switchboard_wire::request::DirectoryRequest;
 
 use crate::session::asking::DirectoryClient;
@@ -26,6 +26,8 @@ struct State {
     /// Copies of batches that arrive after their senders stopped waiting.
     late: Vec<Batch>,
     batches: usize,
+    /// Requests that still get through before a partition; `None` without one.
+    requests_left: Option<u32>,
     /// Handler that is told of changes, as by a watch.
     watcher: Option<Arc<DirectoryEventHandler>>,
 }
@@ -33,12 +35,26 @@ struct State {
 impl TestDirectory {
     pub(super) fn new(seed: u64) -> Self {
         let rng = fastrand::Rng::with_seed(seed);
-        let state = State { directory: Directory::new(), rng, trouble: 0, late: Vec::new(), batches: 0, watcher: None };
+        let directory = Directory::new();
+        let state =
+            State { directory, rng, trouble: 0, late: Vec::new(), batches: 0, requests_left: None, watcher: None };
         Self(Arc::new(Mutex::new(state)))
     }
 
     pub(super) fn set_trouble(&self, percent: u8) {
         self.state().trouble = percent;
+    }
+
+    /// Holds up all requests after this number of further ones. Their senders get no answer.
+    pub(super) fn cut_off_after(&self, requests: u32) {
+        self.state().requests_left = Some(requests);
+    }
+
+    /// Ends the partition. Returns the batches that it has held up.
+    pub(super) fn reconnect(&self) -> Vec<Batch> {
+        let mut state = self.state();
+        state.requests_left = None;
+        std::mem::take(&mut state.late)
     }
 
     /// Number of batches that arrived, copies included.
@@ -134,6 +150,26 @@ impl State {
         }
     }
 
+    /// Answers a batch, or a read of no users.
+    fn answer(&mut self, request: DirectoryRequest) -> (Result<Answer, Failure>, Duration) {
+        let is_cut_off = self.requests_left == Some(0);
+        self.requests_left = self.requests_left.map(|left| left.saturating_sub(1));
+
+        let result = match request {
+            DirectoryRequest::Batch(batch) if is_cut_off => {
+                self.late.push(batch);
+                Err(Failure::Unknown)
+            }
+            DirectoryRequest::Batch(batch) => return self.receive(batch),
+            DirectoryRequest::Find(_) if !is_cut_off && self.rng.u8(0..100) >= self.trouble => {
+                let revision = self.directory.revision();
+                Ok(Answer::Found(FoundUsers { revision, sessions: Vec::new(), users: Vec::new() }))
+            }
+            _ => Err(Failure::NoQuorum),
+        };
+        (result, Duration::ZERO)
+    }
+
     /// Applies, loses or delays a batch. Returns its answer, and the time until that answer
     /// arrives.
     fn receive(&mut self, batch: Batch) -> (Result<Answer, Failure>, Duration) {
@@ -164,8 +200,7 @@ impl State {
 
 impl DirectoryClient for TestDirectory {
     async fn ask_once(&self, body: DirectoryRequest) -> Result<Answer, Failure> {
-        let DirectoryRequest::Batch(batch) = body else { return Err(Failure::NoQuorum) };
-        let (result, delay) = self.state().receive(batch);
+        let (result, delay) = self.state().answer(body);
         if let Ok(Answer::Batch(Err(BatchRefused::TooOld { .. }))) = &result {
             panic!("a batch was repeated whose outcome must have been known");
         }

@@ -1,6 +1,8 @@
 //! Exclusive connections, with one owner per user or device in the whole cluster: takeovers,
 //! waiting clients, and gateways that learn of a takeover late.
 
+mod late_takeovers;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -31,6 +31,9 @@ impl Claim {
 
     /// Takes the name from its present owner. That one has to give it up first, or to lose its
     /// lease. Waiting for that needs a key with the role `read`.
+    ///
+    /// A claim that can't reach the cluster for 2 s gets only a free name, because the owner may
+    /// have the newer claim. Otherwise it fails with [`Error::Unavailable`], and can be made again.
     #[must_use]
     pub fn newest_wins(mut self) -> Self {
         self.policy = Policy::NewestWins;
@@ -115,8 +118,12 @@ pub enum ClaimError {
 }
 
 impl ClaimError {
-    pub(super) fn new(detail: ErrorDetail, revision: u64) -> Self {
+    pub(super) fn new(claim: &Claim, detail: ErrorDetail, revision: u64) -> Self {
         match (detail.code, detail.owner) {
+            (_, Some(owner)) if claim.policy == Policy::NewestWins => {
+                let why = format!("the claim was late, and {} has the name; claim it again", owner.gateway);
+                Error::without_answer(why, false).into()
+            }
             (_, Some(owner)) => Self::Taken { owner, revision },
             (ErrorCode::ConnectionLimit, _) => Self::Full,
             (code, None) => Self::Refused { code, message: detail.message },

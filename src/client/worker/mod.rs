@@ -86,20 +86,21 @@ impl Worker {
     /// [`ClaimError::Taken`] if another owner has the name. See [`ClaimError`] for the others.
     pub async fn claim(&self, claim: impl Into<Claim>) -> Result<OwnedName, ClaimError> {
         let claim = claim.into();
+        let claimed_at = clock::now();
         let deadline = Deadline::after(self.client.within());
         loop {
             if self.names.is_stopped() {
                 return Err(ClaimError::Stopped);
             }
             let (answer, registered) = oneshot::channel();
-            self.names.claim(Registration { claim: claim.clone(), answer, place: None })?;
+            self.names.claim(Registration { claim: claim.clone(), claimed_at, answer, place: None })?;
             match deadline.limit(registered).await {
                 Ok(Ok(RegistrationResult { revision, name: Ok(name) })) if name.granted() == 0 => {
                     return self.grant(name, revision).await;
                 }
                 Ok(Ok(RegistrationResult { name: Ok(name), .. })) => return Ok(name),
                 Ok(Ok(RegistrationResult { revision, name: Err(error) })) => {
-                    return Err(ClaimError::new(error, revision));
+                    return Err(ClaimError::new(&claim, error, revision));
                 }
                 // The session ended before the answer. The next one claims the name again.
                 Ok(Err(_)) => {}

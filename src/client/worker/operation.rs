@@ -1,12 +1,19 @@
 //! Changes of names, on their way to the directory.
 
+use std::time::Duration;
+
 use serde::Serialize;
 use serde_json::value::RawValue;
 use tokio::sync::oneshot;
 
 use super::claim::{Claim, Policy};
+use super::clock;
 use super::owned_name::OwnedName;
 use switchboard_wire::http::{ErrorDetail, OpAnswer};
+
+/// Age of a claim up to which it may take a name from its owner. Later, that owner may have the
+/// newer claim.
+const TAKEOVER_WAIT: Duration = Duration::from_secs(2);
 
 /// Change of one name.
 #[derive(Debug)]
@@ -27,6 +34,8 @@ pub(super) enum Operation {
 #[derive(Debug)]
 pub(super) struct Registration {
     pub(super) claim: Claim,
+    /// Time at which the program has made the claim.
+    pub(super) claimed_at: Duration,
     pub(super) answer: oneshot::Sender<RegistrationResult>,
     /// Place of the name, from the moment when the registration is sent.
     pub(super) place: Option<OwnedName>,
@@ -78,8 +87,8 @@ impl Operation {
         match self {
             Self::Register(Registration { claim, place, .. }) => {
                 let (policy, max) = match claim.policy {
-                    Policy::OldestWins => ("oldest_wins", None),
-                    Policy::NewestWins => ("newest_wins", None),
+                    Policy::NewestWins if self.takeover_time_left().is_some() => ("newest_wins", None),
+                    Policy::NewestWins | Policy::OldestWins => ("oldest_wins", None),
                     Policy::Shared { max } => ("multi", Some(max)),
                 };
                 let serial = place.as_ref().map_or(0, OwnedName::serial);
@@ -90,6 +99,16 @@ impl Operation {
             Self::Meta { serial, meta, if_version, .. } => {
                 OperationBody::Meta { serial: *serial, meta, if_version: *if_version }
             }
+        }
+    }
+
+    /// Time for which this operation may still take a name from its owner.
+    pub(super) fn takeover_time_left(&self) -> Option<Duration> {
+        match self {
+            Self::Register(Registration { claim, claimed_at, .. }) if claim.policy == Policy::NewestWins => {
+                (*claimed_at + TAKEOVER_WAIT).checked_sub(clock::now())
+            }
+            _ => None,
         }
     }
 
@@ -135,7 +154,7 @@ mod tests {
     fn operations_have_the_form_of_the_api() {
         let (answer, _) = oneshot::channel();
         let claim = Claim::new("a/b").shared(3).device("group").meta(&json!({ "v": 1 })).unwrap();
-        let register = Operation::Register(Registration { claim, answer, place: None });
+        let register = Operation::Register(Registration { claim, claimed_at: clock::now(), answer, place: None });
         let batch = Batch { seq: 2, ops: vec![register.body(), OperationBody::Unregister { serial: 9 }] };
         let ops = json!([
             { "op": "register", "serial": 0, "user": "a/b", "policy": "multi", "max": 3, "device": "group", "meta": { "v": 1 } },

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper::Method;
+use switchboard_deadline::Deadline;
 use tokio::time::sleep;
 
 use super::clock;
@@ -114,13 +115,17 @@ impl Session {
         self.client.apis().send(&call).await.map(drop)
     }
 
-    /// Renews the lease until the session is over.
-    async fn renew(&self, names: &Names) {
+    fn renewal(&self) -> ApiRequest {
         let path = format!("/v1/sessions/{}/renew", self.id);
         let body = json(&RenewBody::default()).expect("a body of ours has a JSON form");
         // A process that hangs leaves time to ask others.
         let within = self.renew_every * 3 / 2;
-        let call = ApiRequest { method: Method::PUT, path, body, within, is_repeatable: true, ..ApiRequest::default() };
+        ApiRequest { method: Method::PUT, path, body, within, is_repeatable: true, ..ApiRequest::default() }
+    }
+
+    /// Renews the lease until the session is over.
+    async fn renew(&self, names: &Names) {
+        let call = self.renewal();
         let mut pause = self.renew_every;
         loop {
             sleep(jittered(pause)).await;
@@ -146,9 +151,7 @@ impl Session {
     async fn change_names(&self, names: &Arc<Names>) {
         for seq in 1.. {
             let operations = names.next_batch().await;
-            let ops = operations.iter().map(Operation::body).collect();
-            let body = json(&Batch { seq, ops }).expect("operations have a JSON form");
-            match self.send(body).await {
+            match self.send_in_time(seq, &operations).await {
                 Ok(BatchAnswer { revision, results }) => {
                     let finished = operations.into_iter().zip(results);
                     finished.for_each(|(operation, result)| operation.finish(revision, result));
@@ -161,6 +164,35 @@ impl Session {
                     return;
                 }
             }
+        }
+    }
+
+    /// Sends a batch, and changes it whenever one of its takeovers becomes late.
+    async fn send_in_time(&self, seq: u64, operations: &[Operation]) -> Result<BatchAnswer, ErrorBody> {
+        loop {
+            let time_left = operations.iter().filter_map(Operation::takeover_time_left).min();
+            let ops = operations.iter().map(Operation::body).collect();
+            let body = json(&Batch { seq, ops }).expect("operations have a JSON form");
+            let Some(time_left) = time_left else { return self.send(body).await };
+
+            let takeover = async {
+                // A request can't be recalled from a network that holds it up.
+                self.await_answer().await;
+                self.send(body).await
+            };
+            if let Ok(result) = Deadline::after(time_left).limit(takeover).await {
+                return result;
+            }
+        }
+    }
+
+    /// Waits until the cluster has answered a request. The next renewal repeats that answer.
+    async fn await_answer(&self) {
+        let call = self.renewal();
+        while let Err(error) = self.client.ask::<RenewAnswer>(&call).await
+            && !matches!(error, Error::Refused { .. })
+        {
+            sleep(jittered(PAUSE.0)).await;
         }
     }
 

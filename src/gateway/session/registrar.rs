@@ -14,7 +14,7 @@
 //! *Ownership.* If another connection owns the user or device, a registration waits. Its grant
 //! arrives by the watch, possibly before the answer, see [`super::directory_events`]. After a gap
 //! in the watch the registrar repeats the registration, which changes nothing and gets the present
-//! state.
+//! state. A registration that has waited long displaces nobody, see [`takeovers`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -42,6 +42,7 @@ use crate::connection::reply::SubscriptionError;
 use crate::session::subscription::UnconfirmedSubscription;
 use crate::settings::RegistrarLimits;
 use crate::table::ConnectionTable;
+use takeovers::Takeovers;
 use topics::TopicJoins;
 
 /// First and longest pause before batches are sent again. An election takes a few of the longest.
@@ -49,6 +50,9 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(5), Duration::from_mi
 
 /// Bytes that are counted for each operation besides its texts.
 const OP_BYTES: usize = 32;
+
+/// Number under which a probe is asked. No batch has it.
+const PROBE: u64 = 0;
 
 /// Request to the registrar.
 #[derive(Debug)]
@@ -97,6 +101,7 @@ pub(crate) struct Registrar<A> {
     again: VecDeque<Arc<Handle>>,
     unregisters: VecDeque<Unregistration>,
     joins: TopicJoins,
+    takeovers: Takeovers,
     waiting_since: Option<Instant>,
     under_way: VecDeque<SentBatch>,
     asked: FuturesUnordered<BoxFuture<'static, (u64, Result<Answer, Failure>)>>,
@@ -157,6 +162,7 @@ impl<A: DirectoryClient> Registrar<A> {
             again: VecDeque::new(),
             unregisters: VecDeque::new(),
             joins: TopicJoins::default(),
+            takeovers: Takeovers::default(),
             waiting_since: None,
             under_way: VecDeque::new(),
             asked: FuturesUnordered::new(),
@@ -173,6 +179,7 @@ impl<A: DirectoryClient> Registrar<A> {
         loop {
             self.give_up_late();
             self.send_what_is_due().await;
+            self.probe();
             self.tell_idle();
             let wake_at = self.wake_at();
             tokio::select! {
@@ -220,7 +227,7 @@ impl<A: DirectoryClient> Registrar<A> {
         if handle.is_ending() {
             return;
         }
-        if self.registers.len() >= self.limits.queue_max {
+        if self.registers.len() + self.takeovers.held.len() >= self.limits.queue_max {
             handle.close(CloseCode::Overloaded);
             return;
         }
@@ -230,18 +237,47 @@ impl<A: DirectoryClient> Registrar<A> {
             handle.close(CloseCode::Drain);
             return;
         }
+
+        let is_takeover = self.takes_over(&handle);
+        if is_takeover {
+            self.takeovers.note_arrival(self.last_serial);
+        }
+
         // Without a session it waits in the table for the next one.
-        if let Some(epoch) = self.epoch {
-            handle.set_registering(epoch);
+        let Some(epoch) = self.epoch else { return };
+        handle.set_registering(epoch);
+        if is_takeover || !self.takeovers.held.is_empty() {
+            self.takeovers.held.insert(self.last_serial, handle);
+        } else {
             self.registers.insert(self.last_serial, handle);
         }
+    }
+
+    fn takes_over(&self, handle: &Handle) -> bool {
+        matches!(handle.policy(self.policy), Policy::NewestWins { .. })
+    }
+
+    /// Removes a registration that no batch has taken yet.
+    fn take_unsent(&mut self, serial: Serial) -> Option<Arc<Handle>> {
+        self.registers.remove(&serial).or_else(|| self.takeovers.held.remove(&serial))
+    }
+
+    /// Asks for the answer that held registrations need. A read takes no entry in the log.
+    fn probe(&mut self) {
+        if self.takeovers.held.is_empty() || self.takeovers.is_probing || self.again_at.is_some() {
+            return;
+        }
+
+        self.takeovers.is_probing = true;
+        let ask = self.ask.clone();
+        self.asked.push(Box::pin(async move { (PROBE, ask.ask_once(DirectoryRequest::Find(Vec::new())).await) }));
     }
 
     fn unregister(&mut self, handle: &Arc<Handle>, reason: Reason, done: oneshot::Sender<()>) {
         self.table.leave_topics(handle.serial());
         self.take_emptied();
         let was_there = self.table.leave(handle);
-        let was_sent = self.registers.remove(&handle.serial()).is_none();
+        let was_sent = self.take_unsent(handle.serial()).is_none();
         if was_there && was_sent && self.epoch.is_some() {
             self.unregisters.push_back(Unregistration { serial: handle.serial(), reason, done: Some(done) });
         }
@@ -254,7 +290,7 @@ impl<A: DirectoryClient> Registrar<A> {
         }
         self.table.set_successor(serial, alias);
         let Some(epoch) = self.epoch else { return };
-        match self.registers.remove(&serial) {
+        match self.take_unsent(serial) {
             Some(_) => grant_unlisted(former, epoch),
             None => self.unregisters.push_back(Unregistration { serial, reason: Reason::Closed, done: Some(done) }),
         }
@@ -325,7 +361,9 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     /// Polls the request once right away, so that batches leave in the order of these calls.
-    async fn launch(&mut self, batch: Batch) {
+    async fn launch(&mut self, mut batch: Batch) {
+        self.takeovers.disarm_late(&mut batch);
+
         let ask = self.ask.clone();
         let seq = batch.seq.unwrap_or_default();
         let mut asked: BoxFuture<'static, _> =
@@ -348,7 +386,13 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     fn answered(&mut self, seq: u64, result: Result<Answer, Failure>) {
+        if result.is_ok() && !self.takeovers.held.is_empty() {
+            self.registers.extend(std::mem::take(&mut self.takeovers.held));
+            self.note_wait();
+        }
+
         match result {
+            Ok(_) if seq == PROBE => self.takeovers.is_probing = false,
             Ok(Answer::Batch(Ok(done))) => {
                 self.failures = 0;
                 if let Some(sent) = self.under_way.iter_mut().find(|sent| sent.seq() == seq) {
@@ -367,7 +411,7 @@ impl<A: DirectoryClient> Registrar<A> {
             Ok(Answer::Batch(Err(BatchRefused::TooOld { .. }))) => {
                 self.fenced("the directory no longer holds the outcome of a batch");
             }
-            Err(Failure::Refused { why }) => self.drop_refused(seq, &why),
+            Err(Failure::Refused { why }) if seq != PROBE => self.drop_refused(seq, &why),
             Ok(_) | Err(_) => self.resend_later(),
         }
     }
@@ -391,6 +435,11 @@ impl<A: DirectoryClient> Registrar<A> {
                     handle.set_pending(batch.epoch);
                     continue;
                 }
+                // Only a late takeover meets an owner. Its socket may have been the newest.
+                OpOutcome::Refused(OpRefused::Conflict { .. }) if self.takes_over(handle) => {
+                    let why = "the registration was late, and another connection holds the place; reconnect";
+                    CloseReason::because(CloseCode::Overloaded, why.to_owned())
+                }
                 OpOutcome::Refused(refused) => refusal(handle, refused),
                 other => unexpected_outcome(handle, other),
             };
@@ -406,6 +455,7 @@ impl<A: DirectoryClient> Registrar<A> {
     /// Schedules all unanswered batches to be sent again after a pause.
     fn resend_later(&mut self) {
         self.asked.clear();
+        self.takeovers.is_probing = false;
         let pause = PAUSE.0.saturating_mul(1 << self.failures.min(10)).min(PAUSE.1);
         self.failures += 1;
         self.again_at = Some(Instant::now() + random::jittered(pause, 0.5));
@@ -446,6 +496,8 @@ impl<A: DirectoryClient> Registrar<A> {
         self.asked.clear();
         self.under_way.clear();
         self.registers.clear();
+        self.takeovers.held.clear();
+        self.takeovers.is_probing = false;
         self.again.clear();
         self.unregisters.clear();
         self.joins.forget();
@@ -484,7 +536,8 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     fn tell_idle(&mut self) {
-        if self.epoch.is_none() || (self.queued() == 0 && self.under_way.is_empty()) {
+        let is_done = self.queued() == 0 && self.takeovers.held.is_empty() && self.under_way.is_empty();
+        if self.epoch.is_none() || is_done {
             for tell in self.idle.drain(..) {
                 let _ = tell.send(());
             }
@@ -523,6 +576,7 @@ fn unexpected_outcome(handle: &Handle, outcome: &dyn std::fmt::Debug) -> CloseRe
     CloseCode::Overloaded.into()
 }
 
+mod takeovers;
 #[cfg(test)]
 mod tests;
 mod topics;

@@ -1,7 +1,7 @@
 //! Registrar against an in-memory directory. Whatever gets lost on the way, in the end the
 //! directory has exactly the connections with open sockets, and each of them knows its grant.
 
-use switchboard_directory::{Handover, Per};
+use switchboard_directory::{Command, Handover, Per};
 
 use super::*;
 use crate::connection::handle::{ClientInfo, ConnectionContext};
@@ -205,6 +205,58 @@ async fn in_the_end_every_user_has_one_socket_that_knows_its_grant_whoever_wins(
         come_and_go(seed, Policy::NewestWins { per, handover: Handover::Wait }).await;
         come_and_go(seed, Policy::NewestWins { per, handover: Handover::Immediate }).await;
         come_and_go(seed, Policy::OldestWins { per }).await;
+    }
+}
+
+/// Course of a partition between a gateway and the directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Partition {
+    /// The requests arrive after its end.
+    Delays,
+    /// It begins with the batch of the registration, which is lost.
+    LosesBatch,
+    EndsSession,
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_socket_leaves_the_place_to_the_one_that_was_granted_meanwhile() {
+    for handover in [Handover::Wait, Handover::Immediate] {
+        for partition in [Partition::Delays, Partition::LosesBatch, Partition::EndsSession] {
+            let policy = Policy::NewestWins { per: Per::User, handover };
+            let mut bench = Bench::start_with(1, policy);
+            let epoch = bench.open_session();
+            bench.idle().await;
+
+            bench.world.cut_off_after(u32::from(partition == Partition::LosesBatch));
+            let abandoned = bench.register("charger").await;
+            let lonely = bench.register("meter").await;
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            let elsewhere = bench.world.open_session_of("gw-2", 1);
+            bench.world.register_elsewhere(elsewhere, 1, "charger", policy);
+
+            let delayed = bench.world.reconnect();
+            match partition {
+                Partition::Delays => {
+                    for batch in delayed {
+                        bench.world.apply(Command::Batch(batch));
+                    }
+                }
+                Partition::LosesBatch => assert!(!delayed.is_empty()),
+                Partition::EndsSession => {
+                    bench.world.end_session(epoch);
+                    bench.open_session();
+                }
+            }
+            bench.idle().await;
+
+            let code = abandoned.close_reason().map(|reason| reason.number());
+            assert_eq!(code, Some(CloseCode::Overloaded.code()), "{handover:?}, {partition:?}");
+            assert!(lonely.grant().is_some(), "{handover:?}, {partition:?}");
+
+            let again = bench.register("charger").await;
+            bench.idle().await;
+            assert!(!again.is_ending(), "a client that reconnects is the newest");
+        }
     }
 }
 
