@@ -13,7 +13,6 @@ use switchboard_wire::delivery::{
     BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryResult, Message, Payload, Publisher, Receipt,
     Recipients,
 };
-use switchboard_wire::http::{DeliverAnswer, DeliverResult};
 use switchboard_wire::peer::{Ack, MissedPushes, ReplyError, TargetStatus};
 use switchboard_wire::tagged::is_default;
 
@@ -150,6 +149,30 @@ struct BroadcastAnswer {
     reply_errors: u64,
 }
 
+/// Answer to a push to connections.
+#[derive(Deserialize)]
+struct PushAnswer<'a> {
+    #[serde(borrow)]
+    results: Vec<ConnectionResult<'a>>,
+}
+
+/// Result for one connection. Its reply stays text: a parser would refuse deep nesting or a large
+/// number of one client, and with it the results of all.
+#[derive(Deserialize)]
+struct ConnectionResult<'a> {
+    connection: String,
+    status: TargetStatus,
+    #[serde(default, borrow, deserialize_with = "also_null")]
+    reply: Option<&'a RawValue>,
+    #[serde(borrow)]
+    reply_error: Option<&'a RawValue>,
+}
+
+/// Value of a field that is present, even if it is `null`.
+fn also_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
+    <&RawValue>::deserialize(from).map(Some)
+}
+
 /// Reads the answer to a [`PushBody`]. A connection without a result counts as gone.
 pub(crate) fn result_of(delivery: &Delivery, answer: &[u8]) -> serde_json::Result<DeliveryResult> {
     if delivery.is_broadcast() {
@@ -159,7 +182,7 @@ pub(crate) fn result_of(delivery: &Delivery, answer: &[u8]) -> serde_json::Resul
         let (failed, reply_errors) = (failed + written - delivered, reply_errors.min(acked).min(delivered));
         return Ok(BroadcastTotals { delivered, failed, excepted, reply_errors, ..BroadcastTotals::default() }.into());
     }
-    let DeliverAnswer { results } = serde_json::from_slice(answer)?;
+    let PushAnswer { results } = serde_json::from_slice(answer)?;
     let results: HashMap<ConnectionId, _> =
         results.iter().filter_map(|result| Some((result.connection.parse().ok()?, result))).collect();
     let receipt = |id: &ConnectionId| match results.get(id) {
@@ -170,14 +193,13 @@ pub(crate) fn result_of(delivery: &Delivery, answer: &[u8]) -> serde_json::Resul
 }
 
 /// Reply in the result for one connection, or the reason why an acknowledgement lacks it.
-fn reply_of(result: &DeliverResult) -> Option<ClientReply> {
-    let reply = result.more.get("reply");
-    let error = result.more.get("reply_error").filter(|error| !error.is_null() && result.status == TargetStatus::Acked);
-    match error {
-        Some(error) if reply.is_none_or(serde_json::Value::is_null) => {
-            Some(Err(ReplyError::deserialize(error).unwrap_or(ReplyError::Missing)))
+fn reply_of(result: &ConnectionResult<'_>) -> Option<ClientReply> {
+    let reply = result.reply.map(RawValue::get);
+    match result.reply_error.filter(|_| result.status == TargetStatus::Acked) {
+        Some(error) if reply.is_none_or(|reply| reply == "null") => {
+            Some(Err(serde_json::from_str(error.get()).unwrap_or(ReplyError::Missing)))
         }
-        _ => reply.map(|reply| Ok(Arc::from(reply.to_string()))),
+        _ => reply.map(|reply| Ok(Arc::from(reply))),
     }
 }
 

@@ -149,3 +149,24 @@ async fn a_process_gets_messages_of_its_own_cancellations_and_releases() {
     cluster.user(&cluster.gateway("gw-1").api(), "ann").await;
     assert_eq!(stream.sync(json!({})).await["draining"], true);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_reply_beyond_the_limits_of_a_parser_spoils_no_result_of_its_process() {
+    let cluster = Cluster::start(1, 1).await;
+    let mut stream = Stream::start(&cluster, "gw-1", "a").await;
+    stream.register(&["ann", "bob"], &[]).await;
+
+    for reply in [format!("{}{}", "[".repeat(2000), "]".repeat(2000)), "1e400".to_owned(), r#""\ud800""#.to_owned()] {
+        let body = json!({ "users": ["ann", "bob"], "data": 1, "ack": "client", "timeout_ms": LONG_MS });
+        let push = cluster.begin(&cluster.gateway("gw-1").api(), "/v1/users:push", body);
+        let frame = stream.frame("deliver").await;
+
+        let acked = |index: usize, reply: &str| {
+            let connection = &frame["body"]["connections"][index];
+            format!(r#"{{"connection":{connection},"status":"acked","reply":{reply}}}"#)
+        };
+        let results = format!(r#"{{"results":[{},{}]}}"#, acked(0, &reply), acked(1, "1"));
+        stream.send(Message::text(format!(r#"{{"type":"result","re":{},"body":{results}}}"#, frame["seq"]))).await;
+        assert_eq!(push.body().await["outcomes"], json!({ "delivered": 2 }));
+    }
+}
