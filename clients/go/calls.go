@@ -170,9 +170,14 @@ func answeredCall(body []byte) (CallResult, error) {
 	var answer struct {
 		CallResult
 		Error *HandlerError `json:"error"`
+		// ReplyError comes from readable.
+		ReplyError string `json:"reply_error"`
 	}
 	if json.Unmarshal(body, &answer) != nil || answer.Granted == 0 {
 		return CallResult{Outcome: OutcomeUnknown, Reason: "no_response"}, errForeign(true)
+	}
+	if answer.ReplyError != "" {
+		answer.Error = &HandlerError{Code: answer.ReplyError, Message: unreadable}
 	}
 	if answer.Error != nil {
 		answer.Outcome = OutcomeError

@@ -14,9 +14,11 @@ const defaultWriteTimeout = 1900 * time.Millisecond
 type delivery struct {
 	ID string `json:"id"`
 	Message
-	Ack       Ack   `json:"ack"`
-	TimeoutMs int64 `json:"timeout_ms"`
-	RatePerS  int64 `json:"rate_per_s"`
+	// DataError comes from readable.
+	DataError string `json:"data_error"`
+	Ack       Ack    `json:"ack"`
+	TimeoutMs int64  `json:"timeout_ms"`
+	RatePerS  int64  `json:"rate_per_s"`
 
 	Connections []string `json:"connections"`
 	Topics      []string `json:"topics"`
@@ -92,6 +94,10 @@ func (d *delivery) timeout() time.Duration {
 }
 
 func (d *delivery) start(r *Registry, from origin) {
+	if d.DataError != "" {
+		r.logUnreadable()
+	}
+
 	switch {
 	case d.Call != nil:
 		r.takeCall(d.Call, d.Trace, from)
@@ -205,7 +211,7 @@ func (r *Registry) takeMessage(d *delivery) writeCounts {
 	listener, key := r.settings.OnMessage, writeKey{id: d.ID}
 	if earlier := r.recent.byKey[key]; earlier != nil && earlier.fingerprint == d.fingerprint {
 		return writeCounts{Delivered: 1}
-	} else if earlier != nil || listener == nil {
+	} else if earlier != nil || listener == nil || d.DataError != "" {
 		return writeCounts{Failed: 1}
 	}
 	if !r.enqueue(&r.messages, processMessage{func() { listener(d.Message) }, d.size()}) {

@@ -35,6 +35,10 @@ func marshal(value any) (json.RawMessage, error) {
 	if !utf8.Valid(text.Bytes()) {
 		return nil, errors.New("the JSON is not UTF-8")
 	}
+	// The encoder takes any depth from a value, but not from the json.RawMessage that it becomes.
+	if text.Len() > 2*jsonDepthMax && !json.Valid(text.Bytes()) {
+		return nil, errors.New(unreadable)
+	}
 	return bytes.TrimSuffix(text.Bytes(), []byte("\n")), nil
 }
 

@@ -115,5 +115,5 @@ func (e *endpoint) roundTrip(ctx context.Context, r request) (*http.Response, []
 	}
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
-	return response, body, err
+	return response, readable(body), err
 }

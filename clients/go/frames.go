@@ -3,7 +3,6 @@
 package switchboard
 
 import (
-	"bytes"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -50,10 +49,7 @@ func parseFrame(messageType int, message []byte) (frame incoming, err error) {
 		message, frame.payload = message[4:end], message[end:]
 	}
 	if err = json.Unmarshal(message, &frame); err != nil {
-		// Go reads at most 10,000 levels of JSON. A payload with more must fail only its own frame.
-		if head, _, hasBody := bytes.Cut(message, []byte(`,"body":`)); hasBody {
-			err = json.Unmarshal(append(head[:len(head):len(head)], '}'), &frame)
-		}
+		err = json.Unmarshal(readable(message), &frame)
 	}
 	return frame, err
 }

@@ -29,6 +29,8 @@ type callRequest struct {
 	Event      string          `json:"event"`
 	Data       json.RawMessage `json:"data"`
 	TimeoutMs  int64           `json:"timeout_ms"`
+	// DataError comes from readable.
+	DataError string `json:"data_error"`
 }
 
 type callAnswer struct {
@@ -136,6 +138,13 @@ func (r *Registry) takeCall(request *callRequest, trace Trace, from origin) {
 		from.answer(callResult{callAnswer{Status: refusal}})
 		return
 	}
+	if request.DataError != "" {
+		r.logUnreadable()
+		failure := &HandlerError{Code: request.DataError, Message: unreadable}
+		from.answer(callResult{callAnswer{Status: statusAnswered, Error: failure}})
+		return
+	}
+
 	c := &openCall{id: request.ID, bytes: len(request.Data), registration: g, from: from}
 	c.public = &IncomingCall{
 		ID: request.ID, Event: request.Event, Data: request.Data, Timeout: fromMillis(request.TimeoutMs),

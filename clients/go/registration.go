@@ -76,6 +76,7 @@ type Registration struct {
 	user     string
 	// options has its Meta as a json.RawMessage, or none.
 	options RegisterOptions
+	arrived time.Time
 	ctx     context.Context
 	cancel  context.CancelFunc
 
@@ -95,7 +96,7 @@ type Registration struct {
 	memberships map[string]*membership
 	calls       map[string]*openCall
 	waiters     map[*waiter]struct{}
-	// awaitsLease says that a queued write was fenced, and that the client does not know yet.
+	// awaitsLease says that a write was fenced, and that the client does not know yet.
 	awaitsLease bool
 }
 
@@ -122,6 +123,7 @@ func (r *Registry) Register(user string, client Client, options RegisterOptions)
 	r.start()
 	r.lastSerial++
 	g := &Registration{registry: r, client: client, serial: r.lastSerial, user: user, options: options}
+	g.arrived = time.Now()
 	g.ctx, g.cancel = context.WithCancel(context.Background())
 	r.registrations[g.serial] = g
 	g.unsent = r.session.unsent.PushBack(g)
@@ -355,14 +357,15 @@ func (g *Registration) tellMissed() {
 	g.enqueue(missedNotice{g})
 }
 
-// tellMissedWithLease tells the client when it may be served again.
+// tellMissedWithLease tells the client of a fenced write when it may be served again. A socket
+// without a grant gets the notice with that grant.
 func (g *Registration) tellMissedWithLease() {
-	if g.awaitsLease {
+	if g.awaitsLease || !g.granted {
 		return
 	}
 	g.awaitsLease = true
 	g.await(func() bool {
-		if g.awaitsLease = g.obstacle() == statusFenced; !g.awaitsLease {
+		if g.awaitsLease = g.granted && g.obstacle() == statusFenced; !g.awaitsLease && g.granted {
 			g.tellMissed()
 		}
 		return !g.awaitsLease

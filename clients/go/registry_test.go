@@ -226,6 +226,22 @@ func TestJSONTooDeepForGoFailsOnlyItsOwnPush(t *testing.T) {
 	s.gets(c, "flat")
 }
 
+func TestAValueThatWrapsTheDeepestJSONIsRefusedWithoutAPanic(t *testing.T) {
+	s := begin(t)
+	deepest := json.RawMessage(strings.Repeat("[", jsonDepthMax) + strings.Repeat("]", jsonDepthMax))
+	_, err := s.service.Push(s.ctx, ToUser("nobody"), Push{Data: map[string]any{"said": deepest}})
+	s.fails(err, CodeBadRequest, "levels")
+}
+
+func TestAReplyTooDeepForGoSpoilsNoOtherReceipt(t *testing.T) {
+	s := begin(t)
+	deep := strings.Repeat(`{"reply":`, jsonDepthMax) + `"\"}"` + strings.Repeat("}", jsonDepthMax)
+	body := `{"outcome":"delivered","results":[{"reply":` + deep + `,"status":"acked"},{"reply":{"data":1}}]}`
+	result, err := attempts{}.answered(readable([]byte(body)))
+	s.ok(err)
+	s.equal(result.Results, []Receipt{{Status: "acked", ReplyError: "invalid"}, {Reply: json.RawMessage(`{"data":1}`)}})
+}
+
 func TestCloseSendsItsPushesAndLeavesNothingBehind(t *testing.T) {
 	s := alone(t)
 	on := s.server(RegistrySettings{})

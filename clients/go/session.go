@@ -29,8 +29,10 @@ const (
 type sessionState struct {
 	id         string
 	serveUntil time.Time
-	revision   uint64
-	draining   bool
+	// answered is the time of the latest response.
+	answered time.Time
+	revision uint64
+	draining bool
 	// unsent has the changes that no batch has taken yet: *Registration, *topic and departure.
 	unsent list.List
 	// taken has the operations without results. Its first batchSize are the batch number seq.
@@ -52,6 +54,8 @@ type sessionState struct {
 
 // departure is the serial of a socket to unregister.
 type departure uint64
+
+func (d departure) operation() operation { return operation{Op: "unregister", Serial: uint64(d)} }
 
 type operation struct {
 	Op     string `json:"op"`
@@ -159,7 +163,7 @@ func (r *Registry) nextRequest() (request syncRequest) {
 		s.batchSize = len(s.taken)
 	}
 	if s.batchSize > 0 {
-		request.Seq, request.Ops = s.seq, s.taken[:s.batchSize]
+		request.Seq, request.Ops = s.seq, withoutLateTakeovers(s.taken[:s.batchSize])
 	}
 	// The order of a map varies, so each of many waiting registrations gets its turn.
 	for g := range s.pending {
@@ -172,13 +176,26 @@ func (r *Registry) nextRequest() (request syncRequest) {
 
 func (r *Registry) takeUnsent() (operations []operation) {
 	unsent, metaBytes := &r.session.unsent, 0
+	var byUser rivals
+
 	for unsent.Len() > 0 && len(operations) < batchMax && metaBytes < batchMetaBytesMax {
+		if g, isSocket := unsent.Front().Value.(*Registration); isSocket && g.awaitsAnswer() {
+			break
+		}
+
 		switch change := unsent.Remove(unsent.Front()).(type) {
 		case *topic:
 			operations = append(operations, change.take(r))
 		case departure:
-			operations = append(operations, operation{Op: "unregister", Serial: uint64(change)})
+			operations = append(operations, change.operation())
 		case *Registration:
+			if change.isLateTakeover() {
+				if byUser == nil {
+					byUser = r.rivals()
+				}
+				operations = append(operations, byUser.supersede(change)...)
+			}
+
 			meta, _ := change.options.Meta.(json.RawMessage)
 			change.unsent, metaBytes = nil, metaBytes+len(meta)
 			operations = append(operations, operation{
@@ -224,6 +241,7 @@ func (r *Registry) syncAnswered(open *openSync, raw response) {
 // renew applies the part that the responses to attach and sync have in common.
 func (r *Registry) renew(sent time.Time, answer syncResponse) {
 	s := &r.session
+	s.answered = time.Now()
 	s.serveUntil, s.revision = sent.Add(fromMillis(answer.ServeMs)), answer.Revision
 	if answer.Draining && !s.draining && r.settings.OnDrain != nil {
 		r.spawn(r.settings.OnDrain)
@@ -322,7 +340,8 @@ func (g *Registration) settle(result operationResult, missed map[*Registration]s
 		code := closeSuperseded
 		if result.Error.Code == "connection_limit" {
 			code = closeConnectionLimit
-		} else if result.Error.Temporary {
+		} else if result.Error.Temporary || (result.Error.Code == "conflict" && g.isTakeover()) {
+			// A late takeover may have been the newest socket.
 			code = closeTryAgain
 		}
 		g.owner = result.Error.Owner

@@ -103,9 +103,13 @@ func (r *Registry) writeAll(d *delivery, targets []target, done func([]receipt))
 // writeOnce returns a write without a result yet, or else the receipt.
 func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 	g := to.registration
-	if obstacle := g.obstacle(); obstacle != "" {
+	if obstacle := g.refuseWrite(); obstacle != "" {
 		return nil, receipt{Status: obstacle}
 	}
+	if d.DataError != "" {
+		return nil, receipt{Status: statusRefused}
+	}
+
 	key := writeKey{d.ID, g.serial}
 	switch earlier := r.recent.byKey[key]; {
 	case earlier == nil:
@@ -127,6 +131,15 @@ func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 		r.recent.remember(w)
 	}
 	return w, receipt{}
+}
+
+// refuseWrite is obstacle for a push, whose loss the client has to learn of.
+func (g *Registration) refuseWrite() status {
+	obstacle := g.obstacle()
+	if obstacle == statusFenced {
+		g.tellMissedWithLease()
+	}
+	return obstacle
 }
 
 func (t *tally) note(index int, result receipt) {
@@ -151,13 +164,10 @@ func (w *write) size() int { return w.bytes }
 // begin checks the lease once more, because the write may have waited in the queue.
 func (w *write) begin() bool {
 	g := w.registration
-	if obstacle := g.obstacle(); obstacle != "" {
+	if obstacle := g.refuseWrite(); obstacle != "" {
 		g.registry.recent.forget(w)
 		w.settle(receipt{Status: obstacle})
 		w.release()
-		if obstacle == statusFenced {
-			g.tellMissedWithLease()
-		}
 		return false
 	}
 	if !w.ackDeadline.IsZero() {

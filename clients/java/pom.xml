@@ -25,8 +25,8 @@
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <maven.compiler.release>17</maven.compiler.release>
-    <!-- The oldest version that works, and the one of Debian 12. -->
-    <jackson.version>2.14.0</jackson.version>
+    <!-- Any version from 2.14 on works. The offline builds use that of Debian 12. -->
+    <jackson.version>2.21.9</jackson.version>
   </properties>
 
   <dependencies>

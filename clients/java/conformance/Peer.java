@@ -1,3 +1,4 @@
+import com.fasterxml.jackson.core.json.JsonWriteFeature;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -151,13 +152,22 @@ final class Peer implements Client.WithCalls {
 
     private static void describe(CallResult result, ObjectNode done) {
         if (result instanceof CallResult.Reply reply) {
-            done.put("outcome", "reply").set("reply", reply.reply());
+            done.put("outcome", "reply").putRawValue("reply", new RawValue(textOf(reply.reply())));
         } else if (result instanceof CallResult.NotSent notSent) {
             done.put("outcome", "not_sent").put("reason", notSent.reason());
         } else if (result instanceof CallResult.Unknown unknown) {
             done.put("outcome", "unknown").put("reason", unknown.reason());
         } else {
             done.put("outcome", "error");
+        }
+    }
+
+    /** JSON in ASCII, because a lone surrogate has no form in UTF-8. */
+    private static String textOf(JsonNode value) {
+        try {
+            return JSON.writer().with(JsonWriteFeature.ESCAPE_NON_ASCII).writeValueAsString(value);
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
         }
     }
 
@@ -212,7 +222,8 @@ final class Peer implements Client.WithCalls {
     public CompletableFuture<?> answerCall(IncomingCall call) {
         CompletableFuture<JsonNode> answer = new CompletableFuture<>();
         calls.put(call.id(), answer);
-        write(frame("call").put("id", call.id()).put("event", call.event()).set("data", call.data()));
+        write(frame("call").put("id", call.id()).put("event", call.event())
+                .putRawValue("data", new RawValue(call.json())));
         call.aborted().thenRun(() -> {
             calls.remove(call.id());
             write(frame("cancel").put("id", call.id()));

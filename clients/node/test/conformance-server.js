@@ -114,7 +114,11 @@ async function serve(socket, query) {
     const command = JSON.parse(`${text}`);
     if (command.do === 'answer') return void answers.emit(`re:${command.re}`, command);
     const fields = await run(registration, command).catch((error) => ({ error: `${error}` }));
-    send(socket, { type: 'done', re: command.id, ...fields });
+    try {
+      send(socket, { type: 'done', re: command.id, ...fields });
+    } catch {
+      send(socket, { type: 'done', re: command.id, ...fields, reply: undefined });
+    }
   });
   if (!(await registry.mayServe(registration))) return;
   const connection = registration.connection ?? null;

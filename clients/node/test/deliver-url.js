@@ -4,8 +4,9 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { WebhookVerifier } from 'switchboard-service';
-import { LIMIT, PATIENCE_MS, connectClient, eventually, openRegistry, range } from './testbed.js';
+import { LIMIT, PATIENCE_MS, addClient, connectClient, eventually, openRegistry, openRelay, range } from './testbed.js';
 import { service, untilOutcome } from './testbed.js';
 
 const SECRET = 'a secret with at least thirty-two bytes';
@@ -66,6 +67,40 @@ test('requests are signed, and a batch is one request', LIMIT, async (t) => {
   await eventually(() => assert.deepEqual(cy.data(), range(20)));
   assert.equal(bodies.find(({ batch }) => batch)?.batch.length, 20);
   assert.equal((await fetch(deliverUrl, { method: 'POST', body: '{"id":"m-1","all":true,"data":1}' })).status, 401);
+});
+
+test('a registration that is late leaves the place to a newer socket', LIMIT, async (t) => {
+  const relay = await openRelay(t);
+  const [cutOff, other] = [await openServer(t, { apis: [relay.url] }), await openServer(t)];
+  await cutOff.registry.ready();
+  relay.refuses = true;
+  relay.cut();
+
+  /** @type {number[]} */
+  const codes = [];
+  const client = { close: (/** @type {number} */ code) => void codes.push(code) };
+  addClient(cutOff.registry, 'url-charger', { policy: 'newest_wins', client });
+  const newer = await connectClient(other.registry, 'url-charger', [], { policy: 'newest_wins', client });
+  // Only time makes a registration late.
+  await sleep(2500);
+  relay.refuses = false;
+
+  await eventually(() => assert.deepEqual(codes, [1013]));
+  assert.ok(await other.registry.mayServe(newer.registration));
+  await cutOff.registry.close();
+});
+
+test('a payload or a reply that is too deep for JSON.stringify fails no other push of its batch', LIMIT, async (t) => {
+  const { registry } = await openServer(t, { deliverBatches: true });
+  const deep = JSON.parse(`${'['.repeat(30_000)}${']'.repeat(30_000)}`);
+  const echo = await connectClient(registry, 'url-echo', [], { client: { ask: async ({ data }) => data } });
+  const { connection } = echo.registration;
+
+  const batch = [deep, 1].map((data, index) => ({ id: `m-k-${index}`, connections: [connection], data, ack: 'client' }));
+  assert.deepEqual(JSON.parse(JSON.stringify(await registry.deliver({ batch }))).batch, [
+    { results: [{ connection, status: 'acked', reply_error: 'invalid' }] },
+    { results: [{ connection, status: 'acked', reply: 1 }] },
+  ]);
 });
 
 test('a second session with the same URL logs a warning', LIMIT, async (t) => {

@@ -2,10 +2,11 @@
 
 import asyncio
 import json
-from contextlib import closing, suppress
+from contextlib import aclosing, closing, suppress
 from typing import Any
 
-from kit import PATIENT, ClusterTest, Recorder, eventually, unique
+import httpx
+from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, eventually, unique
 
 from switchboard_service import BatchItem, Registry, SwitchboardError
 
@@ -57,6 +58,60 @@ class DeliverUrl(ClusterTest):
         items: list[BatchItem] = [{"user": client.user, "data": n, "timeout": 30} for n in range(100)]
         self.assertEqual({result.outcome for result in await self.service.push_batch(items)}, {"delivered"})
         self.assertEqual((client.data, len(self.requests)), (list(range(100)), 1))
+
+    async def test_a_late_registration_leaves_the_place_to_a_newer_socket(self) -> None:
+        relay, abandoned, newer = await self.relay(), Recorder(), Recorder()
+        cut_off, other = await self.serve(apis=relay.url), await self.serve()
+        await self.connect(cut_off, Recorder())
+
+        relay.hold()
+        cut_off.register(newer.user, abandoned, policy="newest_wins")
+        registration = await self.connect(other, newer, policy="newest_wins")
+        # Only time makes a registration late.
+        await asyncio.sleep(2.5)
+        relay.resume()
+
+        await eventually(lambda: abandoned.closes or newer.closes)
+        self.assertEqual((abandoned.closes, newer.closes, await other.may_serve(registration)), ([1013], [], True))
+
+    async def test_a_paused_socket_learns_that_it_has_missed_a_broadcast(self) -> None:
+        relay, client, topic = await self.relay(), Recorder(), unique("room")
+        registry = await self.serve(apis=relay.url, lease=await self.shortest_lease())
+        await self.connect(registry, client, topic, policy="newest_wins")
+
+        async def is_fenced() -> bool:
+            return bool((await registry.deliver({"id": "m-1", "topic": topic, "data": 1}))["failed"])
+
+        # The renewals arrive, and their responses do not, so the session goes on.
+        relay.downward.clear()
+        await eventually(is_fenced)
+        relay.resume()
+        await eventually(lambda: client.misses)
+
+    async def test_a_payload_that_python_cannot_read_fails_no_other_push_of_its_batch(self) -> None:
+        registry, client = await self.serve(deliver_batches=True), Recorder()
+        await self.connect(registry, client)
+
+        payloads = [b"1", b"[" * 100_000 + b"]" * 100_000, b'{"a":"}","b":1e999}', b"9" * 5000, b"2"]
+        items = b",".join(b'{"id":"m-k-%d","data":%s,"all":true}' % item for item in enumerate(payloads))
+        answer = await registry.deliver(b'{"batch":[%s]}' % items)
+        self.assertEqual(([one["failed"] for one in answer["batch"]], client.data), ([0, 1, 1, 1, 0], [1, 2]))
+
+    async def test_metadata_that_python_cannot_read_spoils_no_lookup_and_no_watch(self) -> None:
+        prefix = unique("user")
+        odd, plain = f"{prefix}-odd", f"{prefix}-plain"
+        watch = await self.service.watch(prefix=prefix, types=["connection.opened"])
+
+        register = '{"op":"register","serial":%d,"user":"%s","meta":{"a":%s}}'
+        ops = [register % (1, odd, "[" * 2000 + "1e999" + "]" * 2000), register % (2, plain, "1")]
+        async with httpx.AsyncClient(base_url=APIS[0], timeout=PATIENCE, trust_env=False) as http:
+            session = (await http.post("/v1/sessions", json={"gateway": prefix, "lease_ms": 60_000})).json()["session"]
+            await http.post(f"/v1/sessions/{session}/batch", content=f'{{"ops":[{",".join(ops)}]}}')
+
+        users = await self.service.users([odd, plain])
+        self.assertEqual([users[name].connections[0].meta for name in (odd, plain)], [None, {"a": 1}])
+        async with aclosing(aiter(watch)) as events:
+            self.assertEqual([getattr(await anext(events), "user", None) for _ in range(2)], [odd, plain])
 
     async def test_two_registries_with_one_url_cause_a_warning(self) -> None:
         await self.connect(await self.serve(), Recorder())

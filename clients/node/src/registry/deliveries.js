@@ -42,6 +42,7 @@ const TIMEOUT_MS = 1900;
  * @typedef {object} Receipt
  * @property {'acked' | 'written' | 'gone' | 'fenced' | 'refused' | 'timeout'} status
  * @property {unknown} [reply]
+ * @property {'invalid'} [reply_error] in place of a reply without a JSON form
  */
 
 /**
@@ -122,7 +123,13 @@ function receiptOf(isWritten) {
  * @returns {Receipt}
  */
 function acknowledged(reply) {
-  return { status: 'acked', reply };
+  try {
+    // Such a reply would spoil the receipts of all other clients.
+    JSON.stringify(reply);
+    return { status: 'acked', reply };
+  } catch {
+    return { status: 'acked', reply_error: 'invalid' };
+  }
 }
 
 /**

@@ -79,9 +79,7 @@ export class Dispatcher {
     const ids = push.connections ?? [];
     const targets = ids.map((id) => this.#target(this.#session.find(id)));
     return andThen(this.#deliveries.write(push, messageOf(push), targets), (receipts) => ({
-      results: receipts.map(({ status, reply }, index) =>
-        status === 'acked' ? { connection: ids[index], status, reply } : { connection: ids[index], status },
-      ),
+      results: receipts.map((receipt, index) => ({ connection: ids[index], ...receipt })),
     }));
   }
 

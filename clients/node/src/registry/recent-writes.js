@@ -99,8 +99,21 @@ export class RecentWrites {
  */
 export function fingerprintOf({ event = '', data, data_b64 }) {
   const isText = typeof data === 'string';
-  const payload = data instanceof Buffer ? data.toString('latin1') : (data_b64 ?? (isText ? data : JSON.stringify(data)));
+  const payload = data instanceof Buffer ? data.toString('latin1') : (data_b64 ?? (isText ? data : textOf(data)));
   return mix(mix(Number(isText), event, 0x5bd1e995) ^ 1, payload ?? '', 0x5bd1e995) | 1;
+}
+
+/**
+ * `JSON.parse` takes any depth, and `JSON.stringify` a few thousand levels. Beyond that, the ID of
+ * the push alone stands for its data.
+ * @param {unknown} data
+ */
+function textOf(data) {
+  try {
+    return JSON.stringify(data);
+  } catch {
+    return '';
+  }
 }
 
 /**

@@ -52,6 +52,7 @@ export class Entry {
   since;
   /** @type {Owner | undefined} */
   owner;
+  arrivedAt = performance.now();
   granted = false;
   /** Whether the application may have confirmed the connection to its client. */
   served = false;

@@ -5,6 +5,7 @@
  * close. A failed request is sent again, so no change is lost, and none takes effect twice.
  */
 import { afterPatience } from './patience.js';
+import { Rivals, isLate, isTakeover } from './takeovers.js';
 import { Topics } from './topics.js';
 
 /**
@@ -26,13 +27,16 @@ const CHANGES_MAX = 500;
 /** Size at which a request takes no more sockets. A busy cluster must apply it within 1 s. */
 const SOCKETS_BYTES_MAX = 128 * 1024;
 
+/** Close codes: for a socket that may come back, for one that should not, and at the limit. */
+const CLOSE = { tryAgain: 1013, superseded: 4004, connectionLimit: 4105 };
+
 /** Maximum size of the reason in a close frame. */
 const REASON_BYTES_MAX = 123;
 
 /**
  * @typedef {{ code: string, message: string, temporary: boolean, owner?: Owner }} Failure
  * @typedef {{ granted?: number | null, pending?: true, error?: Failure }} Result
- * @typedef {{ op: 'register' | 'unregister', serial: number }} SocketOperation
+ * @typedef {{ op: 'register' | 'unregister', serial: number, policy?: string }} SocketOperation
  * @typedef {{ ops: (SocketOperation | TopicOperation)[], seq?: number, pending: number[] }} Batch
  * @typedef {{ connection: string, code: number, reason?: string }} Release
  * @typedef {{ session: string, serve_ms: number, renew_every_ms: number, results: Result[],
@@ -61,6 +65,8 @@ export class Session {
   #serveUntil = 0;
   #renewEveryMs = RETRY_MS;
   #seq = 0;
+  /** Time of the latest response. */
+  #answeredAt = -Infinity;
   /** @type {(() => void) | undefined} */
   #cancelOutage;
   /** Whether registrations wait for the joins of a new session, so that `missed` follows both. */
@@ -73,6 +79,8 @@ export class Session {
   #unsent = new Map();
   /** Operations that are repeated until they have results. @type {Batch['ops']} */
   #inFlight = [];
+  /** Takeovers among them, with their sockets. @type {Map<SocketOperation, Entry>} */
+  #takeovers = new Map();
   /** Sockets that get `missed` after the next response. @type {Set<Entry>} */
   #behind = new Set();
   /** @type {Map<Entry | undefined, ((value?: unknown) => void)[]>} */
@@ -235,6 +243,11 @@ export class Session {
       this.#inFlight = this.#takeUnsent();
       if (this.#inFlight.length > 0) this.#seq++;
     }
+
+    for (const [operation, entry] of this.#takeovers) {
+      if (isLate(entry)) operation.policy = 'oldest_wins';
+    }
+
     const ops = this.#inFlight;
     return { ops, seq: ops.length > 0 ? this.#seq : undefined, pending: [...this.#pending].slice(0, CHANGES_MAX) };
   }
@@ -246,6 +259,7 @@ export class Session {
    * @param {Batch} [batch] of the request; none for an `attach`
    */
   renew(answer, sentAt, batch) {
+    this.#answeredAt = performance.now();
     this.#serveUntil = sentAt + answer.serve_ms;
     this.#renewEveryMs = answer.renew_every_ms;
     this.revision = answer.revision;
@@ -290,16 +304,47 @@ export class Session {
   }
 
   #takeUnsent() {
+    this.#takeovers.clear();
     /** @type {Batch['ops']} */
     const operations = this.topics.take(CHANGES_MAX);
     this.#isRejoining &&= this.topics.hasUnsent;
     if (this.#isRejoining) return operations;
     const max = operations.length + CHANGES_MAX;
     let bytes = 0;
+    /** @type {Rivals | undefined} */
+    let rivals;
+
     for (const [serial, operation] of this.#unsent) {
+      const entry = this.sockets.get(serial);
+      if (entry && isTakeover(entry)) {
+        if (entry.arrivedAt > this.#answeredAt) break;
+        this.#takeovers.set(operation, entry);
+      }
       this.#unsent.delete(serial);
+
+      if (entry && isTakeover(entry) && isLate(entry)) {
+        rivals ??= new Rivals(this.sockets.values());
+        operations.push(...this.#supersede(rivals.olderThan(entry)));
+      }
+
       bytes += Buffer.byteLength(JSON.stringify(operation));
-      if (operations.push(operation) === max || bytes >= SOCKETS_BYTES_MAX) break;
+      if (operations.push(operation) >= max || bytes >= SOCKETS_BYTES_MAX) break;
+    }
+    return operations;
+  }
+
+  /**
+   * Closes sockets, and takes the operations that unregister them out of the queue.
+   * @param {Entry[]} entries
+   */
+  #supersede(entries) {
+    const operations = [];
+    for (const entry of entries) {
+      if (this.sockets.has(entry.serial)) this.#evict(entry, CLOSE.superseded, '');
+
+      const operation = this.#unsent.get(entry.serial);
+      this.#unsent.delete(entry.serial);
+      if (operation) operations.push(operation);
     }
     return operations;
   }
@@ -359,7 +404,7 @@ export class Session {
     if (!entry) return;
     if (error) {
       entry.owner = error.owner;
-      this.#evict(entry, closeCodeOf(error), error.code);
+      this.#evict(entry, closeCodeOf(entry, error), error.code);
     } else if (granted) {
       // Between two sessions, and before the first grant, no push was sent here.
       if (entry.served && !entry.granted) this.#behind.add(entry);
@@ -413,9 +458,11 @@ function registration({ serial, since, fields }) {
 
 /**
  * Close code of a refused socket. A user at the connection limit may come back, as at a gateway.
+ * So may a late takeover, which may have been the newest socket.
+ * @param {Entry} entry
  * @param {{ code: string, temporary?: boolean }} error
  */
-function closeCodeOf({ code, temporary }) {
-  if (code === 'connection_limit') return 4105;
-  return temporary ? 1013 : 4004;
+function closeCodeOf(entry, { code, temporary }) {
+  if (code === 'connection_limit') return CLOSE.connectionLimit;
+  return temporary || (code === 'conflict' && isTakeover(entry)) ? CLOSE.tryAgain : CLOSE.superseded;
 }

@@ -15,6 +15,7 @@ from ._encoding import Json, encode, listed, present, segment
 from ._errors import HandlerError, SwitchboardError
 from ._failover import DEADLINE, Call, Cluster, backoff
 from ._options import ConnectionCallOptions, UserCallOptions, check
+from ._reading import UNREADABLE
 from ._users import UserId, user_segment
 
 TIMEOUT, SECONDS_MAX = 30.0, 300.0
@@ -177,6 +178,8 @@ def _of_answer(answer: Any) -> CallResult:
         origin = {name: answer[name] for name in ("id", "connection", "gateway", "granted")}
         if error := answer.get("error"):
             return CallError(**origin, error=HandlerError(error["code"], error["message"], error.get("data")))
+        if code := answer.get("reply_error"):
+            return CallError(**origin, error=HandlerError(code, UNREADABLE))
         return CallReply(**origin, reply=answer.get("reply"))
     except (LookupError, TypeError):
         return CallUnknown("no_response", SwitchboardError("unknown", "a response that is not from Switchboard"))

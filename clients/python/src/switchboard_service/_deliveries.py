@@ -11,6 +11,7 @@ from typing import Any
 
 from ._clients import Message
 from ._encoding import Json
+from ._reading import UNREADABLE
 from ._registrations import Registration
 from ._session import Session
 from ._writes import Writes
@@ -56,6 +57,8 @@ class Deliveries:
             return {"call": {"status": "gone"}}
         if not self._session.serves(registration):
             return {"call": {"status": "fenced"}}
+        if code := call.get("data_error"):
+            return {"call": {"status": "answered", "error": {"code": code, "message": UNREADABLE}}}
         return {"call": await self._session.calls.pass_on(call, registration.serial, registration._client)}
 
     def _broadcast(self, push: Json) -> Answer:
@@ -87,7 +90,8 @@ class Deliveries:
             self._session.background.tell(registration._client, "missed")
 
     def _to_process(self, push: Json) -> Json:
-        is_taken = self._on_message is not None and self._writes.to_process(push, self._handle)
+        can_handle = self._on_message is not None and "data_error" not in push
+        is_taken = can_handle and self._writes.to_process(push, self._handle)
         return {"delivered": 1} if is_taken else {"delivered": 0, "failed": 1}
 
     async def _handle(self, message: Message) -> Json:

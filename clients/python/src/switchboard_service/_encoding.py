@@ -17,6 +17,9 @@ Json = dict[str, Any]
 Encoder = Callable[[Any], object]
 """Replacement of a value that JSON lacks. With a `TypeError` it leaves the value to the library."""
 
+ENVELOPE_DEPTH = 32
+"""Levels that a payload leaves for the objects around it, and for the stack of their reader."""
+
 T = TypeVar("T")
 
 
@@ -60,6 +63,22 @@ def encode(value: object, encoder: Encoder | None = None) -> bytes:
 def plain(value: object, encoder: Encoder | None) -> Any:
     """Copy of a value that has only the types of JSON."""
     return json.loads(encode(value, encoder))
+
+
+def plain_payload(value: object, encoder: Encoder | None) -> Any:
+    """The same for a value that enters a request or a result later, where it must not fail the
+    others. Raises `ValueError` unless the value leaves room for the levels around it."""
+    for _ in range(ENVELOPE_DEPTH):
+        value = [value]
+
+    try:
+        copy = plain(value, encoder)
+    except RecursionError as error:
+        raise ValueError("the value has too many levels") from error
+
+    for _ in range(ENVELOPE_DEPTH):
+        copy = copy[0]
+    return copy
 
 
 def _replacement(encoder: Encoder | None, value: Any) -> object:

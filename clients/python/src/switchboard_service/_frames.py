@@ -1,10 +1,10 @@
 """Frames of a session stream as WebSocket messages."""
 
 import base64
-import json
 from typing import NamedTuple
 
 from ._encoding import Json, encode
+from ._reading import read_json
 
 ENVELOPE_BYTES = 64
 """Upper bound of the size of a frame without its body and payload."""
@@ -31,19 +31,15 @@ def result(seq: int, body: Json, bytes_max: int) -> bytes:
     except (TypeError, ValueError, RecursionError):
         text = encode(_without_invalid_replies(body))
     if len(text) + ENVELOPE_BYTES > bytes_max:
-        text = encode(_without_replies(json.loads(text), f"the answer has {len(text)} bytes; at most {bytes_max}"))
+        text = encode(_without_replies(read_json(text), f"the answer has {len(text)} bytes; at most {bytes_max}"))
     return b'{"type":"result","re":%d,"body":%s}' % (seq, text if len(text) + ENVELOPE_BYTES <= bytes_max else b"{}")
 
 
 def parse(message: bytes, is_binary: bool) -> Json:
-    """Frame of a message, with a binary payload as bytes in `data`. A frame whose body Python
-    can't parse, as with very deep nesting, has `unreadable` in its place."""
+    """Frame of a message, with a binary payload as bytes in `data`."""
     end = 4 + int.from_bytes(message[:4]) if is_binary else len(message)
     text = message[4:end] if is_binary else message
-    try:
-        frame: Json = json.loads(text)
-    except (ValueError, RecursionError) as error:
-        return {**json.loads(text[: text.index(b',"body":')] + b"}"), "unreadable": str(error)}
+    frame: Json = read_json(text)
     if frame.get("type") == "deliver":
         encoded = frame["body"].pop("data_b64", None)
         if is_binary or encoded is not None:
@@ -60,6 +56,8 @@ def _without_invalid_replies(body: Json) -> Json:
             return _without_reply(receipt, "invalid")
         return receipt
 
+    if "call" in body:
+        return {"call": {"status": "answered", "error": {"code": "invalid", "message": "the answer has no JSON form"}}}
     return {"results": [checked(receipt) for receipt in body.get("results", [])]}
 
 

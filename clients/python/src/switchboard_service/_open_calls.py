@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from ._clients import Client
-from ._encoding import Encoder, Json, plain, present
+from ._encoding import Encoder, Json, plain_payload, present
 from ._errors import HandlerError
 from ._trouble import log
 
@@ -107,7 +107,7 @@ async def _answer(client: Any, call: IncomingCall, encoder: Encoder | None) -> J
 
 def _answered(answer: Json, encoder: Encoder | None) -> Json:
     try:
-        answer = plain(answer, encoder)
-    except (TypeError, ValueError, RecursionError) as error:
+        answer = plain_payload(answer, encoder)
+    except (TypeError, ValueError) as error:
         answer = {"error": {"code": "invalid", "message": f"the answer has no JSON form: {error}"}}
     return {"status": "answered", **answer}

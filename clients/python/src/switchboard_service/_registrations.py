@@ -1,11 +1,11 @@
 """Registered socket, and the check of its fields."""
 
 import asyncio
-import json
+import time
 from dataclasses import dataclass, field
 
 from ._clients import Client
-from ._encoding import Encoder, Json, encode, present
+from ._encoding import Encoder, Json, encode, plain_payload, present
 from ._users import user_name
 
 NAME_BYTES_MAX, META_BYTES_MAX = 255, 4096
@@ -39,6 +39,7 @@ class Registration:
     """ID in the directory. It is `None` until the grant, and changes with the session."""
     owner: Owner | None = None
     """After a refusal with `conflict`: the connection that has the place."""
+    _arrived: float = field(default_factory=time.monotonic, repr=False)
     _is_guest: bool = field(default=False, repr=False)
     """Whether it has no user. The directory knows only the topics of a guest."""
     _is_hidden: bool = field(default=False, repr=False)
@@ -68,10 +69,11 @@ def checked(fields: Json, encoder: Encoder | None = None) -> Json:
     names = {
         name: str(fields[name]).encode(errors="replace") for name in ("user", "device", "remote") if name in fields
     }
-    meta, most = encode(dict(fields.get("meta", {})), encoder), fields.get("max", 1)
+    meta = plain_payload(dict(fields.get("meta", {})), encoder)
+    most = fields.get("max", 1)
     validity = {name: len(text) <= NAME_BYTES_MAX for name, text in names.items()} | {
         "user": 0 < len(names.get("user", b"")) <= NAME_BYTES_MAX,
-        "meta": len(meta) <= META_BYTES_MAX,
+        "meta": len(encode(meta)) <= META_BYTES_MAX,
         "policy": fields.get("policy") in ("multi", "newest_wins", "oldest_wins"),
         "per": fields.get("per") in ("user", "device"),
         "max": type(most) is int and 0 < most < 1 << 32,
@@ -79,7 +81,7 @@ def checked(fields: Json, encoder: Encoder | None = None) -> Json:
     for name, is_valid in validity.items():
         if not is_valid:
             raise ValueError(f"{name}: invalid or too long")
-    return fields | {name: text.decode() for name, text in names.items()} | {"meta": json.loads(meta) or None}
+    return fields | {name: text.decode() for name, text in names.items()} | {"meta": meta or None}
 
 
 def _name_of(user: object) -> str:

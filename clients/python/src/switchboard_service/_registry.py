@@ -1,7 +1,6 @@
 """Registry of the users of a WebSocket server of your own: its methods, and its start."""
 
 import asyncio
-import json
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
@@ -17,6 +16,7 @@ from ._failover import ATTEMPT, Call, Cluster
 from ._options import ConnectionCallOptions, PushOptions, RegistryPushOptions, UserCallOptions, check
 from ._pools import Process, abandon, this_process
 from ._pushes import PushResult
+from ._reading import read_json
 from ._registrations import Registration, checked
 from ._runtime import Runtime, Settings
 from ._session import Session
@@ -229,7 +229,7 @@ class Registry:
         if self._has_stream:
             raise RuntimeError("the registry has no deliver_url")
         if not self._verifier:
-            request = json.loads(body) if isinstance(body, bytes) else body
+            request = read_json(body) if isinstance(body, bytes) else body
         elif isinstance(body, bytes) and headers is not None:
             request = self._verifier.verify(body, headers)
         else:

@@ -16,6 +16,7 @@ from ._encoding import Encoder, Json, decode, encode, present
 from ._errors import SwitchboardError, error_of
 from ._open_calls import OpenCalls
 from ._registrations import Owner, Registration
+from ._takeovers import Rivals, is_late, is_takeover
 from ._topics import Room, Topics
 from ._trouble import Trouble, log
 from ._waiting import GRACE, pause, running_loop
@@ -32,6 +33,9 @@ slow cluster has to apply a batch within 1 s."""
 
 REASON_BYTES_MAX = 123
 """Maximum size of a close reason."""
+
+TRY_AGAIN, SUPERSEDED, CONNECTION_LIMIT = 1013, 4004, 4105
+"""Close codes: for a socket that may come back, for one that should not, and at the limit."""
 
 
 class Session:
@@ -63,6 +67,10 @@ class Session:
         """Operations that no request has carried yet, by serial."""
         self._batch: list[Json] = []
         """Operations that are repeated until they have results."""
+        self._takeovers: list[tuple[Json, Registration]] = []
+        """Takeovers among them, with their sockets."""
+        self._answered = float("-inf")
+        """Time of the latest response."""
         self._seq = 0
         self._missed: set[Registration] = set()
         """Sockets that get `missed` as soon as pushes find them."""
@@ -140,6 +148,12 @@ class Session:
     def serves(self, registration: Registration) -> bool:
         return registration._fields["policy"] == "multi" or self.holds(registration)
 
+    def skip(self, registration: Registration) -> None:
+        """Notes that a push has passed a socket by for lack of a lease. A socket without a grant
+        gets its notice with that grant."""
+        if registration.connection and self.is_open(registration):
+            self._missed.add(registration)
+
     def find(self, connection: str) -> Registration | None:
         """Finds a socket by the ID of its connection: the number of the session, and the serial."""
         _, session, serial = connection.split("-")
@@ -201,6 +215,11 @@ class Session:
             self._batch = self.topics.take(CHANGES_MAX)
             self._batch += self._take_sockets(CHANGES_MAX - len(self._batch))
             self._seq += bool(self._batch)
+
+        for operation, registration in self._takeovers:
+            if is_late(registration):
+                operation["policy"] = "oldest_wins"
+
         pending = list(itertools.islice(self._pending, CHANGES_MAX))
         return present({"seq": self._seq if self._batch else None, "ops": self._batch, "pending": pending})
 
@@ -212,6 +231,7 @@ class Session:
     def renew(self, answer: Json, sent: float, request: Json | None = None) -> None:
         """Acts on the response to a `sync`, or without a `request` to an `attach`. The lease counts
         from `sent`. Raises the error of a batch that has no results."""
+        self._answered = time.monotonic()
         self._serve_until = sent + answer["serve_ms"] / 1000
         self._renew_every = answer["renew_every_ms"] / 1000
         self.revision = answer["revision"]
@@ -246,12 +266,33 @@ class Session:
             await pause(RETRY if self._pending else self._renew_every, unless=self._changed)
 
     def _take_sockets(self, most: int) -> list[Json]:
-        operations, size = [], 0
+        operations: list[Json] = []
+        size = 0
+        rivals: Rivals | None = None
+        self._takeovers = []
+
         with self._lock:
             for serial in list(itertools.islice(self._unsent, most)):
+                registration = self.sockets.get(serial)
+                if registration and is_takeover(registration):
+                    if registration._arrived > self._answered:
+                        break
+                    self._takeovers.append((self._unsent[serial], registration))
+                    if is_late(registration):
+                        rivals = rivals or Rivals(self.sockets.values())
+                        operations += self._supersede(rivals.older_than(registration))
+
                 operations.append(self._unsent.pop(serial))
                 if (size := size + len(encode(operations[-1]))) >= BATCH_BYTES:
                     break
+        return operations
+
+    def _supersede(self, registrations: list[Registration]) -> list[Json]:
+        """Closes sockets, and takes the operations that unregister them out of the queue."""
+        operations = []
+        for registration in filter(self.is_open, registrations):
+            self.evict(registration, SUPERSEDED, "")
+            operations.append(self._unsent.pop(registration.serial))
         return operations
 
     def _apply(self, answer: Json, pending: list[int]) -> None:
@@ -291,7 +332,7 @@ class Session:
             return
         if error := result.get("error"):
             registration.owner = decode(Owner, error["owner"]) if error.get("owner") else None
-            self.evict(registration, _close_code(error), error["code"])
+            self.evict(registration, _close_code(registration, error), error["code"])
         elif granted := result.get("granted"):
             # Between two sessions, and before the first grant, no push was sent here.
             if registration._served and not registration.connection:
@@ -338,8 +379,11 @@ class Session:
         self._progress = asyncio.Event()
 
 
-def _close_code(error: Json) -> int:
-    """Close code of a refused socket. A user at the connection limit may come back."""
+def _close_code(registration: Registration, error: Json) -> int:
+    """Close code of a refused socket. A user at the connection limit may come back. So may a late
+    takeover, which may have been the newest socket."""
     if error["code"] == "connection_limit":
-        return 4105
-    return 1013 if error["temporary"] else 4004
+        return CONNECTION_LIMIT
+
+    is_in_doubt = error["code"] == "conflict" and is_takeover(registration)
+    return TRY_AGAIN if error["temporary"] or is_in_doubt else SUPERSEDED

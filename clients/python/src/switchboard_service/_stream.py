@@ -169,7 +169,5 @@ class Stream:
 
 
 def _response(frame: Json) -> Response:
-    if "unreadable" in frame:
-        return SwitchboardError("unknown", f"the response can't be read: {frame['unreadable']}")
     body: Json = frame.get("body") or {}
     return body if frame["status"] < 300 else error_of(body, changes=True, status=frame["status"])

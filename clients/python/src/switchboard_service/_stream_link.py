@@ -260,12 +260,11 @@ class StreamLink:
         self.pushes.send()
 
     def _start(self, frame: Json) -> Answer | Json:
-        if "unreadable" in frame:
-            self._session.trouble.note("unreadable", f"Python can't read a push or a call: {frame['unreadable']}")
-            return known({"results": []})
         if frame.get("type") == "deliver":
             body, on_envelope = frame["body"], self._deliveries.on_envelope
-            return on_envelope(body) if on_envelope and "session" in body else self._deliveries.start(body)
+            if on_envelope and "session" in body and "data_error" not in body:
+                return on_envelope(body)
+            return self._deliveries.start(body)
         if frame.get("type") == "query":
             return _queries.answer(self._session, frame["body"])
         return known({})

@@ -14,6 +14,7 @@ from ._errors import SwitchboardError, no_answer, refusal
 from ._failover import Attempts, Call, Cluster, Endpoint
 from ._gathering import Batch, Gatherer
 from ._pools import AsyncPools, Pools
+from ._reading import read_json
 
 PHASES = 4
 """Phases of a request, for each of which httpx allows the time of an attempt."""
@@ -193,7 +194,7 @@ def _ended(task: asyncio.Task[None], gatherer: Gatherer[asyncio.Event], batch: B
 
 def _call_answer(response: httpx.Response) -> object:
     """Answer of a client, or the error of a response without success."""
-    return response.json() if response.is_success else refusal(response, changes=True)
+    return read_json(response.content) if response.is_success else refusal(response, changes=True)
 
 
 def _answer(call: Call[T], response: httpx.Response) -> object:
@@ -201,4 +202,4 @@ def _answer(call: Call[T], response: httpx.Response) -> object:
         raise refusal(response, call.changes)
     if call.streams:
         return response
-    return {} if response.status_code == httpx.codes.NO_CONTENT else response.json()
+    return {} if response.status_code == httpx.codes.NO_CONTENT else read_json(response.content)

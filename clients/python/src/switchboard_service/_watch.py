@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import json
 import time
 from collections.abc import AsyncGenerator, Generator, Iterator
 
@@ -15,6 +14,7 @@ from ._failover import Call, Cluster, backoff
 from ._lookups import User, user
 from ._options import WatchOptions, check
 from ._pools import Process, abandon, this_process
+from ._reading import read_json
 from ._transport import AsyncTransport, Transport
 from ._users import optional_user_name
 
@@ -64,7 +64,7 @@ class _Position:
     def _events(self, chunk: bytes) -> Iterator[Change | Compacted]:
         """Events of the lines that a chunk completes. httpx would also split at U+2028."""
         *lines, self._rest = (self._rest + chunk).split(b"\n")
-        for body in map(json.loads, filter(None, lines)):
+        for body in map(read_json, filter(None, lines)):
             self._failures = 0
             if body["type"] == "progress":
                 self._mark = body.get("mark") or str(body["revision"])

@@ -2,7 +2,6 @@
 
 import base64
 import hmac
-import json
 import re
 import time
 from collections.abc import Iterable
@@ -10,6 +9,7 @@ from typing import Any, Protocol
 
 from ._errors import SwitchboardError
 from ._events import Change, Compacted, event_of
+from ._reading import read_json
 
 ENCODED_PREFIX = "whsec_"
 """Prefix of a secret in base64. Any other secret is the key itself."""
@@ -43,7 +43,7 @@ class WebhookVerifier:
         expected = [b"v1," + base64.b64encode(hmac.digest(key, signed, "sha256")) for key in self._keys]
         if not any(hmac.compare_digest(one, other) for one in expected for other in offered):
             raise SwitchboardError("signature", "no signature matches")
-        return json.loads(body)
+        return read_json(body)
 
     def events(self, body: bytes, headers: Headers) -> list[Change | Compacted]:
         """Returns the events of a genuine request to a webhook, or raises as `verify` does."""

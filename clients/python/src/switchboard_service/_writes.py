@@ -4,11 +4,10 @@ import asyncio
 import hashlib
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
-from contextlib import suppress
 from typing import Any, cast
 
 from ._clients import Message
-from ._encoding import Json, plain
+from ._encoding import Json, plain_payload
 from ._registrations import Registration
 from ._session import Session
 
@@ -57,6 +56,9 @@ class Writes:
                 return {"status": "gone"}
             if refusal := self._refusal(registration):
                 return refusal
+            if "data_error" in push:
+                return {"status": "refused"}
+
             own: Message = message if topic is None else {**message, "topic": topic}
             key = push["id"], registration.serial
             return self._once(key, fingerprint, lambda: self._write(registration, own, push, within))
@@ -81,7 +83,11 @@ class Writes:
         if registration._overdue_writes >= OVERDUE_MAX:
             self._session.evict(registration, TOO_SLOW, "the client reads too slowly")
             return {"status": "slow"}
-        return None if self._session.serves(registration) else {"status": "fenced"}
+        return None if self._session.serves(registration) else self._fenced(registration)
+
+    def _fenced(self, registration: Registration) -> Json:
+        self._session.skip(registration)
+        return {"status": "fenced"}
 
     def _once(
         self, key: tuple[str, int], fingerprint: bytes | None, write: Callable[[], Coroutine[Any, Any, Json]]
@@ -99,7 +105,7 @@ class Writes:
         # Another task may have blocked the loop since the start of this one.
         if not self._session.serves(registration):
             self._remembered.pop((push["id"], registration.serial), None)
-            return {"status": "fenced"}
+            return self._fenced(registration)
         client = registration._client
         if not (push.get("ack") == "client" and hasattr(client, "ask")):
             return {"status": "written" if await client.push(message) else "gone"}
@@ -108,16 +114,26 @@ class Writes:
                 reply = await client.ask(message)
         except TimeoutError:
             return {"status": "timeout"}
-        # The writer of the response reports a reply without a JSON form.
-        with suppress(TypeError, ValueError, RecursionError):
-            reply = plain(reply, self._session.encoder)
-        return {"status": "acked", "reply": reply}
+
+        try:
+            return {"status": "acked", "reply": plain_payload(reply, self._session.encoder)}
+        except (TypeError, ValueError):
+            return {"status": "acked", "reply_error": "invalid"}
 
 
 def _content(push: Json) -> tuple[Message, bytes | None]:
     """Message of a push, and its fingerprint if the push can come again."""
     message = cast(Message, {name: push[name] for name in ("event", "data", "data_b64", "from") if name in push})
-    return message, hashlib.sha256(ascii(message).encode()).digest() if push["id"].startswith(KEYED_PREFIX) else None
+    return message, _fingerprint(message) if push["id"].startswith(KEYED_PREFIX) else None
+
+
+def _fingerprint(message: Message) -> bytes:
+    try:
+        text = ascii(message)
+    except RecursionError:
+        # The parser takes a few levels more. The ID alone then stands for the message.
+        text = ""
+    return hashlib.sha256(text.encode()).digest()
 
 
 async def _await(writes: Started, within: float, answer: Summary) -> Json:

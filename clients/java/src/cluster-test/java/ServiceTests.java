@@ -1,3 +1,4 @@
+import com.fasterxml.jackson.databind.util.RawValue;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.List;
@@ -28,6 +29,29 @@ import switchboard.service.User;
 /** Pushes, calls and lookups over HTTP. */
 final class ServiceTests extends Fixture {
     private static final Call PING = Call.of("ping", Map.of("n", 1)).timeout(PATIENCE).waitFor(PATIENCE);
+
+    void metadataAndRepliesBeyondTheLimitsOfJacksonSpoilNoResponse() throws Exception {
+        Registry registry = registry();
+        String plain = unique("plain");
+        connect(registry, plain, new Inbox());
+
+        for (String text : List.of("[".repeat(2000) + "]".repeat(2000), "7".repeat(1001), "1e2147483648")) {
+            String user = unique("odd");
+            RegisterOptions options = RegisterOptions.of(Policy.multi()).meta(Map.of("a", new RawValue(text)));
+            Inbox.Answering socket = connect(registry, user, new Inbox.Answering(), options);
+            Map<String, User> users = await(service.users(List.of(user, plain)));
+            equal("{\"a\":" + text + "}", users.get(user).connections().get(0).meta().toString());
+            check(users.get(plain).online(), "the other user is online");
+
+            CompletableFuture<CallResult> call = service.call(user, PING);
+            next(socket.answers).completeExceptionally(new HandlerException("odd", "", new RawValue(text)));
+            equal(text, as(CallResult.Failure.class, await(call)).error().data().toString());
+
+            CompletableFuture<PushResult> push = registry.pushToUser(user, patient(1).ack(Push.Ack.CLIENT));
+            next(socket.answers).complete(new RawValue(text));
+            equal(text, await(push).results().get(0).reply().toString());
+        }
+    }
 
     void pushesReachEveryKindOfReceiver() throws Exception {
         BlockingQueue<Message> toProcess = new LinkedBlockingQueue<>();

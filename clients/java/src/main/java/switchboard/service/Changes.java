@@ -4,11 +4,12 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import java.util.ArrayList;
-import java.util.Iterator;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 
 /** Operations that the directory has not confirmed, and their numbered batches. */
 final class Changes {
@@ -18,8 +19,18 @@ final class Changes {
     /** Size at which a batch is full. A busy directory may never commit a large one in time. */
     private static final int BATCH_BYTES_MAX = 128 << 10;
 
-    /** Operation, with what happens when it first enters a batch, and when it has its result. */
-    record Change(ObjectNode operation, Runnable onTaken, Consumer<JsonNode> onResult) { }
+    /**
+     * Operation, with what happens when it first enters a batch, and when it has its result.
+     *
+     * @param operation makes the form for each request
+     * @param mustWait whether this change, and those behind it, stay out of the next batch
+     */
+    record Change(Supplier<ObjectNode> operation, BooleanSupplier mustWait, Runnable onTaken,
+            Consumer<JsonNode> onResult) {
+        Change(ObjectNode operation, Runnable onTaken, Consumer<JsonNode> onResult) {
+            this(() -> operation, () -> false, onTaken, onResult);
+        }
+    }
 
     /** Changes in no batch yet, by the serial or the topic that they concern. */
     private final Map<Object, Change> unsent = new LinkedHashMap<>();
@@ -59,28 +70,37 @@ final class Changes {
         seq = 1;
     }
 
-    /** Writes the current batch into a request. It stays the same until it has results. */
+    /** Writes the current batch into a request. It keeps its changes until it has results. */
     void writeBatch(ObjectNode body) {
         if (taken.isEmpty()) {
             take();
         }
         if (!taken.isEmpty()) {
             ArrayNode operations = body.put("seq", seq).putArray("ops");
-            batch().forEach(change -> operations.add(change.operation));
+            batch().forEach(change -> operations.add(change.operation.get()));
         }
     }
 
     private void take() {
-        Iterator<Change> rest = unsent.values().iterator();
         int bytes = 0;
-        while (rest.hasNext() && taken.size() < BATCH_MAX && bytes < BATCH_BYTES_MAX) {
-            Change change = rest.next();
-            rest.remove();
-            taken.add(change);
-            bytes += Names.bytes(Json.write(change.operation));
-            change.onTaken.run();
+        while (!unsent.isEmpty() && taken.size() < BATCH_MAX && bytes < BATCH_BYTES_MAX) {
+            Map.Entry<Object, Change> first = unsent.entrySet().iterator().next();
+            Change change = first.getValue();
+            if (change.mustWait.getAsBoolean()) {
+                break;
+            }
+
+            take(first.getKey());
+            bytes += Names.bytes(Json.write(change.operation.get()));
         }
         batchSize = BATCH_MAX;
+    }
+
+    /** Moves a change into the new batch. Its {@code onTaken} may take others ahead of it. */
+    void take(Object subject) {
+        Change change = unsent.remove(subject);
+        change.onTaken.run();
+        taken.add(change);
     }
 
     void settle(JsonNode results) {

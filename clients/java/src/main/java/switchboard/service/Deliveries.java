@@ -108,7 +108,7 @@ final class Deliveries {
         Map<Registration, Message> receivers = receivers(body, message);
         Set<String> devices = new HashSet<>(Json.texts(body.path("devices")));
         if (!devices.isEmpty()) {
-            receivers.keySet().removeIf(socket -> !devices.contains(socket.options.fields.path("device").asText()));
+            receivers.keySet().removeIf(socket -> !devices.contains(socket.device()));
         }
         int meant = receivers.size();
         body.path("except").forEach(id -> receivers.remove(sockets.find(id.asText())));

@@ -2,7 +2,6 @@ package switchboard.service;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import java.io.ByteArrayOutputStream;
-import java.io.IOException;
 import java.net.http.WebSocket;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
@@ -104,7 +103,7 @@ final class Frames implements WebSocket.Listener {
     private void pass(String json, byte[] payload) {
         try {
             handler.received(Json.readFrame(json), payload);
-        } catch (IOException error) {
+        } catch (IllegalArgumentException error) {
             throw new IllegalStateException("a malformed frame: " + error.getMessage(), error);
         }
     }

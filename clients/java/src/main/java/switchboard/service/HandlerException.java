@@ -29,6 +29,11 @@ public final class HandlerException extends RuntimeException {
 
     /** Further facts, or a null node. */
     public JsonNode data() {
-        return Json.read(json);
+        return Json.readPayload(json);
+    }
+
+    /** Further facts as JSON text. */
+    String json() {
+        return json;
     }
 }

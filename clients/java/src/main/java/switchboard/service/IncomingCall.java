@@ -17,8 +17,8 @@ public record IncomingCall(String id, String event, String json, Duration timeou
     /** Reason why a call needs no answer any more. */
     public enum Abort { TIMEOUT, CANCELLED, DISCONNECTED }
 
-    /** Data of the call, as a new tree. */
+    /** Data of the call, as a new tree like that of {@link Message#data}. */
     public JsonNode data() {
-        return Json.read(json);
+        return Json.readPayload(json);
     }
 }

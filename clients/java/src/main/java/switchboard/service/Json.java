@@ -1,7 +1,5 @@
 package switchboard.service;
 
-import com.fasterxml.jackson.core.JsonParser;
-import com.fasterxml.jackson.core.JsonToken;
 import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -14,12 +12,19 @@ import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
 import java.util.Locale;
+import java.util.Set;
 import java.util.function.Function;
 
 /** Reading and writing of JSON. */
 final class Json {
     private static final ObjectMapper MAPPER =
             new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
+
+    /** Fields with JSON of clients and applications. */
+    private static final Set<String> PAYLOAD_FIELDS = Set.of("data", "reply", "meta");
+
+    /** Levels of a response within which all its payloads begin. */
+    private static final int ENVELOPE_DEPTH_MAX = 8;
 
     private Json() { }
 
@@ -42,44 +47,65 @@ final class Json {
     static String write(Object value) {
         try {
             return Names.wellFormed(MAPPER.writeValueAsString(value));
-        } catch (IOException error) {
-            throw new IllegalArgumentException("the value has no JSON form: " + error.getMessage(), error);
+        } catch (IOException | StackOverflowError error) {
+            throw new IllegalArgumentException("the value has no JSON form: " + error, error);
         }
     }
 
+    /** Response of the cluster. A payload beyond the limits of Jackson spoils no other part. */
     static JsonNode read(String text) {
+        return read(text, 0);
+    }
+
+    private static JsonNode read(String text, int depth) {
         try {
             return MAPPER.readTree(text);
-        } catch (IOException error) {
-            throw new IllegalArgumentException("not JSON: " + error.getMessage(), error);
+        } catch (IOException | NumberFormatException error) {
+            if (depth == ENVELOPE_DEPTH_MAX) {
+                throw new IllegalArgumentException("not JSON: " + error.getMessage(), error);
+            }
+            return readParts(text, depth + 1);
+        }
+    }
+
+    private static JsonNode readParts(String text, int depth) {
+        if (text.stripLeading().startsWith("[")) {
+            ArrayNode array = MAPPER.createArrayNode();
+            JsonParts.forEach(text, (name, value) -> array.add(read(value, depth)));
+            return array;
+        }
+
+        ObjectNode object = object();
+        JsonParts.forEach(text, (name, value) ->
+                object.set(name, PAYLOAD_FIELDS.contains(name) ? readPayload(value) : read(value, depth)));
+        return object;
+    }
+
+    /** JSON of a client or an application. Beyond the limits of Jackson, one node has its text. */
+    static JsonNode readPayload(String text) {
+        try {
+            return MAPPER.readTree(text);
+        } catch (IOException | NumberFormatException beyondLimits) {
+            return MAPPER.getNodeFactory().rawValueNode(new RawValue(text));
         }
     }
 
     /** Frame of the stream. Each {@code data} stays JSON text, so sockets get it unchanged. */
-    static ObjectNode readFrame(String text) throws IOException {
-        try (JsonParser parser = MAPPER.createParser(text.toCharArray())) {
-            if (parser.nextToken() != JsonToken.START_OBJECT) {
-                throw new IOException("a frame is not a JSON object");
-            }
-            return readEnvelope(parser, text);
+    static ObjectNode readFrame(String text) {
+        if (!text.stripLeading().startsWith("{")) {
+            throw new IllegalArgumentException("a frame is not a JSON object");
         }
-    }
 
-    private static ObjectNode readEnvelope(JsonParser parser, String text) throws IOException {
         ObjectNode envelope = object();
-        while (parser.nextToken() == JsonToken.FIELD_NAME) {
-            String name = parser.currentName();
-            boolean isObject = parser.nextToken() == JsonToken.START_OBJECT;
+        JsonParts.forEach(text, (name, value) -> {
             if (name.equals("data")) {
-                int start = (int) parser.currentTokenLocation().getCharOffset();
-                parser.skipChildren().finishToken();
-                envelope.put(name, text.substring(start, (int) parser.currentLocation().getCharOffset()));
-            } else if (isObject && (name.equals("body") || name.equals("call"))) {
-                envelope.set(name, readEnvelope(parser, text));
+                envelope.put(name, value);
+            } else if (value.startsWith("{") && (name.equals("body") || name.equals("call"))) {
+                envelope.set(name, readFrame(value));
             } else {
-                envelope.set(name, MAPPER.readTree(parser));
+                envelope.set(name, read(value));
             }
-        }
+        });
         return envelope;
     }
 

@@ -50,9 +50,12 @@ public final class Message {
         return json;
     }
 
-    /** Payload as a new tree, or null for a binary one. */
+    /**
+     * Payload as a new tree, or null for a binary one. A payload beyond the limits of Jackson is
+     * one node with a {@code RawValue}.
+     */
     public JsonNode data() {
-        return json == null ? null : Json.read(json);
+        return json == null ? null : Json.readPayload(json);
     }
 
     /** Copy of a binary payload, or null for JSON. */

@@ -2,6 +2,7 @@ package switchboard.service;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.fasterxml.jackson.databind.util.RawValue;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.HashMap;
@@ -82,8 +83,10 @@ final class OpenCalls {
 
     private static ObjectNode failed(HandlerException error) {
         ObjectNode fields = Json.object().put("code", error.code()).put("message", error.getMessage());
-        JsonNode data = error.data();
-        return answered("error", data.isNull() ? fields : fields.set("data", data));
+        if (!error.json().equals("null")) {
+            fields.putRawValue("data", new RawValue(error.json()));
+        }
+        return answered("error", fields);
     }
 
     private final class OpenCall {

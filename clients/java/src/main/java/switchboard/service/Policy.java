@@ -47,6 +47,14 @@ public final class Policy {
         return !fields.path("policy").asText().equals("multi");
     }
 
+    boolean isNewestWins() {
+        return fields.path("policy").asText().equals("newest_wins");
+    }
+
+    boolean isPerDevice() {
+        return fields.has("per");
+    }
+
     private static Policy named(String name) {
         return new Policy(Json.object().put("policy", name));
     }

@@ -19,6 +19,7 @@ public final class Registration implements Executor {
     final boolean isExclusive;
     final Client client;
     final SerialQueue queue;
+    final long arrivedAt = Threads.now();
     final AtomicBoolean hasMissedQueued = new AtomicBoolean();
 
     // The lock of the registry guards all changes below. Writers read the volatile fields.
@@ -68,10 +69,19 @@ public final class Registration implements Executor {
         sockets.enqueue(this, task, 0);
     }
 
+    /** Name of the device, or an empty text. */
+    String device() {
+        return options.fields.path("device").asText();
+    }
+
     /** With {@code since}, a later session does not take the user from a newer socket. */
     ObjectNode operation() {
         ObjectNode operation = Json.object().put("op", "register").put("serial", serial).put("user", user);
         operation.<ObjectNode>setAll(options.fields).setAll(options.policy.fields);
+        if (Takeovers.isLate(this)) {
+            operation.put("policy", "oldest_wins").remove("handover");
+        }
+
         return since > 0 ? operation.put("since", since) : operation;
     }
 }

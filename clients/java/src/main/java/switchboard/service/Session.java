@@ -193,6 +193,7 @@ final class Session implements Carriers.Owner {
 
     private void renewed(JsonNode response, long sentAt) {
         renewedAt = sentAt;
+        sockets.answered();
         revision = response.path("revision").asLong(revision);
         response.path("requests").forEach(sockets::release);
         sockets.serveUntil(sentAt + response.path("serve_ms").asLong());

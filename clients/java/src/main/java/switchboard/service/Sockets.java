@@ -36,10 +36,11 @@ final class Sockets {
     private final Consumer<Registration> onClosed;
 
     private final Map<Long, Registration> open = new LinkedHashMap<>();
+    private final Takeovers takeovers = new Takeovers(open.values());
     /** Serials that wait for another server to release their user. */
     private final Set<Long> pending = new LinkedHashSet<>();
     private final Map<Registration, List<Waiter>> waiters = new LinkedHashMap<>();
-    /** Sockets that get one {@code missed} when the current response has been applied. */
+    /** Sockets that get one {@code missed} after a response, when they may be served. */
     private final Set<Registration> behind = new LinkedHashSet<>();
     private long serial;
     private boolean isOutage;
@@ -66,6 +67,7 @@ final class Sockets {
         }
         socket.isOpen = false;
         pending.remove(socket.serial);
+        behind.remove(socket);
         ObjectNode operation = Json.object().put("op", "unregister").put("serial", socket.serial);
         changes.toggle(socket.serial, new Changes.Change(operation, () -> { }, result -> { }));
         onClosed.accept(socket);
@@ -97,8 +99,20 @@ final class Sockets {
     }
 
     private void announce(Registration socket) {
-        changes.toggle(socket.serial,
-                new Changes.Change(socket.operation(), () -> { }, result -> settle(socket, result)));
+        changes.toggle(socket.serial, new Changes.Change(socket::operation, () -> takeovers.awaitsAnswer(socket),
+                () -> makeRoom(socket), result -> settle(socket, result)));
+    }
+
+    /** Frees the place of a late takeover, as far as sockets of this process have it. */
+    private void makeRoom(Registration socket) {
+        if (!Takeovers.isLate(socket)) {
+            return;
+        }
+
+        for (Registration older : takeovers.olderRivals(socket)) {
+            evict(older, CODE_REFUSED, "");
+            changes.take(older.serial);
+        }
     }
 
     private void settle(Registration socket, JsonNode result) {
@@ -109,7 +123,9 @@ final class Sockets {
         if (error.isObject()) {
             socket.owner = error.hasNonNull("owner") ? Owner.of(error.get("owner")) : null;
             String reason = error.path("code").asText();
-            int code = error.path("temporary").asBoolean() ? CODE_TRY_AGAIN : CODE_REFUSED;
+            // A late takeover may have been the newest socket.
+            boolean isInDoubt = reason.equals("conflict") && Takeovers.isTakeover(socket);
+            int code = error.path("temporary").asBoolean() || isInDoubt ? CODE_TRY_AGAIN : CODE_REFUSED;
             evict(socket, reason.equals("connection_limit") ? CODE_CONNECTION_LIMIT : code, reason);
             return;
         }
@@ -162,6 +178,11 @@ final class Sockets {
         serveUntil = time;
     }
 
+    /** Notes a response of the cluster. */
+    void answered() {
+        takeovers.answered();
+    }
+
     void setOutage(boolean value) {
         isOutage = value;
     }
@@ -200,10 +221,27 @@ final class Sockets {
         behind.add(socket);
     }
 
+    /**
+     * Notes that a push has passed a socket by for lack of a lease. A socket without a grant gets
+     * its notice with that grant.
+     */
+    void skip(Registration socket) {
+        if (serves(socket)) {
+            tellMissed(socket);
+        } else if (socket.isOpen && socket.isGranted) {
+            behind.add(socket);
+        }
+    }
+
+    /** The same without the lock. */
+    void skipSoon(Registration socket) {
+        reactor.execute(() -> skip(socket));
+    }
+
     /** Acts on a change of the state: tells the sockets that are behind, and checks all waits. */
     void resume() {
-        List<Registration> sockets = List.copyOf(behind);
-        behind.clear();
+        List<Registration> sockets = behind.stream().filter(this::serves).toList();
+        sockets.forEach(behind::remove);
         sockets.forEach(this::tellMissed);
         List.copyOf(waiters.keySet()).forEach(this::resume);
     }

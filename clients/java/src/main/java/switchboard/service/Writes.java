@@ -46,9 +46,14 @@ final class Writes {
 
     /** The future completes on any thread, and never fails. {@code socket} may be null. */
     CompletableFuture<Receipt> write(Registration socket, Message message, Terms terms) {
-        if (socket == null || !sockets.serves(socket)) {
-            return CompletableFuture.completedFuture(socket == null ? Receipt.GONE : Receipt.FENCED);
+        if (socket == null) {
+            return CompletableFuture.completedFuture(Receipt.GONE);
         }
+        if (!sockets.serves(socket)) {
+            sockets.skip(socket);
+            return CompletableFuture.completedFuture(Receipt.FENCED);
+        }
+
         return once(socket.serial, terms, () -> {
             CompletableFuture<Receipt> receipt = new CompletableFuture<>();
             if (!sockets.enqueue(socket, () -> writeNow(socket, message, terms, receipt), message.size())) {
@@ -83,6 +88,7 @@ final class Writes {
         try {
             // The lease may have run out while the message waited.
             if (!sockets.serves(socket)) {
+                sockets.skipSoon(socket);
                 receipt.complete(socket.isOpen ? Receipt.FENCED : Receipt.GONE);
             } else if (terms.wantsAck && socket.client instanceof Client.WithAcks client) {
                 CompletableFuture<?> reply = client.ask(message);
