@@ -5,13 +5,14 @@ import { cause, report } from './harness/report.js';
 import { Testbed } from './harness/testbed.js';
 import { Trial } from './harness/trial.js';
 
-const USAGE = `Usage: node run.js --program PATH --server COMMAND [CASE...]\nCases: ${[...CASES.keys()].join(' ')}`;
+const USAGE = `Usage: node run.js --program PATH --server COMMAND [--beside COMMAND] [CASE...]
+Cases: ${[...CASES.keys()].join(' ')}`;
 
 /** Failed cases after which the run ends, because each may wait for a whole deadline. */
 const FAILURES_MAX = 3;
 
-const { program, server, names } = readArguments();
-const testbed = await Testbed.create(program, server);
+const { program, server, beside, names } = readArguments();
+const testbed = await Testbed.create(program, server, beside);
 const hasPassed = await runAll(testbed, names).catch((error) => report('the cluster', error, testbed));
 await testbed.close();
 // Writes to a pipe are synchronous on Linux, so no output is lost.
@@ -20,7 +21,12 @@ process.exit(hasPassed ? 0 : 1);
 function readArguments() {
   try {
     const { values, positionals } = parseArgs({
-      options: { program: { type: 'string' }, server: { type: 'string' }, help: { type: 'boolean' } },
+      options: {
+        program: { type: 'string' },
+        server: { type: 'string' },
+        beside: { type: 'string' },
+        help: { type: 'boolean' },
+      },
       allowPositionals: true,
     });
     if (values.help) {
@@ -31,7 +37,7 @@ function readArguments() {
     const unknown = positionals.find((name) => !CASES.has(name));
     if (unknown !== undefined) throw new Error(`there is no case ${unknown}`);
     const names = positionals.length > 0 ? positionals : [...CASES.keys()];
-    return { program: values.program, server: values.server, names };
+    return { program: values.program, server: values.server, beside: values.beside, names };
   } catch (error) {
     console.error(`${cause(error)}\n${USAGE}`);
     process.exit(1);

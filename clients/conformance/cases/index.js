@@ -4,6 +4,8 @@ import * as carriers from './carriers.js';
 import * as control from './control.js';
 import * as delivery from './delivery.js';
 import * as mistakes from './mistakes.js';
+import * as outages from './outages.js';
+import * as payloads from './payloads.js';
 import * as rooms from './rooms.js';
 import * as workers from './workers.js';
 
@@ -32,14 +34,18 @@ export const CASES = new Map([
   ['call-ends', calls.endsOfCalls],
   ['server-calls', calls.callsOfServers],
   ['limits', mistakes.limits],
+  ['awkward-payloads', payloads.awkwardPayloads],
   ['wrong-key', mistakes.wrongKey],
   ['unreachable', mistakes.unreachableCluster],
   ['apps', control.apps],
+  ['abandoned-socket', outages.abandonedSocket],
+  ['empty-cluster', outages.emptyCluster],
   ['slow-carrier', carriers.slowCarrier],
   ['rolling-restart', carriers.rollingRestart],
   ['killed-carrier', carriers.killedCarrier],
   ['frozen-carrier', carriers.frozenCarrier],
   ['lost-majority', carriers.lostMajority],
+  ['paused-socket', outages.pausedSocket],
   ['frozen-worker', workers.frozenWorker],
   ['killed-worker', workers.killedWorker],
   ['shutdown', workers.shutdown],

@@ -1,8 +1,7 @@
 /** Topics: joining, leaving, and the questions of the cluster about subscribers. */
 import assert from 'node:assert/strict';
-import { on } from 'node:events';
-import { WebSocket } from 'ws';
-import { PATIENCE_MS, becomes, eventually, show } from '../harness/time.js';
+import { GatewayClient } from '../harness/gateway-client.js';
+import { becomes, eventually, show } from '../harness/time.js';
 
 /**
  * @import { Client } from '../harness/client.js'
@@ -58,18 +57,16 @@ export async function leave(trial) {
 
 /** @param {Trial} trial */
 export async function publishedByClient(trial) {
-  const [client, user, topic] = [await trial.connect('single'), trial.name('user'), trial.name('room')];
+  const [client, topic] = [await trial.connect('single'), trial.name('room')];
   await client.join(topic);
   await trial.pushes.deliver(trial.service.at(trial.cluster.gateway('gw-1').api), { topic }, [client]);
   assert(!client.all('push').some(({ from }) => from), 'a push of a service has a sender');
 
-  const publisher = new WebSocket(trial.cluster.clientUrl({ sub: user, publish: [topic] }));
-  trial.signal.addEventListener('abort', () => publisher.terminate());
-  const frames = on(publisher, 'message', { signal: AbortSignal.timeout(PATIENCE_MS) });
-  const { connection } = JSON.parse((await frames.next()).value[0]);
+  const publisher = await GatewayClient.connect(trial, { publish: [topic] });
+  const { user, connection } = publisher;
   for (const volatile of [false, true]) {
     const event = trial.name('published');
-    publisher.send(JSON.stringify({ type: 'publish', topic, event, data: 7, volatile }));
+    publisher.publish(topic, event, '7', { volatile });
     const frame = await client.until(`gets ${event}`, () => client.find('push', event));
     assert.deepEqual([frame.topic, frame.data, frame.from], [topic, 7, { user, connection }]);
   }

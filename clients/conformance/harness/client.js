@@ -42,6 +42,7 @@ export class Client {
     const query = Object.entries(identity).map(([name, value]) => `${name}=${encodeURIComponent(value)}`);
     this.#socket = new WebSocket(`ws://${address}/?${query.join('&')}`, { perMessageDeflate: false });
     this.#socket.on('message', (data, isBinary) => this.#receive(decode(/** @type {Buffer} */ (data), isBinary)));
+    this.#socket.on('open', () => this.#receive({ type: 'open' }));
     this.#socket.on('pong', (data) => this.#receive({ type: 'pong', re: Number(data) }));
     this.#socket.on('error', (error) => this.#end(1006, error.message));
     this.#socket.on('close', (code, reason) => this.#end(code, String(reason)));
@@ -90,6 +91,10 @@ export class Client {
       this.#waits.add(check);
       check();
     });
+  }
+
+  opened() {
+    return this.until('is open', () => this.find('open'));
   }
 
   welcome() {

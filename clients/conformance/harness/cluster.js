@@ -9,6 +9,11 @@ import { LEASE_MS, eventually, scaled } from './time.js';
 /** Largest payload of a push. */
 export const PUSH_BYTES_MAX = 65_536;
 
+/** Variables of the suite, without the caller's own settings of Switchboard. */
+export const ENVIRONMENT = Object.fromEntries(
+  Object.entries(process.env).filter(([variable]) => !/^SWITCHBOARD_(?!LOG$)/.test(variable)),
+);
+
 const PORTS = { api: 7100, peer: 7200, clients: 8000 };
 const LEASE_MAX_MS = 60_000;
 const NUMBERS = [1, 2, 3];
@@ -123,10 +128,8 @@ export class Cluster {
       'push-bytes-max': `${PUSH_BYTES_MAX}B`,
       ...settings,
     }).map(([flag, value]) => `--${flag}=${value}`);
-    // The caller's own settings of Switchboard are not meant for this cluster.
-    const variables = Object.entries(process.env).filter(([variable]) => !/^SWITCHBOARD_(?!LOG$)/.test(variable));
     return {
-      process: new Process(name, [this.#program, role, ...flags], Object.fromEntries(variables), this.#folder),
+      process: new Process(name, [this.#program, role, ...flags], ENVIRONMENT, this.#folder),
       api: `http://${host}:${PORTS.api}`,
     };
   }

@@ -1,4 +1,4 @@
-/** Loopback addresses of one run, and a link that can be cut or slowed. */
+/** Loopback addresses of one run, and a link that can be cut, slowed or held up. */
 import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
@@ -32,6 +32,13 @@ export class Relay {
   isCut = false;
   /** Delay of all bytes from the API. */
   #delayMs = 0;
+  /** Size of a request from which its connection loses all bytes. */
+  #lossBytes = Infinity;
+  /** Settles when bytes may flow. @type {Promise<void> | undefined} */
+  #flow;
+  #release = () => {};
+  /** Sockets that pass nothing on any more, not even their end. @type {WeakSet<Socket>} */
+  #lost = new WeakSet();
   /** @type {Set<Socket>} */
   #sockets = new Set();
   #target;
@@ -44,6 +51,10 @@ export class Relay {
     this.#target = new URL(target);
     this.url = `http://${host}:${this.#target.port}`;
     createServer({ noDelay: true }, (socket) => this.#accept(socket)).listen(Number(this.#target.port), host);
+  }
+
+  get isDown() {
+    return this.isCut || this.#flow !== undefined;
   }
 
   cut() {
@@ -61,9 +72,34 @@ export class Relay {
     for (const socket of this.#sockets) socket.destroy();
   }
 
+  /** Keeps all bytes until `mend`, as TCP does during a partition. */
+  hold() {
+    this.#flow ??= new Promise((resolve) => (this.#release = resolve));
+  }
+
+  /**
+   * Loses the first request of this size, and all after it on its connection. New connections are
+   * then reset.
+   * @param {number} bytes
+   */
+  loseFrom(bytes) {
+    this.#lossBytes = bytes;
+  }
+
+  /**
+   * Leads new connections to another API.
+   * @param {string} target URL
+   */
+  lead(target) {
+    this.#target = new URL(target);
+  }
+
   mend() {
     this.isCut = false;
     this.#delayMs = 0;
+    this.#lossBytes = Infinity;
+    this.#flow = undefined;
+    this.#release();
   }
 
   /** @param {Socket} socket */
@@ -75,6 +111,11 @@ export class Relay {
       return;
     }
     const onward = connect({ host: this.#target.hostname, port: Number(this.#target.port), noDelay: true });
+    socket.on('data', (bytes) => {
+      if (bytes.length < this.#lossBytes) return;
+      this.isCut = true;
+      this.#lost.add(socket).add(onward);
+    });
     this.#forward(socket, onward, () => 0);
     this.#forward(onward, socket, () => this.#delayMs);
   }
@@ -86,11 +127,12 @@ export class Relay {
    */
   #forward(from, to, delayMs) {
     this.#sockets.add(from);
-    from.on('error', () => to.destroy()).on('close', () => this.#sockets.delete(from));
+    from.on('error', () => this.#lost.has(from) || to.destroy()).on('close', () => this.#sockets.delete(from));
     /** @type {Promise<unknown>} */
     let previous = Promise.resolve();
     const inTurn = (/** @type {() => void} */ step) => {
-      previous = Promise.all([previous, delayMs() > 0 && sleep(delayMs())]).then(step);
+      if (this.#lost.has(from)) return;
+      previous = Promise.all([previous, this.#flow, delayMs() > 0 && sleep(delayMs())]).then(step);
     };
     from.on('data', (bytes) => inTurn(() => to.write(bytes))).on('end', () => inTurn(() => to.end()));
   }

@@ -55,7 +55,7 @@ export class Service {
    * Sends a request once.
    * @param {string} method
    * @param {string} path
-   * @param {object} [body]
+   * @param {object | string} [body] a text is sent as it is
    * @param {RequestOptions} [options]
    * @returns {Promise<Response>}
    */
@@ -67,8 +67,9 @@ export class Service {
       signal,
     });
     const timer = setTimeout(() => outgoing.destroy(new Error(`no response in ${PATIENCE_MS} ms`)), PATIENCE_MS);
+    const json = typeof body === 'object' ? JSON.stringify(body) : body;
     try {
-      const [response] = await once(outgoing.on('error', () => {}).end(body && JSON.stringify(body)), 'response');
+      const [response] = await once(outgoing.on('error', () => {}).end(json), 'response');
       const content = await text(response);
       return { status: response.statusCode, body: content.startsWith('{') ? JSON.parse(content) : content };
     } catch (error) {

@@ -1,7 +1,8 @@
 /** Cluster and servers that all cases of a run share. A server starts at its first use. */
 import { randomBytes, randomUUID } from 'node:crypto';
 import { rmSync } from 'node:fs';
-import { Cluster } from './cluster.js';
+import { Cluster, ENVIRONMENT } from './cluster.js';
+import { DevelopmentCluster } from './development.js';
 import { Relay, reserveNetwork } from './network.js';
 import { temporaryFolder } from './process.js';
 import { Server } from './server.js';
@@ -9,9 +10,9 @@ import { eventually } from './time.js';
 
 /**
  * @import { ServerSettings } from './server.js'
- * @typedef {'pool' | 'single' | 'tenant' | 'misconfigured'} Role `pool` has two workers, and the
- *   others have one. `tenant` belongs to an app, and reaches the cluster through the relay.
- *   `misconfigured` has a wrong key
+ * @typedef {'pool' | 'single' | 'relayed' | 'tenant' | 'misconfigured'} Role `pool` has two workers,
+ *   and the others have one. `relayed` and `tenant` reach the cluster through the relay, and
+ *   `tenant` belongs to an app. `misconfigured` has a wrong key
  */
 
 /** App of the server `tenant`. */
@@ -20,8 +21,8 @@ export const APP = 'shop';
 /** Key of the server `misconfigured`. */
 export const WRONG_KEY = `swk_${randomBytes(32).toString('base64url')}`;
 
-/** Last bytes of the addresses of the relay, and of the server before the first one. */
-const BYTES = { relay: 110, servers: 120 };
+/** Last bytes of the addresses of the relays, and of the server before the first one. */
+const BYTES = { relay: 110, development: 111, servers: 120 };
 
 /** Lines of each log in the report of a failure. */
 const LOG_LINES = { server: 30, cluster: 8 };
@@ -36,24 +37,30 @@ export class Testbed {
   #marks = new Map();
   #serverKey = '';
   #network;
+  #program;
   #command;
+  #poolCommand;
 
   /**
    * @param {string} program
    * @param {string} command
+   * @param {string} [poolCommand] another one for the server `pool`
    */
-  static async create(program, command) {
-    return new Testbed(program, command, await reserveNetwork());
+  static async create(program, command, poolCommand) {
+    return new Testbed(program, command, await reserveNetwork(), poolCommand);
   }
 
   /**
    * @param {string} program
    * @param {string} command
    * @param {string} network
+   * @param {string} [poolCommand]
    */
-  constructor(program, command, network) {
+  constructor(program, command, network, poolCommand = command) {
     this.#network = network;
+    this.#program = program;
     this.#command = command;
+    this.#poolCommand = poolCommand;
     this.cluster = new Cluster(program, network, this.folder);
     this.relay = new Relay(`${network}.${BYTES.relay}`, this.cluster.gateway('gw-1').api);
   }
@@ -73,7 +80,8 @@ export class Testbed {
 
   /** @param {Role} role */
   async server(role) {
-    const server = this.#running.get(role) ?? this.start(role, this.#command, this.settings(role));
+    const command = role === 'pool' ? this.#poolCommand : this.#command;
+    const server = this.#running.get(role) ?? this.start(role, command, this.settings(role));
     this.#running.set(role, server);
     await server.listening;
     server.process.assertRuns();
@@ -92,6 +100,17 @@ export class Testbed {
     const server = new Server(`server-${number}-${label}`, command, host, settings, this.folder);
     this.#servers.push(server);
     return server;
+  }
+
+  /** Starts a second cluster, which keeps no data, and a server for it. The caller ends both. */
+  async startDevelopment() {
+    const host = `${this.#network}.${BYTES.development}`;
+    const cluster = new DevelopmentCluster(this.#program, host, ENVIRONMENT, this.folder);
+    await cluster.ready();
+
+    const server = this.start('development', this.#command, { apis: [cluster.api], key: this.#serverKey, workers: 1 });
+    await server.listening;
+    return { cluster, server };
   }
 
   /**
@@ -135,6 +154,7 @@ export class Testbed {
   settings(role) {
     // A key for all apps leaves the choice of the app to the library.
     if (role === 'tenant') return { apis: [this.relay.url], key: this.cluster.key, workers: 1, app: APP };
+    if (role === 'relayed') return { apis: [this.relay.url], key: this.#serverKey, workers: 1 };
     const apis = this.cluster.gateways.map(({ api }) => api);
     return { apis, key: role === 'misconfigured' ? WRONG_KEY : this.#serverKey, workers: role === 'pool' ? 2 : 1 };
   }

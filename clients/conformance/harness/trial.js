@@ -7,6 +7,7 @@ import { eventually } from './time.js';
 /**
  * @import { Identity } from './client.js'
  * @import { Server } from './server.js'
+ * @import { Service } from './service.js'
  * @import { Role, Testbed } from './testbed.js'
  * @typedef {(trial: Trial) => Promise<void>} Case
  */
@@ -53,10 +54,11 @@ export class Trial {
    * Opens a socket, by default for a new user.
    * @param {Server} server
    * @param {Partial<Identity>} [identity]
+   * @param {Service} [service] of the server's cluster
    */
-  open(server, identity) {
+  open(server, identity, service = this.service) {
     const defaults = { user: this.name('user'), device: this.name('device') };
-    const client = new Client(server.address, { ...defaults, ...identity }, this.service.in(server.app));
+    const client = new Client(server.address, { ...defaults, ...identity }, service.in(server.app));
     this.#clients.push(client);
     return client;
   }
