@@ -113,8 +113,11 @@ impl AuditedRequest {
             }
             let record = record.within_limits();
             // Strangers must not fill the log or the directory, and neither must a key that sends
-            // too much.
-            let is_stranger = matches!(answer.status(), StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS);
+            // too much. A request whose key has ended meanwhile may have taken effect.
+            let is_stranger = match answer.status() {
+                StatusCode::UNAUTHORIZED => record.key.is_none(),
+                status => status == StatusCode::TOO_MANY_REQUESTS,
+            };
             if !is_stranger || strangers.is_due() {
                 log(&record);
             }

@@ -18,6 +18,7 @@ use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
+use tokio::sync::watch;
 
 /// Operations that the HTTP API needs. Directory nodes and gateways implement them.
 pub trait Backend: Send + Sync + 'static {
@@ -59,6 +60,10 @@ pub trait Backend: Send + Sync + 'static {
     /// All apps with their plain secrets, at least as new as [`Self::view`]. So an app is certainly
     /// missing only after [`View::linearize`].
     fn apps(&self) -> Apps;
+
+    /// Subscription to the changes of [`Self::keys`] and [`Self::apps`]. It reports a change before
+    /// [`Self::view`] shows anything later.
+    fn access_changes(&self) -> watch::Receiver<()>;
 
     /// Clients for the APIs of directory nodes, if this process has any.
     fn nodes(&self) -> Option<&crate::nodes::NodeClients> {

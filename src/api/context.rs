@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, KeyHash};
+use switchboard_push::shares;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::http::{Applied, ErrorCode};
@@ -15,7 +16,7 @@ use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::Semaphore;
 
 use crate::request_metrics::RequestMetrics;
-use crate::{ApiLimits, Backend, Error, shares, telemetry, token_bucket};
+use crate::{ApiLimits, Backend, Error, telemetry, token_bucket};
 
 /// Interval between log lines about refused strangers, and about records that were not stored.
 const STRANGERS_EVERY: Duration = Duration::from_secs(1);
@@ -67,6 +68,12 @@ pub(crate) struct ApiState {
     pub(crate) asks: Arc<Semaphore>,
     /// Budget for large bodies.
     pub(crate) bodies: Arc<shares::Shares>,
+    /// Budget for the long lists in bodies, as they are after parsing.
+    pub(crate) lists: Arc<shares::Shares>,
+    /// Budget for the open pushes of session streams, and those to lists of users.
+    pub(crate) open_pushes: Arc<shares::Shares>,
+    /// Budget for the large answers to reads that wait for their sockets.
+    pub(crate) answers: Arc<shares::Shares>,
     /// Value of the label `process` in metrics.
     pub(crate) process: Arc<str>,
     pub(crate) metrics: RequestMetrics,
@@ -91,6 +98,9 @@ impl Api {
             calls: shares::Shares::within(limits.calls_max(), limits.listener.connections_max / 3),
             asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
             bodies: shares::Shares::new(limits.bodies_bytes_max),
+            lists: shares::Shares::new(limits.lists_bytes_max()),
+            open_pushes: shares::Shares::new(limits.open_pushes_bytes_max()),
+            answers: shares::Shares::new(limits.answers_bytes_max()),
             limits: Arc::new(limits),
             metrics: RequestMetrics::new(Arc::clone(&process)),
             process,

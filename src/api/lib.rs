@@ -40,7 +40,6 @@ mod route;
 mod router;
 mod routes;
 mod rule;
-pub mod shares;
 mod spelling;
 mod stream;
 pub mod telemetry;
@@ -53,6 +52,7 @@ mod tests;
 pub mod token_bucket;
 
 pub use switchboard_directory::pattern;
+pub use switchboard_push::shares;
 pub use switchboard_runtime::signature;
 
 pub use backend::{

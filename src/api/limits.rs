@@ -151,6 +151,23 @@ impl ApiLimits {
         self.listener.connections_max.div_ceil(4)
     }
 
+    /// Maximum memory of the parsed lists of one app, in bytes. It holds the lists of all large
+    /// bodies with usual names.
+    pub(crate) fn lists_bytes_max(&self) -> usize {
+        2 * self.bodies_bytes_max
+    }
+
+    /// Maximum memory of the open pushes of one app, in bytes. The libraries keep 8 MiB open on a
+    /// stream, so 32 of them can do that at once.
+    pub(crate) fn open_pushes_bytes_max(&self) -> usize {
+        4 * self.bodies_bytes_max
+    }
+
+    /// Maximum size of the large answers of one app that wait for their sockets, in bytes.
+    pub(crate) fn answers_bytes_max(&self) -> usize {
+        2 * self.bodies_bytes_max
+    }
+
     /// Limits of this process's listener. Services run on few machines, so one address may have
     /// many connections, but not all.
     pub fn listener(&self, process: &Arc<str>) -> ServeLimits {

@@ -58,12 +58,22 @@ pub(crate) struct Rule {
     pub(crate) action: &'static str,
     /// Whether operators need the route to diagnose or save a node that runs alone.
     pub(crate) serves_recovery: bool,
+    /// Whether the handler deals with the end of its caller's key or app. Otherwise the middleware
+    /// drops the handler at that end.
+    pub(crate) minds_its_end: bool,
 }
 
 impl Rule {
     /// Rule of a route that shows nothing of any app.
     pub(crate) const fn of_process(access: Access) -> Self {
-        Self { access, reach: Reach::Nothing, tenancy: Tenancy::Process, action: "", serves_recovery: false }
+        Self {
+            access,
+            reach: Reach::Nothing,
+            tenancy: Tenancy::Process,
+            action: "",
+            serves_recovery: false,
+            minds_its_end: false,
+        }
     }
 
     /// Rule of a route that serves the app of the request.
@@ -89,6 +99,11 @@ impl Rule {
     /// Serves the route also on a node that runs alone.
     pub(crate) const fn for_recovery(self) -> Self {
         Self { serves_recovery: true, ..self }
+    }
+
+    /// Leaves the end of the caller's key or app to the handler.
+    pub(crate) const fn minding_its_end(self) -> Self {
+        Self { minds_its_end: true, ..self }
     }
 
     /// Whether a request can select an app.

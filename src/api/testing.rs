@@ -412,6 +412,12 @@ impl Backend for TestBackend {
         self.view.directory.lock().unwrap().apps().clone()
     }
 
+    fn access_changes(&self) -> watch::Receiver<()> {
+        // Tests of real processes change keys and apps during a request.
+        static SILENT: std::sync::LazyLock<watch::Sender<()>> = std::sync::LazyLock::new(Default::default);
+        SILENT.subscribe()
+    }
+
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
             if request.since() > 0 {

@@ -10,13 +10,14 @@ use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Ses
 use switchboard_peer::Directory;
 use switchboard_push::carrier::Carrier;
 use switchboard_push::store::MessageStore;
-use switchboard_push::view::View;
+use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_push::{CallRequest, CallResult, PushRequest, PushResult, PushTally, Router, SearchResult};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::delivery::Deliveries;
@@ -85,6 +86,10 @@ impl Backend for GatewayBackend {
 
     fn apps(&self) -> Apps {
         self.directory.apps().current()
+    }
+
+    fn access_changes(&self) -> watch::Receiver<()> {
+        self.directory.access_changes().subscribe()
     }
 
     fn nodes(&self) -> Option<&NodeClients> {
@@ -162,7 +167,17 @@ impl Backend for GatewayBackend {
     }
 
     fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
-        Box::pin(async move { feed::open(&self.directory, &self.nodes, &request).await })
+        Box::pin(async move {
+            let feed = feed::open(&self.directory, &self.nodes, &request).await?;
+
+            // The node has found the app by its id. This gateway has to know whether that is still
+            // the app of the caller.
+            if request.app().is_some() {
+                let confirmed = self.view().refresh(LINEARIZE_MAX).await;
+                confirmed.map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
+            }
+            Ok(feed)
+        })
     }
 
     fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {

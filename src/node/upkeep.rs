@@ -136,8 +136,8 @@ impl Upkeep {
         }
     }
 
-    /// Ends the bans and logouts of removed apps. `swept` has the apps and the time of the last
-    /// complete search.
+    /// Ends the sessions, bans and logouts of removed apps. `swept` has the apps and the time of
+    /// the last complete search.
     async fn end_remains(&self, swept: &mut Option<(Apps, Instant)>) {
         let apps = self.state.read().apps().clone();
         if swept.as_ref().is_some_and(|(known, at)| apps.changes_since(known).is_empty() && at.elapsed() < SWEEP_EVERY)
@@ -208,7 +208,13 @@ async fn end(proposals: &Proposals, command: Command) -> bool {
             }
             true
         }
-        Ok((_, Outcome::RevocationForgotten(_) | Outcome::AuditForgotten(_) | Outcome::GatewaysForgotten(_))) => true,
+        Ok((
+            _,
+            Outcome::Ended(_)
+            | Outcome::RevocationForgotten(_)
+            | Outcome::AuditForgotten(_)
+            | Outcome::GatewaysForgotten(_),
+        )) => true,
         Ok((_, other)) => unreachable!("ending it has an outcome of its own, not {other:?}"),
         Err(error) => {
             tracing::debug!(?command, %error, "an expired entry could not be removed; it is tried again");

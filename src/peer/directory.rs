@@ -73,6 +73,7 @@ pub struct Directory {
     revoked: Arc<RevokedTokens>,
     keys: Arc<KeyRing>,
     apps: Arc<AppReplica>,
+    access_changes: tokio::sync::watch::Sender<()>,
     rules: Arc<RuleReplica>,
 }
 
@@ -119,6 +120,7 @@ impl Directory {
             revoked: Arc::default(),
             keys: Arc::default(),
             apps: Arc::default(),
+            access_changes: Default::default(),
             rules: Arc::default(),
         }
     }
@@ -131,6 +133,11 @@ impl Directory {
     /// Apps, as received by watches.
     pub fn apps(&self) -> &AppReplica {
         &self.apps
+    }
+
+    /// Signal for each change of the keys or the apps.
+    pub fn access_changes(&self) -> &tokio::sync::watch::Sender<()> {
+        &self.access_changes
     }
 
     /// Message rules and their store, as received by watches.

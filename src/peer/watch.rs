@@ -196,8 +196,14 @@ impl WatchStream {
             WatchMessage::Answer(answer) => return Some(WatchItem::Answer(answer)),
             WatchMessage::Leader(leader) => self.directory.learn_leader(leader),
             WatchMessage::Revocations(revocations) => self.directory.revoked().learn(revocations),
-            WatchMessage::Keys(changes) => self.directory.keys().learn(changes),
-            WatchMessage::Apps(changes) => self.directory.apps().learn(changes),
+            WatchMessage::Keys(changes) => {
+                self.directory.keys().learn(changes);
+                self.directory.access_changes().send_replace(());
+            }
+            WatchMessage::Apps(changes) => {
+                self.directory.apps().learn(changes);
+                self.directory.access_changes().send_replace(());
+            }
             WatchMessage::Rules(changes) => self.directory.rules().learn(changes),
         }
         None

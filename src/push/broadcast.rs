@@ -192,7 +192,7 @@ impl Gateway {
         to: &mut Batch<Delivery>,
     ) {
         let mut add = |message, filter| {
-            let (devices, except, rate_per_s) = (devices.clone(), except.clone(), self.rate_per_s);
+            let (devices, except, rate_per_s) = (devices.to_vec(), except.to_vec(), self.rate_per_s);
             let recipients = Recipients::Broadcast(Arc::new(BroadcastFilter { devices, except, rate_per_s, ..filter }));
             to.push(Delivery { message, to: recipients, resolved: self.resolved, granted: 0 });
         };

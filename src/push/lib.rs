@@ -38,6 +38,7 @@ mod recovery;
 mod request;
 mod router;
 mod session_streams;
+pub mod shares;
 pub mod store;
 pub mod stored;
 mod storing;

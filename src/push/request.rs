@@ -20,9 +20,9 @@ pub struct PushRequest {
     /// Content.
     pub message: Arc<Message>,
     /// Devices that get the message. Empty: all.
-    pub devices: Vec<Arc<str>>,
+    pub devices: Arc<[Arc<str>]>,
     /// Connections that do not get the message.
-    pub except: Vec<ConnectionId>,
+    pub except: Arc<[ConnectionId]>,
     /// Connections per second that a broadcast is written to. 0: without a limit.
     pub rate_per_s: u32,
     /// Whether a message that waits for a detached client counts as accepted.
@@ -50,14 +50,22 @@ pub struct Storage {
     pub sender: u32,
 }
 
+/// Memory of a list of names, in bytes. Each has a pointer, two counters and padding.
+pub(crate) fn list_bytes(names: &[Arc<str>]) -> usize {
+    names.iter().map(|name| name.len() + 40).sum()
+}
+
 impl PushRequest {
+    /// Memory of an open push with its results, beside its payload and its lists, in bytes.
+    pub const OVERHEAD_BYTES: usize = 512;
+
     /// Creates a push to all devices of a target.
     pub fn new(target: Target, message: Message) -> Self {
         Self {
             target,
             message: Arc::new(message),
-            devices: Vec::new(),
-            except: Vec::new(),
+            devices: Arc::default(),
+            except: Arc::default(),
             rate_per_s: 0,
             may_wait: false,
             if_match: None,
@@ -66,6 +74,16 @@ impl PushRequest {
             storage: Storage::default(),
             departure: None,
         }
+    }
+
+    /// Memory that the push takes while it is open, in bytes.
+    pub fn bytes(&self) -> usize {
+        let elements = match &self.target {
+            Target::Processes(processes) => processes.elements.iter().map(|one| one.len() + size_of::<Bytes>()).sum(),
+            _ => 0,
+        };
+        let lists = list_bytes(&self.devices) + list_bytes(self.target.listed_topics()) + size_of_val(&*self.except);
+        Self::OVERHEAD_BYTES + self.message.data.bytes() + elements + lists
     }
 
     /// Selects the resolved connections that the request is for.

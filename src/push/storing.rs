@@ -123,7 +123,7 @@ fn account_of(PushRequest { target, storage, .. }: &PushRequest, rules: &Message
 
 fn body_of(PushRequest { message, devices, except, .. }: &PushRequest) -> Bytes {
     let (id, event, data) = ((*message.id).into(), message.event.clone(), message.data.clone());
-    StoredMessage { id, event, data, devices: devices.clone(), except: except.clone() }.body()
+    StoredMessage { id, event, data, devices: devices.to_vec(), except: except.to_vec() }.body()
 }
 
 fn key_of(PushRequest { message, storage, .. }: &PushRequest) -> Option<AppendKey> {

@@ -506,7 +506,7 @@ async fn devices_exceptions_and_epochs_choose_among_the_connections() {
     let web = bench.client(1, "a", "web");
     bench.client(2, "a", "ios");
     bench.view.catch_up();
-    let devices = |device: &str| PushRequest { devices: vec![device.into()], ..to_user("a", "m") };
+    let devices = |device: &str| PushRequest { devices: [device.into()].into(), ..to_user("a", "m") };
     assert_eq!(statuses(&bench.push(devices("ios")).await.unwrap()), [(2, TargetStatus::Written)]);
     assert_eq!(bench.push(devices("tv")).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
     let except = |except: Vec<u64>| {
@@ -532,7 +532,7 @@ async fn what_may_wait_is_kept_for_a_client_that_is_away_and_nothing_else_is() {
     assert_eq!(statuses(&both), [(2, TargetStatus::Written), (1, TargetStatus::Queued)]);
     let named = PushRequest { may_wait: true, ..request(Target::Connection(web), "m-3") };
     assert_eq!(statuses(&bench.push(named).await.unwrap()), [(1, TargetStatus::Queued)]);
-    let excepted = PushRequest { except: vec![web], ..patient("a", "m-4") };
+    let excepted = PushRequest { except: [web].into(), ..patient("a", "m-4") };
     assert_eq!(statuses(&bench.push(excepted).await.unwrap()), [(2, TargetStatus::Written)]);
     assert!(matches!(bench.push(patient("b", "m-5")).await, Err(PushRefused::Offline { .. })));
     assert_eq!(*bench.sockets.kept.lock().unwrap(), [(1, "missed".into()), (1, "m-2".into()), (1, "m-3".into())]);

@@ -38,6 +38,7 @@ mod installation;
 mod javascript;
 mod large_bodies;
 mod lasting_faults;
+mod lasting_requests;
 mod limits;
 mod links;
 mod logout;

@@ -144,7 +144,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 27] = [
 ];
 
 /// Parts of `src/api/` that each part may import.
-const API_ARROWS: [(&str, &[&str]); 33] = [
+const API_ARROWS: [(&str, &[&str]); 32] = [
     ("answer", &[]),
     ("metric_table", &[]),
     ("gauge_sets", &["metric_table"]),
@@ -154,7 +154,6 @@ const API_ARROWS: [(&str, &[&str]); 33] = [
     ("policy", &[]),
     ("process_metrics", &[]),
     ("rule", &[]),
-    ("shares", &[]),
     ("spelling", &[]),
     ("token_bucket", &[]),
     ("backend", &["nodes"]),
@@ -163,11 +162,11 @@ const API_ARROWS: [(&str, &[&str]); 33] = [
     ("telemetry", &["app_metrics", "gauge_sets", "metric_table", "process_metrics"]),
     ("request_metrics", &["telemetry"]),
     ("console", &["backend", "error"]),
-    ("context", &["backend", "error", "limits", "request_metrics", "shares", "telemetry", "token_bucket"]),
+    ("context", &["backend", "error", "limits", "request_metrics", "telemetry", "token_bucket"]),
     ("marks", &["error"]),
     ("pusher", &["app_metrics", "backend", "courier", "telemetry"]),
     ("testing", &["backend"]),
-    ("extract", &["answer", "backend", "context", "error", "limits", "rule", "shares", "spelling"]),
+    ("extract", &["answer", "backend", "context", "error", "limits", "rule", "spelling"]),
     ("audit", &["backend", "context", "error", "extract", "policy", "rule", "telemetry"]),
     ("route", &["context", "extract", "limits", "rule"]),
     (
@@ -206,7 +205,6 @@ const API_ARROWS: [(&str, &[&str]); 33] = [
             "pusher",
             "route",
             "rule",
-            "shares",
             "spelling",
             "telemetry",
         ],
@@ -309,7 +307,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 27] = [
+const PUSH_ARROWS: [(&str, &[&str]); 28] = [
     ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
@@ -325,7 +323,8 @@ const PUSH_ARROWS: [(&str, &[&str]); 27] = [
     ("hops", &["request", "trace"]),
     ("custom_bodies", &[]),
     ("reattachments", &[]),
-    ("carrier", &["custom_bodies", "trace"]),
+    ("shares", &[]),
+    ("carrier", &["custom_bodies", "shares", "trace"]),
     ("deliver_url", &["custom_bodies", "links", "trace", "view"]),
     ("gateway_search", &["links", "request", "view"]),
     (
@@ -350,7 +349,7 @@ const PUSH_ARROWS: [(&str, &[&str]); 27] = [
     ("named", &["request", "router", "view"]),
     ("detached", &["gateway_search", "named", "request", "router", "view"]),
     ("storing", &["key", "request", "router", "stored", "view"]),
-    ("call", &["custom_bodies", "deliver_url", "links", "router", "trace", "view"]),
+    ("call", &["custom_bodies", "deliver_url", "links", "request", "router", "trace", "view"]),
     ("tally", &["hops", "request", "router", "view"]),
 ];
 

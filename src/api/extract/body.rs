@@ -15,7 +15,7 @@ use serde_json::{Map, Value};
 use switchboard_deadline::Deadline;
 use switchboard_wire::http::{ErrorCode, InApp};
 
-use super::body_budget::BodyShare;
+use super::body_budget::{BodyShare, ListBudget};
 use super::unknown_names::UnknownNames;
 use super::{Admitted, strict};
 use crate::{ApiLimits, Error};
@@ -34,16 +34,16 @@ pub(crate) fn json<T: DeserializeOwned>(
 }
 
 /// Body in UTF-8, for a type that borrows from it.
-#[derive(Debug)]
 pub(crate) struct JsonText {
     pub(crate) bytes: Bytes,
     bytes_max: usize,
     pub(crate) unknown: UnknownNames,
+    budget: Option<ListBudget>,
 }
 
 impl JsonText {
     pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
-        parse(utf8(&self.bytes)?, self.bytes_max, &self.unknown)
+        parse(utf8(&self.bytes)?, self.bytes_max, &self.unknown, self.budget.as_ref())
     }
 }
 
@@ -54,13 +54,21 @@ pub(crate) fn json_text(
     limits: &ApiLimits,
 ) -> impl Future<Output = Result<JsonText, Error>> {
     let unknown = unknown_names(&request);
+    let budget = ListBudget::of(request.extensions());
     // Each `async fn` on the way would hold the request twice, and pushes pay for that size.
     bytes(request, bytes_max, limits).map(move |body| {
         let body = body?;
         // Every byte-order mark begins with such a byte.
         let bytes = if body.first() >= Some(&0xef) { text(&body)?.into_owned().into() } else { body };
-        Ok(JsonText { bytes, bytes_max, unknown })
+        Ok(JsonText { bytes, bytes_max, unknown, budget })
     })
+}
+
+/// Like [`json`], for the operations of a session. Their number has a limit of its own, and the
+/// lists of other requests must not cost a session its lease.
+pub(crate) async fn json_of_session<T: DeserializeOwned>(request: Request, limits: &ApiLimits) -> Result<T, Error> {
+    let text = json_text(request, limits.batch_bytes_max, limits).await?;
+    JsonText { budget: None, ..text }.parse()
 }
 
 /// Like [`json`], for an optional body.
@@ -69,9 +77,10 @@ pub(crate) async fn json_or_default<T: DeserializeOwned + Default>(
     limits: &ApiLimits,
 ) -> Result<T, Error> {
     let (unknown, bytes_max) = (unknown_names(&request), limits.body_bytes_max);
+    let budget = ListBudget::of(request.extensions());
     let body = bytes(request, bytes_max, limits).await?;
     let text = text(&body)?;
-    if text.is_empty() { Ok(T::default()) } else { parse(&text, bytes_max, &unknown) }
+    if text.is_empty() { Ok(T::default()) } else { parse(&text, bytes_max, &unknown, budget.as_ref()) }
 }
 
 /// Like [`json`], for a body that may name an app. The field is taken out first, because a
@@ -81,9 +90,9 @@ pub(crate) async fn json_in_app<T: DeserializeOwned>(request: Request, limits: &
     let body = bytes(request, bytes_max, limits).await?;
     let text = text(&body)?;
     let mut fields: Map<String, Value> = serde_json::from_str(&text).unwrap_or_default();
-    let Some(app) = fields.remove("app") else { return Ok(InApp::new(None, parse(&text, bytes_max, &unknown)?)) };
+    let Some(app) = fields.remove("app") else { return Ok(InApp::new(None, parse(&text, bytes_max, &unknown, None)?)) };
     let app = serde_json::from_value(app).map_err(|_| Error::bad_request("app: not a string"))?;
-    Ok(InApp { app, value: parse(&Value::Object(fields).to_string(), bytes_max, &unknown)? })
+    Ok(InApp { app, value: parse(&Value::Object(fields).to_string(), bytes_max, &unknown, None)? })
 }
 
 fn unknown_names(request: &Request) -> UnknownNames {
@@ -91,8 +100,13 @@ fn unknown_names(request: &Request) -> UnknownNames {
 }
 
 /// Parses the text of a body, which must be a JSON object.
-fn parse<'a, T: Deserialize<'a>>(body: &'a str, bytes_max: usize, unknown: &UnknownNames) -> Result<T, Error> {
-    let parsed = strict::parse_body(body, bytes_max, unknown)?;
+fn parse<'a, T: Deserialize<'a>>(
+    body: &'a str,
+    bytes_max: usize,
+    unknown: &UnknownNames,
+    budget: Option<&ListBudget>,
+) -> Result<T, Error> {
+    let parsed = strict::parse_body(body, bytes_max, unknown, budget)?;
     if body.trim_ascii_start().starts_with('{') {
         Ok(parsed)
     } else {

@@ -6,7 +6,7 @@ use axum::extract::FromRequestParts;
 use axum::http::Extensions;
 use axum::http::request::Parts;
 use switchboard_directory::pattern::Pattern;
-use switchboard_directory::{ApiKey, ConnectionId, Role, scope};
+use switchboard_directory::{ApiKey, App, ConnectionId, Role, scope};
 use switchboard_push::PushRequest;
 use switchboard_push::key::name_digest;
 use switchboard_wire::http::ErrorCode;
@@ -25,12 +25,20 @@ pub(crate) struct Caller {
     topics: Vec<Pattern>,
     /// App of the key, or the app that the request selects.
     pub(crate) tenant: Tenant,
+    /// That app at the admission of the request. A later app can have the same id.
+    pub(crate) app: Option<Arc<App>>,
 }
 
 impl Caller {
     pub(crate) fn new(key: Arc<ApiKey>) -> Self {
         let parsed = |patterns: &[Arc<str>]| patterns.iter().map(|text| Pattern::new(text)).collect();
-        Self { users: parsed(&key.users), topics: parsed(&key.topics), tenant: Tenant::of(&key.name), key: Some(key) }
+        Self {
+            users: parsed(&key.users),
+            topics: parsed(&key.topics),
+            tenant: Tenant::of(&key.name),
+            app: None,
+            key: Some(key),
+        }
     }
 
     /// Caller that the middleware has found.

@@ -9,6 +9,7 @@ pub(crate) mod sse;
 pub(crate) mod strict;
 pub(crate) mod tenant;
 pub(crate) mod unknown_names;
+pub(crate) mod validity;
 
 use axum::http::{Extensions, StatusCode};
 use switchboard_wire::http::ErrorCode;

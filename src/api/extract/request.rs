@@ -21,8 +21,8 @@ use super::Admitted;
 use crate::spelling::start_of;
 use crate::{ApiLimits, Error};
 
-pub(crate) use super::body::{JsonText, json, json_in_app, json_or_default, json_text, raw};
-pub(crate) use super::strict::{check, parse};
+pub(crate) use super::body::{JsonText, json, json_in_app, json_of_session, json_or_default, json_text, raw};
+pub(crate) use super::strict::check;
 
 /// Parameter of a path, percent-decoded.
 #[derive(Debug)]

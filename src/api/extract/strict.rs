@@ -16,6 +16,7 @@ use serde::de::{
 };
 use serde_json::error::Category;
 
+use super::body_budget::ListBudget;
 use super::unknown_names::UnknownNames;
 use crate::{Error, spelling};
 
@@ -27,7 +28,7 @@ const LIST_BYTES_MIN: usize = 768 << 10;
 /// # Errors
 /// A sentence with the invalid field and the expected value.
 pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
-    parse_body(text, text.len(), &UnknownNames::Refused).map_err(|error| error.into_body().error.message)
+    parse_body(text, text.len(), &UnknownNames::Refused, None).map_err(|error| error.into_body().error.message)
 }
 
 /// Checks the example of a body.
@@ -41,15 +42,28 @@ pub(crate) fn parse_body<'a, T: Deserialize<'a>>(
     body: &'a str,
     bytes_max: usize,
     unknown: &UnknownNames,
+    budget: Option<&ListBudget>,
 ) -> Result<T, Error> {
-    let list_bytes_left = Cell::new(Some((bytes_max + bytes_max / 2).max(LIST_BYTES_MIN)));
+    let list_bytes_max = (bytes_max + bytes_max / 2).max(LIST_BYTES_MIN);
+    let list_bytes_left = Cell::new(Some(list_bytes_max));
     let fault = Fault { path: RefCell::default(), why: RefCell::default(), list_bytes_left, unknown: unknown.clone() };
     let mut json = serde_json::Deserializer::from_str(body);
     let parsed = T::deserialize(StrictDeserializer { inner: &mut json, fault: &fault });
-    parsed.and_then(|parsed| json.end().map(|()| parsed)).map_err(|error| match fault.list_bytes_left.get() {
-        Some(_) => Error::bad_request(fault.describe(&error)),
-        None => Error::too_large(fault.describe(&error)).beyond("list_entries"),
-    })
+    let parsed = parsed.and_then(|parsed| json.end().map(|()| parsed));
+
+    let Some(list_bytes_left) = fault.list_bytes_left.get() else {
+        let error = parsed.err().expect("too many entries end the run");
+        return Err(Error::too_large(fault.describe(&error)).beyond("list_entries"));
+    };
+    let parsed = parsed.map_err(|error| Error::bad_request(fault.describe(&error)))?;
+
+    if let Some(budget) = budget {
+        // A handler has each entry twice: as it was parsed, and as a checked value. A name has at
+        // most ten times the size of its entry.
+        let entries = list_bytes_max - list_bytes_left;
+        budget.cover(2 * (entries + body.len().min(10 * entries)))?;
+    }
+    Ok(parsed)
 }
 
 /// Rules of a run, and the facts about its first error, collected from the innermost value

@@ -123,8 +123,8 @@ async fn catch_up(api: &Api) -> Result<(), Error> {
     Ok(())
 }
 
-/// Finds the app of a request, and checks that the caller may use the route in this app.
-pub(crate) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut Parts) -> Result<Tenant, Error> {
+/// Gives the caller the app of its request, and checks that it may use the route in this app.
+pub(crate) async fn select(api: &Api, rule: &Rule, caller: &mut Caller, parts: &mut Parts) -> Result<(), Error> {
     let forbidden = |why: String| Err(Error::new(ErrorCode::Forbidden, why));
     let (own, tenancy) = (&caller.tenant, rule.tenancy);
     match (tenancy, own.app()) {
@@ -136,7 +136,7 @@ pub(crate) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut 
         {
             return Err(Error::bad_request("app: these routes serve only the default app; open a session stream"));
         }
-        (Tenancy::Cluster | Tenancy::Process, _) => return Ok(own.clone()),
+        (Tenancy::Cluster | Tenancy::Process, _) => return Ok(()),
         (Tenancy::App | Tenancy::AllApps, _) => {}
     }
     let tenant = Some(requested(api, parts).await?).filter(Tenant::is_named).unwrap_or_else(|| own.clone());
@@ -145,15 +145,21 @@ pub(crate) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut 
         Some(app) => return forbidden(format!("the key belongs to the app {app}, and reaches no other one")),
         None => caller.check_role(Role::Admin).and_then(|()| caller.check_all())?,
     }
-    if tenancy == Tenancy::App
-        && let Some(app) = tenant.find(api).await?.filter(|app| !app.settings.enabled)
-    {
-        return forbidden(format!("the app {} is disabled", app.id));
+
+    if tenancy == Tenancy::App {
+        caller.app = tenant.find(api).await?;
+        if let Some(app) = caller.app.as_ref().filter(|app| !app.settings.enabled) {
+            return forbidden(format!("the app {} is disabled", app.id));
+        }
+    } else {
+        caller.app = tenant.app().and_then(|id| api.backend.apps().get(id).cloned());
     }
+
     if let Some(id) = &tenant.0 {
         add_to_query(parts, id)?;
     }
-    Ok(tenant)
+    caller.tenant = tenant;
+    Ok(())
 }
 
 /// Extension of a request whose parameter `app` selects nothing.

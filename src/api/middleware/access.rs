@@ -9,24 +9,27 @@ mod connections;
 pub(crate) mod credentials;
 
 use axum::extract::Request;
+use axum::http::Method;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use futures_util::future::BoxFuture;
 use switchboard_directory::{Role, scope};
+use switchboard_push::view::LINEARIZE_MAX;
 use switchboard_wire::http::{Applied, ErrorCode};
 
 pub(crate) use connections::check_connection;
-pub(crate) use credentials::end_of_key;
 
 use super::{parameters, unrouted};
 use crate::audit::{AuditTarget, AuditedRequest};
 use crate::extract::Admitted;
+use crate::extract::body_budget;
 use crate::extract::caller::Caller;
 use crate::extract::request::{self, RequestId, Segment};
 use crate::extract::sse;
 use crate::extract::tenant;
 use crate::extract::unknown_names::UnknownNames;
-use crate::route::{PathRoutes, RouteTable};
+use crate::extract::validity::Validity;
+use crate::route::{PathRoutes, Route, RouteTable};
 use crate::rule::{Access, Reach, Rule, is_goim_path};
 use crate::{AccessPolicy, Api, Error, KeyPolicy};
 
@@ -69,16 +72,42 @@ pub(crate) async fn check(
         Err(refused) => Err(refused),
     };
     let permitted = permitted.map_err(|refused| if parts.method.is_safe() { refused } else { refused.repeatable() });
+    let reader = permitted.as_ref().ok().filter(|_| rule.access == Access::Role(Role::Read));
+    let reader = reader.map(|caller| caller.tenant.clone());
     let answer = permitted.and_then(|caller| {
         check_process(api, &parts)?;
         let unknown = parameters::check(table, route, &parts)?;
+        let validity = Validity::of(&caller);
         parts.extensions.insert(Admitted { route: route.path, caller, unknown: unknown.clone() });
-        Ok((unknown, (route.handler)(Request::from_parts(parts, body), api.clone())))
+        Ok((unknown, handle(api, route, validity, Request::from_parts(parts, body))))
     });
-    match entry {
+    let response = match entry {
         Some(entry) => Box::pin(entry.report(api.clone(), run(answer))).await,
         None => run(answer).await,
+    };
+
+    match reader {
+        Some(tenant) => body_budget::cover_response(api, &tenant, response),
+        None => response,
     }
+}
+
+/// Runs the handler of a route for as long as the key and the app of the request are valid.
+fn handle(api: &Api, route: &Route, validity: Validity, request: Request) -> BoxFuture<'static, Response> {
+    let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
+    let answer = (route.handler)(request, api.clone());
+    if !validity.can_end() || route.rule.minds_its_end {
+        return answer;
+    }
+
+    let api = api.clone();
+    Box::pin(async move {
+        match validity.limit(&*api.backend, answer).await {
+            Ok(response) => validity.limit_body(&api.backend, response),
+            Err(ended) if is_read => ended.into_response(),
+            Err(ended) => ended.applied(Applied::Unknown).into_response(),
+        }
+    })
 }
 
 /// Checks that this process may answer.
@@ -138,10 +167,17 @@ async fn permit(
     if let Access::Role(role) = rule.access {
         caller.check_role(role)?;
     }
-    caller.tenant = tenant::select(api, rule, &caller, parts).await?;
+    tenant::select(api, rule, &mut caller, parts).await?;
     if let Some(target) = parts.extensions.get::<AuditTarget>() {
         target.set_app(&caller.tenant);
     }
+
+    // The leader finds the app of a change by its id, so a process that lags has to learn of a
+    // removal first. Without a majority the change fails by itself.
+    if caller.app.is_some() && !rule.action.is_empty() {
+        let _ = api.backend.view().refresh(LINEARIZE_MAX).await;
+    }
+
     check_reach(api, rule, &caller, segment).await.map(|()| caller)
 }
 

@@ -59,7 +59,7 @@ impl<'r> Observation<'r> {
             let from = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
             Box::new((request.method().clone(), path, from))
         });
-        Self { began, id, trace, route, logged, _share: BodyShare::attach(&api.bodies, request) }
+        Self { began, id, trace, route, logged, _share: BodyShare::attach(api, request) }
     }
 
     pub(crate) fn end(self, api: &Api, mut response: Response) -> Response {

@@ -1,6 +1,7 @@
 //! Routes for calls.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::extract::{Request, State};
@@ -22,11 +23,12 @@ use tokio::time::Instant;
 use crate::extract::body_budget::BodyShare;
 use crate::extract::caller::Caller;
 use crate::extract::request::{self, Segment};
+use crate::extract::validity::Validity;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error, answer};
 
-/// Bytes of a payload for which a call counts as one more, so that the limit bounds memory, too.
+/// Bytes of a request for which a call counts as one more, so that the limit bounds memory, too.
 const BYTES_PER_PLACE: usize = 16 << 10;
 
 /// Connections that a conflict lists.
@@ -41,12 +43,12 @@ const CALL: Route = Route {
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
-        rule: Rule::of_app(Role::Push, Reach::User),
+        rule: Rule::of_app(Role::Push, Reach::User).minding_its_end(),
         parameters: &[parameter::USER],
         ..CALL.named("callUser", "Call the one connection of a user, and get its answer")
     },
     Route {
-        rule: Rule::of_app(Role::Push, Reach::Connection),
+        rule: Rule::of_app(Role::Push, Reach::Connection).minding_its_end(),
         parameters: &[parameter::CONNECTION],
         path: "/v1/connections/{id}/call",
         handler: |request, api| to_connection.call(request, api),
@@ -70,9 +72,12 @@ async fn to_connection(State(api): State<Api>, id: Segment, request: Request) ->
 async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Response, Error> {
     let caller = Caller::of(request.extensions())?.clone();
     let large_body = request.extensions().get::<BodyShare>().cloned();
-    let request = Box::pin(read(api, to, request)).await?;
+    let validity = Validity::of(&caller);
+    let request = validity.limit(&*api.backend, Box::pin(read(api, to, request))).await;
+    let request = request.map_err(|ended| ended.applied(Applied::No))??;
+
     let mut tally = CallTally::begin(api, &request.to);
-    let places = (1 + request.message.data.bytes() / BYTES_PER_PLACE).min(api.limits.calls_max());
+    let places = (1 + request.bytes() / BYTES_PER_PLACE).min(api.limits.calls_max());
     let Some(_permit) = api.calls.try_take(caller.tenant.app(), places) else {
         tally.outcome = "rate_limited";
         let why = format!(
@@ -84,7 +89,10 @@ async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Res
         return Err(refusal.with("reason", Obstacle::Busy.word()));
     };
     large_body.into_iter().for_each(BodyShare::release);
-    let result = api.backend.call(&request).await;
+
+    let result = validity.limit(&*api.backend, api.backend.call(&request)).await.map_err(|ended| {
+        ended.applied(if request.is_sent.load(Ordering::Relaxed) { Applied::Unknown } else { Applied::No })
+    })?;
     tally.outcome = result.as_ref().map_or_else(outcome_label, |report| report.answer.word());
     Ok(respond(&request.message.id, &result?))
 }
@@ -111,7 +119,15 @@ async fn read(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Cal
         body.data.map_or_else(Payload::default, |data| Payload::Json(Box::<str>::from(data).into_boxed_bytes().into()));
     let (id, timeout_ms) = (random::nonce_after("call-"), timeout_ms.try_into().expect("it is at most `MS_MAX`"));
     let message = Arc::new(Message { id, event: Some(event), data, timeout_ms, ..Message::default() });
-    Ok(CallRequest { to, devices, message, wait: Duration::from_millis(wait_ms), stop, trace })
+    Ok(CallRequest {
+        to,
+        devices,
+        message,
+        wait: Duration::from_millis(wait_ms),
+        stop,
+        trace,
+        is_sent: AtomicBool::new(false),
+    })
 }
 
 /// Encodes a [`CallResponse`]. The answer is JSON already.

@@ -51,7 +51,8 @@ pub(crate) const ROUTES: &[Route] = &[
         ..Route::new("POST", "/v1/keys", |request, api| create.call(request, api)).named("createKey", "Create a key")
     },
     Route {
-        rule: Rule::of_all_apps(Role::Admin).audited("key.revoke"),
+        // A key can revoke itself, and does nothing after that.
+        rule: Rule::of_all_apps(Role::Admin).minding_its_end().audited("key.revoke"),
         parameters: &[parameter::KEY],
         answers: &[Success::empty(204, "The key is revoked.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],

@@ -20,7 +20,7 @@ macro_rules! body {
         #[derive(Debug, Deserialize, JsonSchema)]
         pub(crate) struct $name {
             /// Name of the gateway.
-            gateway: String,
+            pub(super) gateway: String,
             $($own)*
             /// WebSocket URL for clients. This and the fields below apply to a new session.
             url: Option<String>,

@@ -103,6 +103,24 @@ pub(crate) async fn open_new(api: &Api, body: OpenSessionBody) -> Result<Result<
     }
 }
 
+/// Opens the session that follows `former`, and returns an epoch other than that one.
+///
+/// A process recognises a new session only by its id, and a cluster that has started without its
+/// data gives the ids of the earlier one out again. A session with that id is replaced at once, by
+/// a request with the number `higher_attempt`.
+pub(crate) async fn open_after(
+    api: &Api,
+    former: Option<Epoch>,
+    open: OpenSessionBody,
+    higher_attempt: u64,
+) -> Result<Result<Epoch, String>, Error> {
+    let mut opened = open_new(api, open.clone()).await?;
+    if opened.as_ref().is_ok_and(|(epoch, _)| former == Some(*epoch)) {
+        opened = open_new(api, OpenSessionBody { attempt: higher_attempt, ..open }).await?;
+    }
+    Ok(opened.map(|(epoch, _)| epoch))
+}
+
 fn opened(epoch: u64, lease_ms: u64) -> SessionBody {
     SessionBody {
         session: format!("s-{epoch}"),
@@ -194,7 +212,7 @@ fn is_drained(view: &dyn View, epoch: Epoch) -> bool {
 
 /// `POST /v1/sessions/{s}/batch`
 async fn batch(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
-    let BatchBody { seq, ops } = request::json(request, api.limits.batch_bytes_max, &api.limits).await?;
+    let BatchBody { seq, ops } = request::json_of_session(request, &api.limits).await?;
     let ops = SessionOps::parse(ops, api.limits.batch_ops_max)?;
     let epoch = session.session().ok_or_else(|| refused(&BatchRefused::Fenced))?;
     let answer = ops.batch(epoch, seq, api.limits.batch_ops_max)?.apply(&api).await?;

@@ -14,7 +14,8 @@ use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
-use switchboard_push::view::View;
+use switchboard_push::view::{LINEARIZE_MAX, View};
+use switchboard_runtime::clock;
 use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpBody, OpenSessionBody, RenewAnswer, SyncAnswer};
 
 use super::session_bodies::SyncBody;
@@ -44,10 +45,11 @@ pub(crate) const ROUTES: &[Route] = &[Route {
 
 /// `POST /v1/sessions:sync`
 async fn post(State(api): State<Api>, request: Request) -> Result<Response, Error> {
-    let mut body: SyncBody = request::json(request, api.limits.batch_bytes_max, &api.limits).await?;
+    let mut body: SyncBody = request::json_of_session(request, &api.limits).await?;
     let ops = parse(&api, std::mem::take(&mut body.ops), &body.pending)?;
     let former = body.session.as_deref().map(|id| request::session("session", id)).transpose()?;
     if let Some(epoch) = former
+        && may_be_former(api.backend.view(), epoch, &body.gateway).await
         && let Some(response) = hold(&api, epoch, (ops, body.seq), &body.pending).await?
     {
         return Ok(response);
@@ -75,19 +77,39 @@ pub(crate) async fn first_answer(api: &Api, epoch: Epoch) -> Result<SyncAnswer, 
     Ok(answer(epoch, renewed, None, Vec::new()))
 }
 
+/// Whether a gateway can have had this session. With an id from a cluster that has lost its data,
+/// it would otherwise renew and change a session of the new one.
+async fn may_be_former(view: &dyn View, epoch: Epoch, gateway: &str) -> bool {
+    // A renewal does not depend on the view of this process.
+    if view.revision() < epoch && view.refresh(LINEARIZE_MAX).await.is_err() {
+        return true;
+    }
+
+    // A session with this attempt was opened to follow its own id, and no answer has named it.
+    let is_unanswered = |attempt: u64| attempt == epoch.saturating_add(1);
+    view.session(epoch).value.is_some_and(|session| *session.gateway == *gateway && !is_unanswered(session.attempt))
+}
+
 /// Opens the session after `former`, or finds the one that an earlier copy of the request opened.
 async fn replace(api: &Api, former: Option<Epoch>, open: OpenSessionBody) -> Result<Epoch, Error> {
+    // No revision of any cluster overtakes the time in microseconds.
+    let highest = clock::wall_ms().saturating_mul(1000);
+    let try_as =
+        async |attempt| sessions::open_after(api, former, OpenSessionBody { attempt, ..open.clone() }, highest).await;
+
     // Above all numbers that this process used before, and the same in every copy of the request.
-    let attempt = former.map_or(1, |epoch| epoch.saturating_add(1));
-    if let Ok((epoch, _)) = sessions::open_new(api, OpenSessionBody { attempt, ..open.clone() }).await? {
+    if let Ok(epoch) = try_as(former.map_or(1, |epoch| epoch.saturating_add(1))).await? {
         return Ok(epoch);
     }
+
     // The gateway never got the answer to an earlier copy, and the session of that one is over.
     // Its number is below its epoch, and so below the current revision.
-    let attempt = api.backend.view().revision();
-    let (epoch, _) =
-        sessions::open_new(api, OpenSessionBody { attempt, ..open }).await?.map_err(sessions::not_opened)?;
-    Ok(epoch)
+    if let Ok(epoch) = try_as(api.backend.view().revision()).await? {
+        return Ok(epoch);
+    }
+
+    // The latest number was chosen for a session of an earlier cluster.
+    try_as(highest).await?.map_err(sessions::not_opened)
 }
 
 /// Renews the lease of a session, and applies a batch to it; `None` if the session is over.

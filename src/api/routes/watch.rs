@@ -17,6 +17,7 @@ use futures_util::{Stream, StreamExt, stream};
 use serde_json::json;
 use switchboard_directory::Role;
 use switchboard_directory::limits::OFFLINE_AFTER_MS_MAX;
+use switchboard_push::shares::SharePermit;
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::http::ErrorCode;
 use switchboard_wire::lines;
@@ -27,11 +28,10 @@ use crate::extract::caller::Caller;
 use crate::extract::request::Query;
 use crate::extract::sse::{self, NDJSON};
 use crate::extract::tenant::Tenant;
-use crate::middleware::access;
+use crate::extract::validity::Validity;
 use crate::route::parameter::{Parameter, header, query, user};
 use crate::route::{Route, Success, failure};
 use crate::rule::{Reach, Rule};
-use crate::shares::SharePermit;
 use crate::{Api, Error, Feed, FeedError, FeedItem, FeedRequest, marks};
 
 /// Types of changes.
@@ -56,7 +56,7 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 const OFFLINE_AFTER_MAX: Duration = Duration::from_secs(300);
 
 pub(crate) const ROUTES: &[Route] = &[Route {
-    rule: Rule::of_app(Role::Read, Reach::Request),
+    rule: Rule::of_app(Role::Read, Reach::Request).minding_its_end(),
     description: "Each line, or each `data` of a server-sent event, is an `Event`. With `Accept: text/event-stream` \
                       errors are events of the stream, too.",
     parameters: &[OF_WATCH],
@@ -72,18 +72,18 @@ async fn watch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     let form = StreamFormat::accepted(request.headers());
     let stop = ListenerInfo::stop_of(request.extensions());
     let permit = api.watches.try_take(caller.tenant.app(), 1);
-    let end_of_key = access::end_of_key(Arc::clone(&api.backend), caller);
+    let end = Validity::of(&caller).into_end(Arc::clone(&api.backend));
     let full = || Error::new(ErrorCode::RateLimited, "too many watches are open on this process").beyond("watches_max");
     if sse::is_asked_for(request.headers()) {
         let frames = match permit {
             Some(permit) => event_source::frames(api, wanted, stop, permit).boxed(),
             None => event_source::refusal(full()).boxed(),
         };
-        return Ok(answer(frames.take_until(end_of_key), form));
+        return Ok(answer(frames.take_until(end), form));
     }
     let permit = permit.ok_or_else(full)?;
     let feed = api.backend.feed(wanted).await?;
-    Ok(answer(frames(feed, form, stop, permit).take_until(end_of_key), form))
+    Ok(answer(frames(feed, form, stop, permit).take_until(end), form))
 }
 
 /// Checks that the caller reaches every user whose changes the feed can contain. With a filter for

@@ -11,6 +11,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{Attachment, AttachmentCommand, AttachmentId, Epoch, Revision};
 use switchboard_peer::lease::LEASES;
 use switchboard_push::carrier::{Frame, StreamPlace};
+use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody, SyncAnswer};
 use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
@@ -97,21 +98,40 @@ async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>,
     });
     let process = (request::name("gateway", &gateway)?, request::name("nonce", &nonce)?);
     let lease = Duration::from_millis(lease_ms.into()).min(*LEASES.end());
-    let mut attached = match session.map(|id| request::session("session", &id)).transpose()? {
-        Some(epoch) => propose(peer, epoch, &process, (&attachment, lease)).await?,
-        None => None,
-    };
+    let former = session.map(|id| request::session("session", &id)).transpose()?;
+
+    let mut attached = None;
+    if let Some(epoch) = former
+        && may_be_former(peer.api.backend.view(), epoch).await
+    {
+        attached = propose(peer, epoch, &process, (&attachment, lease)).await?;
+    }
     if attached.is_none() {
         // A late copy has a lower number, and so replaces no session.
         let open =
             OpenSessionBody { gateway, nonce: Some(nonce), url: None, deliver_url: None, lease_ms, attempt: number };
-        let (epoch, _) = sessions::open_new(&peer.api, open).await?.map_err(sessions::not_opened)?;
+        let opened = sessions::open_after(&peer.api, former, open, number.saturating_add(1)).await?;
+        let epoch = opened.map_err(sessions::not_opened)?;
         attached = propose(peer, epoch, &process, (&attachment, lease)).await?;
     }
     let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
     let (place, revision) = attached.ok_or_else(over)?;
+
+    // A gateway that lags may have attached the session to a later app with the same id. It learns
+    // of that before it shows the attachment.
+    if app.is_some() {
+        peer.api.backend.view().reach(revision, LINEARIZE_MAX).await?;
+    }
+
     let answer = sync::first_answer(&peer.api, place.stream.id.epoch).await?;
     Ok((AttachedStream::new(peer, place, process, revision, arrays), answer))
+}
+
+/// Whether a process can have had this session. A process learns only of attached sessions, so it
+/// has the id of any other one from an earlier cluster.
+async fn may_be_former(view: &dyn View, epoch: Epoch) -> bool {
+    let is_attached = || view.session(epoch).value.is_some_and(|session| session.attachment.is_some());
+    is_attached() || view.refresh(LINEARIZE_MAX).await.is_err() || is_attached()
 }
 
 /// Records an attachment in the directory. `None` if the process has no such session.

@@ -27,7 +27,8 @@ use super::Peer;
 use super::frames::{self, CLOSE_WITHIN, End, Head, Incoming, Socket};
 use super::pushes::Pushes;
 use crate::Error;
-use crate::middleware::access;
+use crate::extract::body_budget;
+use crate::extract::validity::Validity;
 use crate::routes::{sessions, sync};
 
 /// Interval between heartbeats.
@@ -44,6 +45,9 @@ const END_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Most open requests beside pushes. A process sends one after the other, but may give one up.
 const REQUESTS_MAX: usize = 16;
+
+/// Size up to which a `sync` needs no budget, so that other requests cost no session its lease.
+const SYNC_FREE_BYTES: usize = 256 << 10;
 
 #[derive(Debug, Deserialize)]
 struct SyncBody {
@@ -112,7 +116,7 @@ impl<'a> AttachedStream<'a> {
         drop(self);
         let mut socket = sink.reunite(source).expect("both halves are of one socket");
         let closing = async {
-            if end != End::Lost {
+            if !matches!(end, End::Lost | End::Unauthorized) {
                 let _ = Deadline::after(CLOSE_WITHIN).limit(frames::write(&mut socket, last)).await;
             }
             frames::close(&mut socket, &end).await;
@@ -131,10 +135,11 @@ impl<'a> AttachedStream<'a> {
             self.beat(&pushes).boxed(),
             self.tick().map(|never| match never {}).boxed(),
             pushes.run().map(|never| match never {}).boxed(),
-            access::end_of_key(Arc::clone(&api.backend), caller.clone()).map(|()| End::Unauthorized).boxed(),
             stop.cancelled().map(|()| End::Stopping).boxed(),
         ]);
-        parts.next().await.expect("the list has parts")
+
+        let ended = Validity::of(caller).limit(&*api.backend, parts.next()).await;
+        ended.map_or(End::Unauthorized, |end| end.expect("the list has parts"))
     }
 
     async fn read(&self, source: &mut SplitStream<Socket>, pushes: &Pushes<'_>) -> End {
@@ -164,7 +169,7 @@ impl<'a> AttachedStream<'a> {
             "ack" => self.stream().acknowledge(head.seq()?),
             _ if self.stream().is_overrun() => return Err(End::Violation("the process reads no responses".into())),
             "push" => pushes.add(head.id()?, head, frame),
-            "sync" => return Ok(Some(self.respond(head.id()?, self.sync(head.body())))),
+            "sync" => return Ok(Some(self.respond(head.id()?, self.sync(head.body(), frame.json.len())))),
             "end" => return Ok(Some(self.respond(head.id()?, self.end(head.body())))),
             kind => {
                 let unknown = Error::bad_request(format!("type: an attached stream takes no request {kind:?}"));
@@ -194,8 +199,14 @@ impl<'a> AttachedStream<'a> {
         self.stream().tell(frames::response(&self.peer.api, id, response));
     }
 
-    async fn sync(&self, body: Result<SyncBody, Error>) -> Result<Response, Error> {
-        let (SyncBody { ops, seq, pending }, Peer { api, caller, .. }) = (body?, self.peer);
+    async fn sync(&self, body: Result<SyncBody, Error>, bytes: usize) -> Result<Response, Error> {
+        let SyncBody { ops, seq, pending } = body?;
+        let Peer { api, caller, .. } = self.peer;
+
+        // The operations exist twice: as values, and encoded for the leader.
+        let room = (bytes > SYNC_FREE_BYTES).then(|| body_budget::take_for_lists(api, &caller.tenant, 2 * bytes));
+        let _room = room.transpose()?;
+
         let ops = sync::parse(api, ops, &pending)?.in_app(&caller.tenant);
         if standing(self.peer, self.stream().id, self.revision) == Standing::Replaced {
             return Err(Error::new(ErrorCode::Fenced, "the session has a later attachment").applied(Applied::No));

@@ -19,13 +19,14 @@ use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message};
 
-use crate::extract::request;
+use crate::extract::strict;
+use crate::extract::unknown_names::UnknownNames;
 use crate::{Api, Error, telemetry};
 
 /// Size of the buffers of a socket, in bytes. Every idle process keeps them.
 const BUFFER_BYTES: usize = 8 << 10;
 
-/// Most bytes of a message with an array of frames. Each open push keeps its whole message.
+/// Most bytes of a message with an array of frames.
 const ARRAY_BYTES_MAX: usize = 64 << 10;
 
 /// Longest wait for the last frames to leave.
@@ -59,7 +60,7 @@ impl End {
             Self::Stopping => (1001, "the gateway stops"),
             Self::Violation(why) => (1008, &why[..why.floor_char_boundary(REASON_BYTES_MAX)]),
             Self::TooLarge => (1009, "a frame exceeds frame_bytes_max"),
-            Self::Unauthorized => (4401, "the key is revoked or has expired, or its app is disabled"),
+            Self::Unauthorized => (4401, "the key is revoked or has expired, or its app is disabled or removed"),
             Self::Detached => (4410, "the session is over, or is not attached to this stream"),
         };
         Some(CloseFrame { code: code.into(), reason: reason.into() })
@@ -142,8 +143,13 @@ impl<'a> Head<'a> {
 
     /// Parses the body of a request.
     pub(super) fn body<T: Deserialize<'a>>(&self) -> Result<T, Error> {
-        request::parse(self.body_text().unwrap_or("{}")).map_err(Error::bad_request)
+        parse_body(self.body_text().unwrap_or("{}"))
     }
+}
+
+/// Parses the body of a request. Its lists may be as long as those of the largest frame.
+pub(super) fn parse_body<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, Error> {
+    strict::parse_body(text, FRAME_BYTES_MAX, &UnknownNames::Refused, None)
 }
 
 /// Reads the next message. Cancel-safe.

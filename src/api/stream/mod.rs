@@ -27,6 +27,7 @@ use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body
 use tokio_util::sync::CancellationToken;
 
 use crate::extract::caller::Caller;
+use crate::extract::validity::Validity;
 use crate::route::{Route, Success};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
@@ -77,7 +78,10 @@ async fn serve(upgraded: OnUpgrade, peer: &Peer) {
     // The process may disconnect before the upgrade is complete.
     let Ok(upgraded) = upgraded.await else { return };
     let mut socket = frames::socket(upgraded).await;
-    match Box::pin(attach::attach(&mut socket, peer)).await {
+
+    let validity = Validity::of(&peer.caller);
+    let attached = validity.limit(&*peer.api.backend, Box::pin(attach::attach(&mut socket, peer))).await;
+    match attached.unwrap_or(Err(frames::End::Unauthorized)) {
         Ok(attached) => attached.serve(socket).await,
         Err(end) => frames::close(&mut socket, &end).await,
     }

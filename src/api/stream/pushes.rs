@@ -20,6 +20,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_push::carrier::CarriedStream;
+use switchboard_push::shares::QueueShare;
 use switchboard_push::{Departure, PushRequest, Target};
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::http::{Applied, ErrorCode};
@@ -38,14 +39,22 @@ use crate::routes::push::{answers, no_such_connection, send, targets};
 /// Most open pushes of one stream.
 pub(super) const PUSHES_MAX: usize = 1024;
 
-/// Most bytes of their payloads.
+/// Most memory that they take, in bytes.
 const BYTES_MAX: usize = 64 << 20;
 
 /// Longest time for which a batch that has left holds the next one back. It covers a retry.
 const HOLD_MAX: Duration = Duration::from_millis(50);
 
-/// Push with the id of its frame.
-type Numbered = (u64, PushRequest);
+/// Open push, as its response needs it.
+#[derive(Debug, Clone, Copy)]
+struct Ticket {
+    /// Id of its frame.
+    id: u64,
+    /// Memory that it takes.
+    bytes: usize,
+}
+
+type Numbered = (Ticket, PushRequest);
 
 /// Open pushes of one stream.
 pub(super) struct Pushes<'a> {
@@ -57,12 +66,13 @@ pub(super) struct Pushes<'a> {
     added: Notify,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct State {
     waiting: VecDeque<Numbered>,
-    /// Pushes without a response, and the bytes of their payloads.
+    /// Pushes without a response, and the memory that they take.
     open: usize,
     bytes: usize,
+    share: QueueShare,
 }
 
 /// Hold of the newest batch on the pushes after it.
@@ -90,7 +100,9 @@ impl Hold {
 
 impl<'a> Pushes<'a> {
     pub(super) fn new(peer: &'a Peer, stream: &'a CarriedStream, process: &'a (Arc<str>, Arc<str>)) -> Self {
-        Self { peer, stream, process, state: Lock::default(), added: Notify::new() }
+        let share = QueueShare::new(&peer.api.open_pushes, peer.caller.tenant.app());
+        let state = State { waiting: VecDeque::new(), open: 0, bytes: 0, share };
+        Self { peer, stream, process, state: Lock::new(state), added: Notify::new() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -99,23 +111,29 @@ impl<'a> Pushes<'a> {
 
     /// Queues the push of a frame, or answers it with its error.
     pub(super) fn add(&self, id: u64, head: &Head<'_>, frame: &Incoming) {
-        if let Err(refused) = self.request_of(head, frame).and_then(|request| self.queue((id, request))) {
+        if let Err(refused) = self.push_of(id, head, frame).and_then(|push| self.queue(push)) {
             self.stream.tell(frames::response(&self.peer.api, id, Err(refused)));
         }
     }
 
-    fn request_of(&self, head: &Head<'_>, frame: &Incoming) -> Result<PushRequest, Error> {
+    fn push_of(&self, id: u64, head: &Head<'_>, frame: &Incoming) -> Result<Numbered, Error> {
         let Peer { api, caller, .. } = self.peer;
         caller.check_role(Role::Push)?;
         access::check_rate(api, caller).map_err(Error::repeatable)?;
-        let mut push: StreamPush<'_> = head.body()?;
+
+        // A part of the frame would keep the whole read buffer of the socket.
+        let source = Bytes::copy_from_slice(head.body_text().unwrap_or("{}").as_bytes());
+        let mut push: StreamPush<'_> = frames::parse_body(str::from_utf8(&source).expect("it is a copy of a text"))?;
+        let beside_payload = source.len() - push.data.map_or(0, |data| data.get().len());
         if let Some(payload) = &frame.payload {
             push.data_b64 = Some(Text(STANDARD.encode(payload).into()));
         }
-        let address = self.address_of(&push, push.elements(&frame.json)?)?;
+
+        let address = self.address_of(&push, push.elements(&source)?)?;
         let body = PushBody { rate_per_s: push.rate_per_s, ..push.into_body() };
         body.check_size(&api.limits)?;
-        Ok(caller.sends(body.request(&frame.json, address, &caller.tenant, &api.limits)?))
+        let request = caller.sends(body.request(&source, address, &caller.tenant, &api.limits)?);
+        Ok((Ticket { id, bytes: request.bytes() + beside_payload }, request))
     }
 
     /// Target of a push, and the id that the route of this target would give it.
@@ -156,12 +174,18 @@ impl<'a> Pushes<'a> {
 
     fn queue(&self, push: Numbered) -> Result<(), Error> {
         let state = &mut *self.state.lock();
+        let no_room = |why| Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("open_pushes");
         if state.open >= PUSHES_MAX || state.bytes > BYTES_MAX {
             let why =
                 format!("this stream has {PUSHES_MAX} open pushes, or {BYTES_MAX} bytes of them; wait for responses");
-            return Err(Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("open_pushes"));
+            return Err(no_room(why));
         }
-        (state.open, state.bytes) = (state.open + 1, state.bytes + push.1.message.data.bytes());
+        if !state.share.try_cover(state.bytes + push.0.bytes) {
+            return Err(no_room(String::from("the open pushes of this app fill its share; wait for responses")));
+        }
+
+        state.open += 1;
+        state.bytes += push.0.bytes;
         state.waiting.push_back(push);
         self.added.notify_one();
         Ok(())
@@ -204,30 +228,41 @@ impl<'a> Pushes<'a> {
 
     async fn carry_out(&self, batch: Vec<Numbered>, departure: Arc<Departure>) {
         let Peer { api, caller, .. } = self.peer;
-        let (mut ids, mut requests) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
-        for (id, request) in batch {
+        let mut tickets = Vec::with_capacity(batch.len());
+        let mut requests = Vec::with_capacity(batch.len());
+        for (ticket, request) in batch {
             match check_target(api, caller, &request.target).await {
                 Ok(()) => {
-                    ids.push(id);
+                    tickets.push(ticket);
                     requests.push(request);
                 }
-                Err(refused) => self.conclude(id, &request, Err(refused)),
+                Err(refused) => self.conclude(ticket, &request, Err(refused)),
             }
         }
-        requests.first_mut().into_iter().for_each(|first| first.departure = Some(Arc::clone(&departure)));
-        for ((id, request), result) in ids.into_iter().zip(&requests).zip(send(api, "stream", &requests).await) {
-            self.conclude(
-                id,
-                request,
-                result.map(|report| answers::single_body((request, &report))).map_err(Error::from),
-            );
+        if let Some(first) = requests.first_mut() {
+            first.departure = Some(departure);
+        }
+
+        let results = send(api, "stream", &requests).await;
+        for ((ticket, request), result) in tickets.into_iter().zip(&requests).zip(results) {
+            let response = result.map(|report| answers::single_body((request, &report)));
+            self.conclude(ticket, request, response.map_err(Error::from));
         }
     }
 
-    fn conclude(&self, id: u64, request: &PushRequest, response: Result<(StatusCode, Vec<u8>), Error>) {
+    fn conclude(
+        &self,
+        Ticket { id, bytes }: Ticket,
+        request: &PushRequest,
+        response: Result<(StatusCode, Vec<u8>), Error>,
+    ) {
         let mut state = self.state.lock();
-        (state.open, state.bytes) = (state.open - 1, state.bytes - request.message.data.bytes());
+        let left = state.bytes - bytes;
+        state.open -= 1;
+        state.bytes = left;
+        state.share.try_cover(left);
         drop(state);
+
         let frame = match response {
             Ok((status, body)) => frames::response_of(id, status, &body),
             Err(error) => frames::response(&self.peer.api, id, Err(error)),

@@ -21,6 +21,7 @@ use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResul
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::backups::Backups;
@@ -121,6 +122,10 @@ impl Backend for NodeBackend {
 
     fn apps(&self) -> Apps {
         self.requests.app_secrets.plain_apps().0
+    }
+
+    fn access_changes(&self) -> watch::Receiver<()> {
+        self.requests.state.access_changes()
     }
 
     fn nodes(&self) -> Option<&NodeClients> {

@@ -56,6 +56,7 @@ pub(crate) struct ReplicatedDirectory {
     /// Changes of channels from before format 8, which the state does not hold.
     unstored: Lock<AppOutboxes>,
     session_ended: watch::Sender<()>,
+    access_changed: watch::Sender<()>,
     urls: UrlCipher,
 }
 
@@ -96,6 +97,7 @@ impl ReplicatedDirectory {
             pace,
             unstored,
             session_ended,
+            access_changed: watch::Sender::default(),
             urls,
         }
     }
@@ -138,6 +140,11 @@ impl ReplicatedDirectory {
     /// Subscribes to the ends of sessions.
     pub(crate) fn session_ends(&self) -> watch::Receiver<()> {
         self.session_ended.subscribe()
+    }
+
+    /// Subscribes to the changes that can end a key or an app.
+    pub(crate) fn access_changes(&self) -> watch::Receiver<()> {
+        self.access_changed.subscribe()
     }
 
     /// Measured rate at which entries are applied.
@@ -237,6 +244,17 @@ impl RevisionWaiters {
     }
 }
 
+/// Whether a command can remove or replace a key or an app.
+fn can_end_access(command: &Command) -> bool {
+    matches!(
+        command,
+        Command::App(AppCommand::Put(_) | AppCommand::Remove(_))
+            | Command::PutKey(_)
+            | Command::FirstKey(_)
+            | Command::RemoveKey { .. }
+    )
+}
+
 impl StateMachine for ReplicatedDirectory {
     fn apply(&self, index: Revision, data: &[u8], reply: Option<&mut Vec<u8>>) -> io::Result<()> {
         let began = Instant::now();
@@ -249,6 +267,9 @@ impl StateMachine for ReplicatedDirectory {
         let mut applied = {
             let mut directory = self.write();
             let applied = directory.apply(index, &entry);
+            if entry.commands.iter().any(can_end_access) {
+                self.access_changed.send_replace(());
+            }
             self.show_rules(&directory);
             self.departed.note(index, &applied.events);
             self.reachability.note(&applied.events);
@@ -318,6 +339,7 @@ impl StateMachine for ReplicatedDirectory {
         let former = {
             let mut directory = self.write();
             let former = std::mem::replace(&mut *directory, restored);
+            self.access_changed.send_replace(());
             self.departed.note_gap(index);
             self.waiters.note_gap();
             self.show_rules(&directory);

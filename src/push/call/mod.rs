@@ -12,6 +12,7 @@ mod request;
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
@@ -103,7 +104,12 @@ impl<V: View, L: Local> Router<V, L> {
             attachment: receiver.session.attachment.as_ref().map(|attachment| attachment.number),
             granted: receiver.granted_for_gateway(),
         };
-        match self.send_call(call, &receiver, changes).await {
+
+        request.is_sent.store(true, Ordering::Relaxed);
+        let outcome = self.send_call(call, &receiver, changes).await;
+        request.is_sent.store(!matches!(outcome, CallOutcome::NotSent(_)), Ordering::Relaxed);
+
+        match outcome {
             CallOutcome::Answered(answer) => Ok(CallReport { receiver, answer }),
             CallOutcome::NotSent(obstacle) => Err(CallFailure::NotSent(obstacle, receiver)),
             CallOutcome::Unknown(interruption) => Err(CallFailure::Unknown(interruption, receiver)),

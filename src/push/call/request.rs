@@ -1,6 +1,7 @@
 //! Request for a call, and its result.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use switchboard_directory::Revision;
@@ -10,10 +11,11 @@ use switchboard_wire::peer::Who;
 use switchboard_wire::trace::Trace;
 use tokio_util::sync::CancellationToken;
 
+use crate::request::list_bytes;
 use crate::view::{Endpoint, FreshnessError};
 
 /// Request for a call.
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 pub struct CallRequest {
     /// User or connection.
     pub to: Who,
@@ -27,9 +29,16 @@ pub struct CallRequest {
     pub stop: CancellationToken,
     /// Trace context, if the caller has sent one.
     pub trace: Option<Arc<Trace>>,
+    /// Whether a client may have the call, for a caller that gives it up.
+    pub is_sent: AtomicBool,
 }
 
 impl CallRequest {
+    /// Memory of the payload and the devices, in bytes.
+    pub fn bytes(&self) -> usize {
+        self.message.data.bytes() + list_bytes(&self.devices)
+    }
+
     /// Whether the call may go to this connection of its user.
     pub(super) fn is_for(&self, found: &Endpoint) -> bool {
         !matches!(self.to, Who::Holder(id) if id != found.id)

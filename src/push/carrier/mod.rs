@@ -20,8 +20,12 @@ use switchboard_wire::call::{Call, CallOutcome, Obstacle};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 use tokio::sync::watch;
 
+use crate::shares::{QueueShare, Shares};
 pub use deliveries::EnteredDeliveries;
 pub use stream::{CarriedStream, Frame, TICK};
+
+/// Most bytes that wait for the processes of one app. Eight stalled streams can use their credit.
+const QUEUED_BYTES_MAX: usize = 256 << 20;
 
 /// Session streams of one gateway.
 #[derive(Debug)]
@@ -35,6 +39,7 @@ pub struct Carrier {
     /// Tasks of the sockets.
     pub tasks: Arc<TaskSet>,
     streams: ReadMostly<BTreeMap<AttachmentId, Arc<CarriedStream>>>,
+    queued: Arc<Shares>,
 }
 
 /// Place of a stream in its carrier. Dropping it closes the stream, and fails its open frames.
@@ -49,7 +54,7 @@ impl Carrier {
     /// Creates the carrier of a gateway with this name and peer address.
     pub fn new(name: Arc<str>, peer: Arc<str>, is_draining: watch::Receiver<bool>) -> Self {
         let tasks = Arc::new(TaskSet::new("session streams"));
-        Self { name, peer, is_draining, tasks, streams: ReadMostly::default() }
+        Self { name, peer, is_draining, tasks, streams: ReadMostly::default(), queued: Shares::new(QUEUED_BYTES_MAX) }
     }
 
     /// Adds a stream of this app, whose session has this lease.
@@ -59,7 +64,8 @@ impl Carrier {
         if streams.contains_key(&id) {
             return None;
         }
-        let stream = Arc::new(CarriedStream::new(id, app, lease));
+        let share = QueueShare::new(&self.queued, app.as_deref());
+        let stream = Arc::new(CarriedStream::new(id, app, lease, share));
         streams.insert(id, Arc::clone(&stream));
         Some(StreamPlace { carrier: Arc::clone(self), stream })
     }

@@ -16,6 +16,8 @@ use switchboard_runtime::lock::Lock;
 use switchboard_wire::trace::Trace;
 use tokio::sync::{Notify, oneshot};
 
+use crate::shares::QueueShare;
+
 /// Interval between two ticks.
 pub const TICK: Duration = Duration::from_millis(100);
 
@@ -36,6 +38,9 @@ const OPEN_BYTES_MAX: usize = 64 << 20;
 /// Most bytes that wait for the socket. Beyond the credit these are responses that the process has
 /// asked for, and does not read.
 const UNWRITTEN_BYTES_MAX: usize = 2 * CREDIT.1;
+
+/// Bytes of unread responses that a stream may have also when its app has no room.
+const RESPONSES_FREE_BYTES: usize = 4 << 20;
 
 /// Bytes that are counted for an open frame beside its length.
 const OPEN_OVERHEAD: usize = 1024;
@@ -184,6 +189,8 @@ struct State {
     silent_ticks_max: u32,
     open: BTreeMap<u64, OpenFrame>,
     open_bytes: usize,
+    /// Part of the app's share for the frames that wait. A closed stream has none.
+    share: Option<QueueShare>,
     is_closed: bool,
 }
 
@@ -196,16 +203,28 @@ impl State {
         self.has_unhurried || !self.open.is_empty() || (!self.unacknowledged.is_empty() && !self.is_stalled())
     }
 
-    fn admit(&self, request: &Request) -> Result<(), NoResult> {
+    fn admit(&mut self, request: &Request) -> Result<(), NoResult> {
+        if self.is_closed {
+            return Err(NoResult::Closed);
+        }
+        if self.is_stalled() && request.on_stall != OnStall::Send {
+            return Err(NoResult::Stalled);
+        }
+
         let is_full = self.unacknowledged.len() >= CREDIT.0
             || self.unacknowledged_bytes + request.bytes() > CREDIT.1
             || self.open_bytes > OPEN_BYTES_MAX;
-        match () {
-            () if self.is_closed => Err(NoResult::Closed),
-            () if self.is_stalled() && request.on_stall != OnStall::Send => Err(NoResult::Stalled),
-            () if is_full => Err(NoResult::Full),
-            () => Ok(()),
+        // The new frame does not count yet, so a process that keeps up gets one of any size.
+        if is_full || !self.update_share() {
+            return Err(NoResult::Full);
         }
+        Ok(())
+    }
+
+    /// Counts the waiting frames against the share of the app. Returns whether it has room.
+    fn update_share(&mut self) -> bool {
+        let bytes = self.unacknowledged_bytes.max(self.unwritten_bytes);
+        self.share.as_mut().is_none_or(|share| share.try_cover(bytes))
     }
 
     fn queue(&mut self, frame: Frame) {
@@ -222,6 +241,7 @@ impl State {
             self.unacknowledged_bytes -= bytes;
             self.silent_ticks = 0;
         }
+        self.update_share();
     }
 
     fn take_open(&mut self, seq: u64) -> Option<OpenFrame> {
@@ -230,9 +250,13 @@ impl State {
 }
 
 impl CarriedStream {
-    pub(super) fn new(id: AttachmentId, app: Option<Arc<str>>, lease: Duration) -> Self {
+    pub(super) fn new(id: AttachmentId, app: Option<Arc<str>>, lease: Duration, share: QueueShare) -> Self {
         let ticks = u32::try_from(lease.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX);
-        let state = State { silent_ticks_max: (ticks / STALLS_IN_LEASE).max(STALL_TICKS_MIN), ..State::default() };
+        let state = State {
+            silent_ticks_max: (ticks / STALLS_IN_LEASE).max(STALL_TICKS_MIN),
+            share: Some(share),
+            ..State::default()
+        };
         Self { id, app, state: Lock::new(state), unwritten: Notify::new(), busy: Notify::new() }
     }
 
@@ -286,13 +310,16 @@ impl CarriedStream {
 
     /// Whether the process has left more responses unread than a stream keeps.
     pub fn is_overrun(&self) -> bool {
-        self.state.lock().unwritten_bytes > UNWRITTEN_BYTES_MAX
+        let state = &mut *self.state.lock();
+        let responses = state.unwritten_bytes.saturating_sub(state.unacknowledged_bytes);
+        state.unwritten_bytes > UNWRITTEN_BYTES_MAX || (responses > RESPONSES_FREE_BYTES && !state.update_share())
     }
 
     /// Takes the frames that wait for the socket.
     pub fn take_unwritten(&self) -> Vec<Frame> {
         let state = &mut *self.state.lock();
         (state.unwritten_bytes, state.has_unhurried) = (0, false);
+        state.update_share();
         std::mem::take(&mut state.unwritten)
     }
 
@@ -363,9 +390,34 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
+    use crate::shares::Shares;
 
     fn stream() -> CarriedStream {
-        CarriedStream::new(AttachmentId { epoch: 1, number: 1 }, None, Duration::from_secs(3))
+        stream_with(&Shares::new(CREDIT.1))
+    }
+
+    fn stream_with(shares: &Arc<Shares>) -> CarriedStream {
+        let share = QueueShare::new(shares, None);
+        CarriedStream::new(AttachmentId { epoch: 1, number: 1 }, None, Duration::from_secs(3), share)
+    }
+
+    #[tokio::test]
+    async fn streams_that_do_not_read_share_one_budget_and_leave_room_for_one_that_does() {
+        let shares = Shares::new(4 << 20);
+        let large = Request { payload: Some(vec![0; 1 << 20]), ..request(OnStall::Send) };
+        let stalled = [(); 3].map(|()| stream_with(&shares));
+        let taken = stalled.each_ref().map(|stream| (0..9).take_while(|_| stream.send(&large).is_ok()).count());
+        assert_eq!(taken, [5, 1, 1]);
+
+        let healthy = stream_with(&shares);
+        for _ in 0..9 {
+            let seq = healthy.send(&large).unwrap().seq;
+            healthy.take_unwritten();
+            healthy.settle(seq, Some("1".into()));
+        }
+
+        stalled[0].close();
+        assert!(stalled[1].send(&large).is_ok());
     }
 
     fn request(on_stall: OnStall) -> Request {

@@ -41,7 +41,7 @@ async fn a_retry_keeps_the_order_of_all_pushes_to_its_user() {
     bench.client(1, "a", "web");
     bench.view.catch_up();
     bench.client(2, "a", "phone");
-    let to_phone = PushRequest { devices: vec!["phone".into()], is_cached: true, ..to_user("a", "second") };
+    let to_phone = PushRequest { devices: ["phone".into()].into(), is_cached: true, ..to_user("a", "second") };
     bench.router.push(&[PushRequest { is_cached: true, ..to_user("a", "first") }, to_phone]).await;
     assert_eq!(bench.sent(), [(1, "first".into()), (2, "first".into()), (2, "second".into())]);
 }

@@ -176,7 +176,7 @@ async fn a_gateway_of_ones_own_is_posted_what_is_for_many_and_says_how_many_it_r
     let named = |id: &str| {
         let request = to_topic(id);
         let message = Message { topic: Some("room".into()), event: Some("e".into()), ..(*request.message).clone() };
-        PushRequest { message: Arc::new(message), devices: vec!["web".into()], ..request }
+        PushRequest { message: Arc::new(message), devices: ["web".into()].into(), ..request }
     };
     let answers = bench.router.push(&[named("m-1"), named("m-2")]).await;
     for (answer, id) in answers.into_iter().zip(["m-1", "m-2"]) {

@@ -4,6 +4,7 @@ mod attachments;
 mod deliver_url;
 mod deliveries;
 mod libraries;
+mod new_cluster;
 pub mod process;
 mod processes;
 mod refusals;

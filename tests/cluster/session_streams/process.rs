@@ -108,9 +108,15 @@ impl Stream {
 
     /// Sends a request, and returns its id.
     pub async fn begin(&mut self, kind: &str, body: Value) -> u64 {
-        self.last_id += 1;
-        self.send(Message::text(json!({ "type": kind, "id": self.last_id, "body": body }).to_string())).await;
+        assert!(self.try_begin(kind, body).await, "the stream is closed");
         self.last_id
+    }
+
+    /// Sends a request. Returns whether the socket has taken it.
+    pub async fn try_begin(&mut self, kind: &str, body: Value) -> bool {
+        self.last_id += 1;
+        let request = json!({ "type": kind, "id": self.last_id, "body": body });
+        self.socket.send(Message::text(request.to_string())).await.is_ok()
     }
 
     /// Sends a request, and returns the status and the body of its response.
@@ -152,11 +158,25 @@ impl Stream {
         frame["body"].take()
     }
 
+    /// Reads a frame, and acknowledges it without a result. Returns whether the stream is open.
+    pub async fn acknowledge_next(&mut self) -> bool {
+        let Ok(frame) = self.read().await else { return false };
+        let ack = json!({ "type": "ack", "seq": frame["seq"].as_u64().unwrap_or(0) });
+        self.socket.send(Message::text(ack.to_string())).await.is_ok()
+    }
+
     /// Reads up to the close frame, and returns its code.
     pub async fn closed(&mut self) -> Option<u16> {
+        self.rest().await.1
+    }
+
+    /// Reads up to the close frame, and returns the frames before it and its code.
+    pub async fn rest(&mut self) -> (Vec<Value>, Option<u16>) {
+        let mut frames = Vec::new();
         loop {
-            if let Err(code) = self.read().await {
-                return code;
+            match self.read().await {
+                Ok(frame) => frames.push(frame),
+                Err(code) => return (frames, code),
             }
         }
     }

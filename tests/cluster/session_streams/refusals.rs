@@ -62,3 +62,15 @@ async fn a_malformed_frame_closes_its_stream_and_leaves_the_session() {
     let mut unnumbered = Stream::open(&cluster, "gw-1").await;
     assert_eq!(unnumbered.attach("other", 0, None).await.0, 400);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sync_takes_as_many_short_operations_as_over_http() {
+    let cluster = Cluster::start(1, 1).await;
+    let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
+    let unregister =
+        |count| (0..count).map(|serial| json!({ "op": "unregister", "serial": serial })).collect::<Vec<_>>();
+
+    let answer = stream.sync(json!({ "seq": 1, "ops": unregister(4096) })).await;
+    assert_eq!(answer["results"].as_array().unwrap().len(), 4096);
+    assert_eq!(stream.request("sync", json!({ "seq": 2, "ops": unregister(4097) })).await.0, 413);
+}

@@ -24,6 +24,7 @@ use super::arguments::{integer, integers, require, text};
 use super::envelope::Envelope;
 use super::envelope::{Code, Refusal, done, failed};
 use super::parameters;
+use crate::extract::body_budget;
 use crate::extract::caller::Caller;
 use crate::extract::request::{self, Query};
 use crate::extract::tenant::Tenant;
@@ -209,6 +210,7 @@ async fn to_users(
     message: Message,
 ) -> Result<Result<Response, PushRefused>, Refusal> {
     receivers.iter().try_for_each(|(_, user)| caller.check_user(user))?;
+    let _room = body_budget::take_for_pushes(api, &caller.tenant, receivers.len()).await?;
     let first = message.request(Target::User(Arc::default()), api)?;
     let pushes =
         receivers.iter().map(|(_, user)| PushRequest { target: Target::User(Arc::clone(user)), ..first.clone() });

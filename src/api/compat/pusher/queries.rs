@@ -6,8 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{MatchedPath, State};
 use axum::handler::Handler;
-use axum::http::Uri;
-use axum::http::{Extensions, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -23,11 +22,12 @@ use switchboard_wire::peer::Payload;
 use switchboard_wire::request::DirectoryRequest;
 
 use super::parameters::{ANSWERS, APP, CHANNEL, FAILURES, INFO, PREFIX, SIGNATURE, USER, USER_INFO};
-use super::request::{Refusal, SignedRequest};
+use super::request::{Refusal, SignedRequest, signed};
 use crate::Api;
 use crate::audit::AuditedRequest;
 use crate::extract::read::Freshness;
 use crate::extract::request::Query;
+use crate::extract::validity::Validity;
 use crate::pusher::events::text_of;
 use crate::pusher::names::{ChannelKind, is_cache};
 use crate::pusher::{cache, counts};
@@ -101,7 +101,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, PREFIX, INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels", |request, api| channels.call(request, api))
+        ..Route::new("GET", "/apps/{app}/channels", |request, api| signed(request, api, channels))
             .named("pusherListChannels", "List channels")
     },
     Route {
@@ -109,7 +109,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, CHANNEL, INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels/{name}", |request, api| channel.call(request, api))
+        ..Route::new("GET", "/apps/{app}/channels/{name}", |request, api| signed(request, api, channel))
             .named("pusherGetChannel", "Describe a channel")
     },
     Route {
@@ -117,7 +117,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, CHANNEL, USER_INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels/{name}/users", |request, api| users.call(request, api))
+        ..Route::new("GET", "/apps/{app}/channels/{name}/users", |request, api| signed(request, api, users))
             .named("pusherListUsers", "List the members of a channel")
     },
     Route {
@@ -125,7 +125,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/connections", |request, api| connections.call(request, api))
+        ..Route::new("GET", "/apps/{app}/connections", |request, api| signed(request, api, connections))
             .named("pusherCountConnections", "Count connections")
     },
     Route {
@@ -134,7 +134,7 @@ pub(crate) const ROUTES: &[Route] = &[
         answers: ANSWERS,
         failures: FAILURES,
         ..Route::new("POST", "/apps/{app}/users/{name}/terminate_connections", |request, api| {
-            terminate.call(request, api)
+            signed(request, api, terminate)
         })
         .named("pusherTerminate", "Disconnect a user")
     },
@@ -144,7 +144,7 @@ pub(crate) const ROUTES: &[Route] = &[
         answers: ANSWERS,
         failures: FAILURES,
         ..Route::new("POST", "/apps/{app}/users/{name}/force_reconnect", |request, api| {
-            force_reconnect.call(request, api)
+            signed(request, api, force_reconnect)
         })
         .named("pusherReconnect", "Make a user reconnect")
     },
@@ -154,7 +154,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[SIGNATURE, USER],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/users/{name}/terminate_connections", |request, api| terminate.call(request, api))
+        ..Route::new("POST", "/users/{name}/terminate_connections", |request, api| signed(request, api, terminate))
             .named("pusherTerminateByKey", "Disconnect a user")
     },
     health_check("/up").named("pusherIsUp", "Check readiness, as with Reverb"),
@@ -163,11 +163,11 @@ pub(crate) const ROUTES: &[Route] = &[
 ];
 
 /// `GET /apps/{app}/channels`
-async fn channels(State(api): State<Api>, uri: Uri, request: SignedRequest) -> Result<Response, Refusal> {
+async fn channels(api: Api, request: SignedRequest) -> Result<Response, Refusal> {
     let (prefix, attributes) = (request.query.get("filter_by_prefix"), Attributes::read(request.query.get("info"))?);
     api.backend.view().linearize().await?;
     let Some(topics) = api.backend.occupied(&scope::scoped(&request.app.id, prefix)) else {
-        return Ok(api.pass_on(&uri, &Freshness::from_query(&Query::default(), &api.limits)?).await?);
+        return Ok(api.pass_on(&request.parts.uri, &Freshness::from_query(&Query::default(), &api.limits)?).await?);
     };
     let channels: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
     let described = describe(&api, &request.app, &channels, attributes).await;
@@ -175,7 +175,7 @@ async fn channels(State(api): State<Api>, uri: Uri, request: SignedRequest) -> R
 }
 
 /// `GET /apps/{app}/channels/{name}`
-async fn channel(State(api): State<Api>, request: SignedRequest) -> Answer {
+async fn channel(api: Api, request: SignedRequest) -> Answer {
     let SignedRequest { app, name, query, .. } = request;
     let attributes = Attributes::read(query.get("info"))?;
     ChannelKind::of(&name)?;
@@ -197,7 +197,7 @@ fn cached(event: &CachedEvent) -> Value {
 }
 
 /// `GET /apps/{app}/channels/{name}/users`
-async fn users(State(api): State<Api>, request: SignedRequest) -> Result<Response, Refusal> {
+async fn users(api: Api, request: SignedRequest) -> Result<Response, Refusal> {
     if ChannelKind::of(&request.name)? != ChannelKind::Presence {
         return Err("Users can only be retrieved for presence channels".into());
     }
@@ -222,7 +222,7 @@ struct ChannelUser<'a> {
 }
 
 /// `GET /apps/{app}/connections`
-async fn connections(State(api): State<Api>, request: SignedRequest) -> Answer {
+async fn connections(api: Api, request: SignedRequest) -> Answer {
     let id = &request.app.id;
     if api.holds_state() {
         api.backend.view().linearize().await?;
@@ -236,19 +236,26 @@ async fn connections(State(api): State<Api>, request: SignedRequest) -> Answer {
 }
 
 /// `POST /apps/{app}/users/{name}/terminate_connections`
-async fn terminate(State(api): State<Api>, extensions: Extensions, request: SignedRequest) -> Response {
-    audited(api, &extensions, request, CloseCode::Kicked).await
+async fn terminate(api: Api, request: SignedRequest) -> Response {
+    audited(api, request, CloseCode::Kicked).await
 }
 
 /// `POST /apps/{app}/users/{name}/force_reconnect`
-async fn force_reconnect(State(api): State<Api>, extensions: Extensions, request: SignedRequest) -> Response {
-    audited(api, &extensions, request, CloseCode::Rebalance).await
+async fn force_reconnect(api: Api, request: SignedRequest) -> Response {
+    audited(api, request, CloseCode::Rebalance).await
 }
 
-async fn audited(api: Api, extensions: &Extensions, request: SignedRequest, code: CloseCode) -> Response {
+async fn audited(api: Api, request: SignedRequest, code: CloseCode) -> Response {
+    let extensions = &request.parts.extensions;
     let route = extensions.get::<&Route>().expect("the router adds the route of a request of Pusher");
     let audited = AuditedRequest::of_app(&api, route.rule.action, (&request.app.id, &request.name), extensions);
-    audited.report(api.clone(), async move { disconnect(&api, &request, code).await.into_response() }).await
+
+    // The report has a task of its own, which outlives this handler.
+    let report = audited.report(api.clone(), async move {
+        let validity = Validity::of_app(&request.app);
+        validity.limit(&*api.backend, disconnect(&api, &request, code)).await.map_err(Refusal::from).into_response()
+    });
+    report.await
 }
 
 async fn disconnect(api: &Api, request: &SignedRequest, code: CloseCode) -> Answer {

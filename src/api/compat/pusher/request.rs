@@ -2,10 +2,12 @@
 
 use std::sync::Arc;
 
-use axum::extract::{FromRequest, FromRequestParts, RawPathParams, Request};
+use axum::extract::{FromRequestParts, RawPathParams, Request};
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use md5::{Digest, Md5};
 use percent_encoding::percent_decode_str;
 use switchboard_directory::{App, Apps};
@@ -15,6 +17,7 @@ use switchboard_runtime::clock;
 
 use crate::error::shortened;
 use crate::extract::tenant::Tenant;
+use crate::extract::validity::Validity;
 use crate::extract::{body, request};
 use crate::pusher::find_app;
 use crate::pusher::limits::BODY_BYTES_MAX;
@@ -109,12 +112,31 @@ pub(super) struct SignedRequest {
     pub(super) query: Parameters,
     pub(super) body: Bytes,
     pub(super) trace: Option<Arc<Trace>>,
+    pub(super) parts: Parts,
 }
 
-impl FromRequest<Api> for SignedRequest {
-    type Rejection = Refusal;
+/// Checks the signature of a request, and runs its handler for as long as its app is served.
+pub(super) fn signed<F>(
+    request: Request,
+    api: Api,
+    handler: fn(Api, SignedRequest) -> F,
+) -> BoxFuture<'static, Response>
+where
+    F: Future<Output: IntoResponse> + Send + 'static,
+{
+    Box::pin(async move {
+        let request = match SignedRequest::read(request, &api).await {
+            Ok(request) => request,
+            Err(refusal) => return refusal.into_response(),
+        };
 
-    async fn from_request(request: Request, api: &Api) -> Result<Self, Refusal> {
+        let validity = Validity::of_app(&request.app);
+        validity.limit(&*api.backend, handler(api.clone(), request)).await.map_err(Refusal::from).into_response()
+    })
+}
+
+impl SignedRequest {
+    async fn read(request: Request, api: &Api) -> Result<Self, Refusal> {
         let unauthorized = |why| Refusal(StatusCode::UNAUTHORIZED, why);
         if let Some(why) = api.backend.shut_out() {
             return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why));
@@ -140,12 +162,14 @@ impl FromRequest<Api> for SignedRequest {
             return Err(Refusal(StatusCode::FORBIDDEN, String::from("The app is disabled")));
         }
         parts.extensions.insert(Tenant::named(&app.id)?);
-        let body = body::raw(Request::from_parts(parts, body), BODY_BYTES_MAX, &api.limits).await?;
+
+        let body = body::raw(Request::from_parts(parts.clone(), body), BODY_BYTES_MAX, &api.limits);
+        let body = Validity::of_app(&app).limit(&*api.backend, body).await??;
         let (digest, claimed) = (hex::encode(Md5::digest(&body)), query.get("body_md5"));
         if !(claimed.eq_ignore_ascii_case(&digest) || claimed.is_empty() && body.is_empty()) {
             return Err(unauthorized(format!("Invalid body_md5: the body has the digest {digest}")));
         }
-        Ok(Self { app, name: segment("name").unwrap_or_default().to_owned(), query, body, trace })
+        Ok(Self { app, name: segment("name").unwrap_or_default().to_owned(), query, body, trace, parts })
     }
 }
 

@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
-use axum::extract::State;
-use axum::handler::Handler;
 use axum::http::StatusCode;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
@@ -16,7 +14,8 @@ use switchboard_push::PushRequest;
 
 use super::parameters::{ANSWERS, APP, FAILURES, SIGNATURE};
 use super::queries::{Attributes, describe};
-use super::request::{Refusal, SignedRequest};
+use super::request::{Refusal, SignedRequest, signed};
+use crate::extract::body_budget::ListBudget;
 use crate::extract::unknown_names::UnknownNames;
 use crate::extract::{body, strict};
 use crate::pusher::cache;
@@ -103,7 +102,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<PostedEvent>(r#"{"name":"hello","channel":"news","data":"{}"}"#)),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/events", |request, api| one.call(request, api))
+        ..Route::new("POST", "/apps/{app}/events", |request, api| signed(request, api, one))
             .named("pusherTrigger", "Send an event")
     },
     Route {
@@ -112,14 +111,14 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<PostedBatch>(r#"{"batch":[{"name":"hello","channel":"news","data":"{}"}]}"#)),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/batch_events", |request, api| batch.call(request, api))
+        ..Route::new("POST", "/apps/{app}/batch_events", |request, api| signed(request, api, batch))
             .named("pusherTriggerBatch", "Send several events")
     },
 ];
 
 /// `POST /apps/{app}/events`
-async fn one(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
-    let event: PostedEvent = parse(&request.body)?;
+async fn one(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal> {
+    let event: PostedEvent = parse(&request)?;
     send(&api, &request, event.pushes(&request.app, CHANNELS_MAX)?).await?;
     let attributes = event.attributes()?;
     if attributes.is_empty() {
@@ -131,8 +130,8 @@ async fn one(State(api): State<Api>, request: SignedRequest) -> Result<Json<Valu
 }
 
 /// `POST /apps/{app}/batch_events`. An invalid event refuses the whole batch.
-async fn batch(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
-    let (PostedBatch { batch }, app) = (parse(&request.body)?, &request.app);
+async fn batch(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal> {
+    let (PostedBatch { batch }, app) = (parse(&request)?, &request.app);
     let max = app.settings.batch_events_max;
     if !(1..=max as usize).contains(&batch.len()) {
         let start = if batch.is_empty() { "Empty batch" } else { "Batch too large" };
@@ -154,8 +153,10 @@ async fn batch(State(api): State<Api>, request: SignedRequest) -> Result<Json<Va
     Ok(Json(json!({ "batch": join_all(described).await.concat() })))
 }
 
-fn parse<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<T, Refusal> {
-    strict::parse_body(&body::text(body)?, BODY_BYTES_MAX, &UnknownNames::Ignored).map_err(|error| {
+fn parse<T: for<'a> Deserialize<'a>>(request: &SignedRequest) -> Result<T, Refusal> {
+    let text = body::text(&request.body)?;
+    let budget = ListBudget::of(&request.parts.extensions);
+    strict::parse_body(&text, BODY_BYTES_MAX, &UnknownNames::Ignored, budget.as_ref()).map_err(|error| {
         let Refusal(status, why) = error.into();
         Refusal(status, format!("The body can't be read: {}", why.trim_start_matches("body: ")))
     })

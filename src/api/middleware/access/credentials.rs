@@ -1,16 +1,12 @@
 //! Key in the headers of a request.
 
-use std::future::pending;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
-use switchboard_directory::{ApiKey, KeyHash, scope};
-use switchboard_runtime::clock;
+use switchboard_directory::{ApiKey, KeyHash};
 use switchboard_wire::http::ErrorCode;
-use tokio::time::sleep;
 
-use crate::extract::caller::Caller;
+use crate::extract::validity::check_expiry;
 use crate::{Backend, Error};
 
 /// Header for callers whose `Authorization` is for a proxy.
@@ -18,9 +14,6 @@ pub(crate) const X_API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 
 /// Scheme of a key in the header `Authorization`.
 const BEARER: &[u8] = b"bearer";
-
-/// Interval between checks of a key whose request goes on.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Whether the headers have a key, valid or not.
 pub(crate) fn has_key(headers: &HeaderMap) -> bool {
@@ -65,31 +58,8 @@ pub(crate) fn find(backend: &dyn Backend, text: &str, serves_recovery: bool) -> 
             stored.ok_or_else(|| Error::new(ErrorCode::Unavailable, why))?
         }
     };
-    match key.until_ms {
-        Some(until_ms) if until_ms <= clock::wall_ms() => {
-            Err(unauthorized(&format!("the key {:?} expired at {}", scope::bare(&key.name), clock::rfc3339(until_ms))))
-        }
-        _ => Ok(key),
-    }
-}
-
-/// Waits until a caller's key is revoked or expires, or its app is disabled or removed, for
-/// answers that do not end by themselves.
-pub(crate) async fn end_of_key(backend: Arc<dyn Backend>, caller: Caller) {
-    if caller.key().is_none() && caller.tenant.app().is_none() {
-        return pending().await;
-    }
-    loop {
-        sleep(LOOK_EVERY).await;
-        if caller.tenant.app().is_some_and(|id| backend.apps().get(id).is_none_or(|app| !app.settings.enabled)) {
-            return;
-        }
-        let Some(key) = caller.key() else { continue };
-        let is_over = key.until_ms.is_some_and(|until_ms| until_ms <= clock::wall_ms());
-        if is_over || backend.key(&key.hash).is_ok_and(|known| known.is_none()) {
-            return;
-        }
-    }
+    check_expiry(&key)?;
+    Ok(key)
 }
 
 fn unknown() -> Error {

@@ -277,14 +277,19 @@ impl PushBody<'_> {
         };
         let key_memory_s = limits.key_memory.as_secs().try_into().unwrap_or(u32::MAX);
         Ok(PushRequest {
-            devices: request::devices(&self.devices)?,
-            except: request::connections("except", &self.except)?,
+            devices: shared(request::devices(&self.devices)?),
+            except: shared(request::connections("except", &self.except)?),
             rate_per_s,
             may_wait: ttl_ms.is_some_and(|ttl_ms| ttl_ms > 0),
             storage: Storage { wish: store, key_memory_s, sender: 0 },
             ..PushRequest::new(target, message)
         })
     }
+}
+
+/// List that the pushes to many users share. An empty one needs no allocation.
+fn shared<T>(list: Vec<T>) -> Arc<[T]> {
+    if list.is_empty() { Arc::default() } else { list.into() }
 }
 
 /// Target for the router, and the topic of its message. The topic without a name stands for an app.

@@ -18,6 +18,7 @@ use super::answers::{Outcome, is_default, is_stale, outcome_label, stored_fields
 use super::body::{PushId, UsersPushBody};
 use super::{IDEMPOTENCY, send};
 use crate::answer::RevisionHeaders;
+use crate::extract::body_budget;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, JsonText, Query};
@@ -72,6 +73,7 @@ async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request:
     let body =
         request::json_text(request, api.limits.push_bytes_max + api.limits.lookup_bytes_max, &api.limits).await?;
     let (users, first) = parse(&body, &caller, id, &api.limits)?;
+    let _room = body_budget::take_for_pushes(&api, &caller.tenant, users.len()).await?;
     let push =
         |user: &Arc<str>| PushRequest { target: Target::User(Arc::clone(user)), trace: trace.clone(), ..first.clone() };
     let mut pushes: Vec<_> = users.iter().filter(|user| caller.reaches_user(user)).map(push).collect();

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
+use switchboard_push::shares::SharePermit;
 use switchboard_runtime::random;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{HEARTBEAT, StreamFormat};
-use crate::shares::SharePermit;
 use crate::{Api, Error, Feed, FeedError, FeedRequest, marks};
 
 /// Pause before a feed is opened again, and before a browser reconnects after the end of its

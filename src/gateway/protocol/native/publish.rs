@@ -81,7 +81,7 @@ impl PublishRequest {
             is_volatile: self.is_volatile,
             ..Message::default()
         };
-        PushRequest { except: vec![connection], ..PushRequest::new(Target::Topic(topic), message) }
+        PushRequest { except: [connection].into(), ..PushRequest::new(Target::Topic(topic), message) }
     }
 }
 

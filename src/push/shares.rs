@@ -46,14 +46,12 @@ impl Shares {
 
     /// Takes an amount for an app, or with `None` for the default app, if there is room.
     pub fn try_take(self: &Arc<Self>, app: Option<&str>, amount: usize) -> Option<SharePermit> {
-        let (app, mut held) = (app.unwrap_or_default(), self.held.lock());
-        let own = held.by_app.get(app).copied().unwrap_or(0) + amount;
-        if own > self.share || held.total + amount > self.total {
-            return None;
-        }
-        held.total += amount;
-        held.by_app.insert(app.to_owned(), own);
-        Some(SharePermit { shares: Arc::clone(self), app: app.to_owned(), amount })
+        let mut permit = self.empty_permit(app);
+        permit.try_resize(amount).then_some(permit)
+    }
+
+    fn empty_permit(self: &Arc<Self>, app: Option<&str>) -> SharePermit {
+        SharePermit { shares: Arc::clone(self), app: app.unwrap_or_default().to_owned(), amount: 0 }
     }
 
     /// Waits for room. An amount above a share counts as a share.
@@ -68,15 +66,56 @@ impl Shares {
     }
 }
 
+impl SharePermit {
+    /// Changes the amount, unless there is no room for it.
+    pub fn try_resize(&mut self, amount: usize) -> bool {
+        if amount == self.amount {
+            return true;
+        }
+
+        let mut held = self.shares.held.lock();
+        let own = held.by_app.get(&self.app).copied().unwrap_or(0) - self.amount + amount;
+        let total = held.total - self.amount + amount;
+        if amount > self.amount && (own > self.shares.share || total > self.shares.total) {
+            return false;
+        }
+
+        held.total = total;
+        if own == 0 {
+            held.by_app.remove(&self.app);
+        } else {
+            held.by_app.insert(self.app.clone(), own);
+        }
+        if amount < self.amount {
+            self.shares.returned.notify_waiters();
+        }
+        self.amount = amount;
+        true
+    }
+}
+
 impl Drop for SharePermit {
     fn drop(&mut self) {
-        let mut held = self.shares.held.lock();
-        held.total -= self.amount;
-        match held.by_app.get_mut(&self.app) {
-            Some(own) if *own > self.amount => *own -= self.amount,
-            _ => drop(held.by_app.remove(&self.app)),
-        }
-        self.shares.returned.notify_waiters();
+        self.try_resize(0);
+    }
+}
+
+/// Bytes of a queue that grows and shrinks. They count against the share of its app in whole steps,
+/// and less than one step is free, so a queue that keeps up depends on no other one.
+#[derive(Debug)]
+pub struct QueueShare(SharePermit);
+
+impl QueueShare {
+    const STEP_BYTES: usize = 256 << 10;
+
+    /// Creates the share of an empty queue of this app.
+    pub fn new(shares: &Arc<Shares>, app: Option<&str>) -> Self {
+        Self(shares.empty_permit(app))
+    }
+
+    /// Records the size of the queue, unless the app has no room for it.
+    pub fn try_cover(&mut self, bytes: usize) -> bool {
+        self.0.try_resize(bytes - bytes % Self::STEP_BYTES)
     }
 }
 
@@ -98,5 +137,18 @@ mod tests {
         assert!(waiting.now_or_never().is_some());
         drop(others);
         assert!(shares.held.lock().by_app.is_empty());
+    }
+
+    #[test]
+    fn a_short_queue_has_room_beside_one_that_has_taken_the_share() {
+        let shares = Shares::new(1 << 20);
+        let mut long = QueueShare::new(&shares, Some("a"));
+        let mut short = QueueShare::new(&shares, Some("a"));
+        assert!(long.try_cover(1 << 20) && !long.try_cover(2 << 20));
+        assert!(short.try_cover(100 << 10) && !short.try_cover(300 << 10));
+
+        assert!(long.try_cover(0) && short.try_cover(1 << 20));
+        drop(short);
+        assert_eq!(shares.held.lock().total, 0);
     }
 }
