@@ -20,6 +20,7 @@ export class Client {
   /** @type {string[]} */
   received = [];
   missed = 0;
+  onMissed = () => {};
   /** Code and reason. @type {[number, string] | undefined} */
   closed;
   #socket;
@@ -91,8 +92,10 @@ export class Client {
       this.#responses.addBarrier(frame.re);
     } else if ('barrier' in frame) this.inbox.addBarrier(frame.barrier);
     else if ('text' in frame) this.received.push(frame.text);
-    else if ('missed' in frame) this.missed++;
-    else this.inbox.add(frame.message);
+    else if ('missed' in frame) {
+      this.missed++;
+      this.onMissed();
+    } else this.inbox.add(frame.message);
   }
 }
 

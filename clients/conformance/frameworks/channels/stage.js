@@ -34,6 +34,7 @@ export class Stage {
     const { servers } = this.#fleet;
     const name = this.#fleet.name('client');
     const client = await Client.open(servers[server] ?? servers[0], { name, ...options });
+    client.onMissed = () => void this.#fleet.missed++;
     this.clients.push(client);
     return client;
   }
@@ -66,8 +67,23 @@ export class Stage {
   async act(label, actor, ...steps) {
     const results = [];
     for (const step of steps) results.push(await actor.perform(...step));
-    await actor.perform(...this.#barrier());
-    await this.#note(label, results);
+    await this.#passBarrier(actor);
+    this.#note(label, results);
+  }
+
+  /**
+   * Lets all consumers perform their operations at once, and notes like `act`.
+   * @param {[actor: Client, step: unknown[]][]} orders
+   */
+  async volley(orders) {
+    const results = await this.#fleet.disturbance.during(() =>
+      Promise.all(orders.map(([actor, step]) => actor.perform(...step))),
+    );
+
+    for (const actor of this.clients) await this.#passBarrier(actor);
+    // Messages of different senders have no order.
+    for (const { inbox } of this.clients) inbox.messages.sort();
+    this.#note('volley', results);
   }
 
   /**
@@ -77,19 +93,31 @@ export class Stage {
    */
   async emit(label, ...steps) {
     const output = await this.#fleet.run(EMITTER, { STEPS: JSON.stringify([...steps, this.#barrier()]) });
-    await this.#note(label, JSON.parse(output.trim().split('\n').at(-1) ?? ''));
+    await this.#arrivalOfBarrier();
+    this.#note(label, JSON.parse(output.trim().split('\n').at(-1) ?? ''));
   }
 
   #barrier() {
     return ['barrier', ++this.#barriers, this.clients.map(({ channel }) => channel)];
   }
 
+  /** @param {Client} actor */
+  async #passBarrier(actor) {
+    const barrier = this.#barrier();
+    const send = () => actor.perform(...barrier);
+    await send();
+    await this.#fleet.disturbance.awaitBarrier(this.#arrivalOfBarrier(), send);
+  }
+
+  #arrivalOfBarrier() {
+    return Promise.all(this.clients.map(({ inbox }) => inbox.barrier(this.#barriers)));
+  }
+
   /**
    * @param {string} label
    * @param {unknown} results
    */
-  async #note(label, results) {
-    await Promise.all(this.clients.map(({ inbox }) => inbox.barrier(this.#barriers)));
+  #note(label, results) {
     const got = Object.fromEntries(this.clients.map(({ name, inbox, closed }) => [name, closed ?? inbox.take()]));
     this.#transcript?.note(label, { results, got });
   }

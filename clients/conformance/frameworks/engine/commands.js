@@ -1,16 +1,15 @@
 /** Shell commands for the programs in the folders of the frameworks. */
+import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-
-const PYTHON_LIBRARY = fileURLToPath(new URL('../../../python', import.meta.url));
+import { CURRENT } from './libraries.js';
 
 /**
- * Runs a file with the library for Python and its packages.
+ * Runs a file with the packages of the library for Python. The fleet sets `PYTHONPATH`.
  * @param {URL} file
  * @param {string[]} parameters
  */
 export function python(file, ...parameters) {
-  const interpreter = ['env', `PYTHONPATH=${PYTHON_LIBRARY}/src`, `${PYTHON_LIBRARY}/.venv/bin/python`];
-  return quoted([...interpreter, fileURLToPath(file), ...parameters]);
+  return quoted([join(CURRENT, 'python/.venv/bin/python'), fileURLToPath(file), ...parameters]);
 }
 
 /**

@@ -1,10 +1,13 @@
 /** Three servers of a framework on one adapter, and what a case on them needs. */
 import { Process } from '../../harness/process.js';
 import { eventually } from '../../harness/time.js';
+import { Disturbance } from './disturbance.js';
+import { libraryVariables } from './libraries.js';
 
 /**
  * @import { Server, Variables } from '../../harness/server.js'
  * @import { Testbed } from '../../harness/testbed.js'
+ * @import { ClusterFault } from './disturbance.js'
  * @import { Framework } from './framework.js'
  */
 
@@ -23,6 +26,8 @@ let runs = 0;
 export class Fleet {
   /** Remarks for the line of the current case. @type {string[]} */
   notes = [];
+  /** Notices of missed messages that the clients of scripts have got. */
+  missed = 0;
   #testbed;
   #redis;
   #scope = '';
@@ -59,15 +64,19 @@ export class Fleet {
     this.cluster = testbed.cluster;
     this.service = testbed.cluster.service;
     this.folder = testbed.folder;
+    this.disturbance = new Disturbance(this.cluster);
     /** @type {'redis' | 'switchboard'} */
     this.adapter = redis ? 'redis' : 'switchboard';
+
+    // The released adapters have the settings of the first variant.
+    const settings = framework.variants[variant] ?? Object.values(framework.variants)[0];
     /** @type {Variables} */
     this.variables = {
       ADAPTER: this.adapter,
       SWITCHBOARD_APIS: apis.join(),
       SWITCHBOARD_KEY: key,
       LEASE_MS: String(leaseMs),
-      ...(redis ? { REDIS_URL: `redis://${redis.address}`, ...framework.reference } : framework.variants[variant]),
+      ...(redis ? { REDIS_URL: `redis://${redis.address}`, ...framework.reference } : settings),
     };
     this.servers = /** @type {[Server, Server, Server]} */ (SERVER_NAMES.map((name) => this.#startServer(name)));
   }
@@ -75,9 +84,11 @@ export class Fleet {
   /**
    * Prepares a case. Its names are the same in each fleet, whichever cases have run before.
    * @param {string} scope
+   * @param {ClusterFault} [fault] during a random script
    */
-  async begin(scope) {
+  async begin(scope, fault) {
     [this.#scope, this.#names, this.notes] = [scope, 0, []];
+    this.disturbance = new Disturbance(this.cluster, fault);
     await this.heal();
   }
 
@@ -132,13 +143,19 @@ export class Fleet {
     return server.process.log.split(LOSS).length - 1;
   }
 
+  /** Number of reports of a possible loss, at all senders and at the clients of scripts. */
+  reports() {
+    return this.servers.reduce((sum, server) => sum + this.lossesAt(server), this.missed);
+  }
+
   /**
    * Runs a shell command with the variables of the fleet to its end, and returns its output.
    * @param {string} command
    * @param {Variables} [variables]
    */
   async run(command, variables) {
-    const environment = { ...process.env, SWITCHBOARD_APP: undefined, ...this.variables, ...variables };
+    const library = libraryVariables(this.variant, 'job', this.folder);
+    const environment = { ...process.env, SWITCHBOARD_APP: undefined, ...this.variables, ...library, ...variables };
     const child = new Process(`command-${++runs}`, ['sh', '-c', command], environment, this.folder);
     try {
       await eventually(`${command} ends`, () => child.exit !== undefined);
@@ -165,7 +182,8 @@ export class Fleet {
    * @param {Variables} [changes]
    */
   #startServer(name, changes) {
-    const variables = { ...this.variables, ...changes, SERVER_NAME: name };
+    const library = libraryVariables(this.variant, name, this.folder);
+    const variables = { ...this.variables, ...library, ...changes, SERVER_NAME: name };
     const settings = { ...this.#testbed.settings('single'), variables };
     return this.#testbed.start(`${this.variant}-${name}`, this.framework.command, settings);
   }

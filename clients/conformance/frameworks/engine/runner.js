@@ -2,8 +2,9 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { report } from '../../harness/report.js';
-import { LEASE_MS } from '../../harness/time.js';
+import { LEASE_MS, becomes } from '../../harness/time.js';
 import { Fleet, REFERENCE } from './fleet.js';
+import { Shortfall } from './shortfall.js';
 import { Transcript } from './transcript.js';
 
 /**
@@ -46,7 +47,8 @@ export class Runner {
     await this.#testbed.ready();
     let [passed, failed] = [0, 0];
     for (const step of steps) {
-      const lacksReference = step.kind === 'script' && step.variant !== REFERENCE && !this.#references.has(title(step));
+      const isCompared = hasTranscript(step) && step.variant !== REFERENCE;
+      const lacksReference = isCompared && !this.#references.has(scriptOf(step));
       if (failed === FAILURES_MAX || lacksReference) console.log(`not run ${step.variant}: ${title(step)}`);
       else if (await this.#attempt(step)) passed++;
       else failed++;
@@ -65,10 +67,17 @@ export class Runner {
     if (this.#fleet?.variant !== step.variant || this.#fleet.variables.LEASE_MS !== String(leaseMs)) await this.#retire();
     await this.#testbed.reset();
     const fleet = (this.#fleet ??= await Fleet.start(this.#testbed, this.#framework, step.variant, leaseMs));
-    await fleet.begin(createHash('sha256').update(title(step)).digest('hex').slice(0, 8));
-    const [began, transcript] = [performance.now(), new Transcript()];
+    await fleet.begin(createHash('sha256').update(scriptOf(step)).digest('hex').slice(0, 8), step.fault);
+
+    const began = performance.now();
+    const earlierReports = fleet.reports();
+    const reports = () => (step.fault ? fleet.reports() - earlierReports : 0);
+    const transcript = new Transcript(reports);
     try {
-      await step.run(fleet, transcript).finally(() => fleet.end());
+      await step
+        .run(fleet, transcript)
+        .then(() => step.fault && this.#judgeUnderFault(step, transcript, fleet, reports))
+        .finally(() => fleet.end());
       if (step.kind === 'script') this.#judge(step, transcript, fleet);
       const time = `${((performance.now() - began) / 1000).toFixed(1)} s`;
       console.log(`ok      ${name} (${[time, ...fleet.notes].join('; ')})`);
@@ -79,7 +88,7 @@ export class Runner {
       await this.#retire();
       return false;
     } finally {
-      if (this.#showsTranscripts && step.kind === 'script') console.log(String(transcript));
+      if (this.#showsTranscripts && hasTranscript(step)) console.log(String(transcript));
     }
   }
 
@@ -97,10 +106,41 @@ export class Runner {
     fleet.notes.push(`${transcript.steps.length} steps ${reference ? 'as with Redis' : 'noted'}`);
   }
 
+  /**
+   * Runs while the clients are connected, because a notice of missed messages can come late.
+   * @param {Step} step
+   * @param {Transcript} transcript
+   * @param {Fleet} fleet
+   * @param {() => number} reports
+   */
+  async #judgeUnderFault(step, transcript, fleet, reports) {
+    for (const server of fleet.servers) server.process.assertRuns();
+    const reference = /** @type {Transcript} */ (this.#references.get(scriptOf(step)));
+    const { gaps, failures } = new Shortfall(transcript, reference);
+    assert(failures === 0 || step.fault?.failsQuestions, `${failures} questions have failed`);
+
+    const unreported = () => gaps.filter((gap) => gap.reports >= reports());
+    await becomes('the list of what is missing without a report', unreported, []);
+    fleet.notes.push(`${transcript.steps.length} steps, ${gaps.length} reported as lost, ${failures} questions failed`);
+  }
+
   async #retire() {
     await this.#fleet?.stop();
     this.#fleet = undefined;
   }
+}
+
+/** @param {Step} step */
+function hasTranscript({ kind, fault }) {
+  return kind === 'script' || fault !== undefined;
+}
+
+/**
+ * Title of the step on Redis that has the same script.
+ * @param {Step} step
+ */
+function scriptOf(step) {
+  return title(step.fault ? { ...step, name: 'random' } : step);
 }
 
 /**

@@ -7,15 +7,24 @@ import { show } from '../../harness/time.js';
 const CONTEXT_STEPS = 8;
 
 export class Transcript {
-  /** @type {{ label: string, value: unknown }[]} */
+  /**
+   * Steps, each with the number of reports up to its end.
+   * @type {{ label: string, value: unknown, reports: number }[]}
+   */
   steps = [];
+  #reports;
+
+  /** @param {() => number} [reports] counts the reports of possible losses, under a fault */
+  constructor(reports = () => 0) {
+    this.#reports = reports;
+  }
 
   /**
    * @param {string} label
    * @param {unknown} value without IDs and times
    */
   note(label, value) {
-    this.steps.push({ label, value });
+    this.steps.push({ label, value, reports: this.#reports() });
   }
 
   /**

@@ -25,6 +25,7 @@ from typing import Any
 import socketio
 from managers import manager_of
 
+from switchboard_service import SwitchboardError
 from switchboard_service._socketio.modes import AsyncMode, BlockingMode, settled
 
 IS_ASYNC = MODE == "asyncio"
@@ -82,7 +83,7 @@ async def do(namespace: str, sid: str, commands: list[dict[str, Any]]) -> list[A
     for command in commands:
         try:
             results.append(await carry_out(**command))
-        except (ValueError, socketio.exceptions.TimeoutError) as error:
+        except (ValueError, SwitchboardError, socketio.exceptions.TimeoutError) as error:
             results.append(f"{type(error).__name__}: {error}")
     return results
 
@@ -104,6 +105,8 @@ async def carry_out(method: str, by: str = "server", **arguments: Any) -> Any:
         return await enter_unawaited(**arguments)
     if method == "members":
         return [[one.sid, one.user] for one in await settled(manager.members(**arguments))]
+    if method == "local_members":
+        return [[sid] for sid, _ in manager.get_participants(arguments["namespace"], arguments["room"])]
     if method == "burst":
         for number in range(arguments.pop("count")):
             await carry_out("emit", by, data=number, **arguments)

@@ -1,5 +1,5 @@
 /** Clients of a script, and its steps. The first letter of a client's name is its server. */
-import { eventually } from '../../harness/time.js';
+import { eventually, show } from '../../harness/time.js';
 import { Inbox } from '../engine/inbox.js';
 import { accepted, open } from '../socket.io/peer.js';
 import { command } from './peer.js';
@@ -70,6 +70,7 @@ export class Stage {
     socket.onAny((event, ...values) => {
       if (typeof values.at(-1) === 'function') values.pop()(name, ...values);
       if (event === 'barrier') inbox.addBarrier(values[0]);
+      else if (event === 'missed') this.#fleet.missed++;
       else inbox.add([event, ...values]);
     });
     socket.on('disconnect', (reason) => (inbox.add(['disconnect', reason]), inbox.end()));
@@ -121,8 +122,22 @@ export class Stage {
   async step(server, ...commands) {
     const results = await this.at(server, ...commands);
     const label = `${server}: ${this.#named(JSON.stringify(commands)).slice(0, 300)}`;
-    this.#transcript?.note(`results of ${label}`, this.#withNames(results));
-    return this.settle(label, server, commands[0]?.by);
+    await this.#barrier(server, commands[0]?.by);
+    return this.#note(label, this.#withNames(results));
+  }
+
+  /**
+   * Lets all servers carry out their commands at once, and notes the results.
+   * @param {[server: string, command: Command][]} orders emits, calls and lists of members
+   */
+  async volley(orders) {
+    const results = await this.#fleet.disturbance.during(() =>
+      Promise.all(orders.map(([server, command]) => this.#carryOut(server, command))),
+    );
+
+    for (const server of SERVERS) await this.#barrier(server);
+    // Messages of different senders have no order.
+    this.#note('volley', results, (messages) => messages.sort((x, y) => show(x).localeCompare(show(y))));
   }
 
   /**
@@ -133,10 +148,41 @@ export class Stage {
    */
   async settle(label, server, by) {
     await this.#barrier(server, by);
-    const entries = [...this.clients].map(([name, { inbox }]) => /** @type {const} */ ([name, inbox.take()]));
-    const received = Object.fromEntries(entries.filter(([, messages]) => messages.length > 0));
-    this.#transcript?.note(label, received);
-    return received;
+    return this.#note(label, []);
+  }
+
+  /**
+   * @param {string} label
+   * @param {unknown} results
+   * @param {(messages: any[]) => any[]} [arrange]
+   */
+  #note(label, results, arrange = (messages) => messages) {
+    const entries = [...this.clients].map(([name, { inbox }]) => /** @type {const} */ ([name, arrange(inbox.take())]));
+    const got = Object.fromEntries(entries.filter(([, messages]) => messages.length > 0));
+    this.#transcript?.note(label, { results, got });
+    return got;
+  }
+
+  /**
+   * Carries out a command of a volley, and returns the list of its answers.
+   * @param {string} server
+   * @param {Command} order
+   */
+  async #carryOut(server, order) {
+    if (order.method === 'emit') return this.at(server, order);
+
+    // The managers for Redis list no members, so the reference asks each server for its own.
+    const isGathered = order.method === 'members' && this.#fleet.adapter === 'redis';
+    const timeout = this.#fleet.disturbance.questionMs / 1000;
+    const asked = isGathered
+      ? SERVERS.map((other) => this.at(other, { ...order, method: 'local_members' }))
+      : [this.at(server, { ...order, timeout })];
+    const results = (await Promise.all(asked)).flat();
+
+    if (/^(Timeout|Switchboard)Error/.test(results[0])) return { failed: [] };
+    if (order.method === 'call') return results;
+    const members = results.flat().map(([sid]) => this.#named(sid));
+    return members.sort();
   }
 
   /**
@@ -147,8 +193,11 @@ export class Stage {
     const data = `${server}-${++this.#barriers}`;
     const namespaces = new Set([...this.clients.values()].map(({ namespace }) => namespace));
     const barriers = [...namespaces].map((namespace) => ({ method: 'emit', by, event: 'barrier', data, namespace }));
-    await this.at(server, ...barriers);
-    await Promise.all([...this.clients.values()].map(({ inbox }) => inbox.barrier(data)));
+    const send = () => this.at(server, ...barriers);
+    await send();
+
+    const arrivals = [...this.clients.values()].map(({ inbox }) => inbox.barrier(data));
+    await this.#fleet.disturbance.awaitBarrier(Promise.all(arrivals), send);
   }
 
   /** Disconnects all clients, so that their ends are in no later transcript. */

@@ -48,6 +48,7 @@ const io = new Server(http, {
   pingTimeout: NEVER_MS,
 });
 for (const namespace of [io.of('/'), io.of('/chat'), io.of(/^\/team-/)]) namespace.use(admit).on('connection', serve);
+for (const namespace of [io.of('/'), io.of('/chat')]) namespace.on('census', (tag, answer) => answer([SERVER_NAME, tag]));
 if (FORWARD) {
   const other = await (ADAPTER === 'redis' ? switchboard() : redis());
   new Function(`return ${FORWARD}`)()(io, other.emitter);
@@ -73,7 +74,7 @@ async function redis() {
 
 /** @returns {Promise<Backend>} */
 async function switchboard() {
-  const library = createRequire(new URL('../../../node/package.json', import.meta.url));
+  const library = createRequire(`${process.env.NODE_LIBRARY}/package.json`);
   const { Emitter, createAdapter } = await import(library.resolve('switchboard-service/socket.io'));
   const common = {
     apis: SWITCHBOARD_APIS,

@@ -88,7 +88,8 @@ export class Stage {
     socket.onAny((event, ...values) => {
       const answer = typeof values.at(-1) === 'function' ? values.pop() : undefined;
       if (event === 'barrier') client.inbox.addBarrier(values[0]);
-      else if (event !== 'welcome' && event !== 'missed') client.inbox.add([event, ...values]);
+      else if (event === 'missed') this.#fleet.missed++;
+      else if (event !== 'welcome') client.inbox.add([event, ...values]);
       if (event === 'question') answer?.([name, ...values]);
     });
     socket.on('connect', () => (client.id = String(socket.id)));
@@ -166,6 +167,23 @@ export class Stage {
   }
 
   /**
+   * Runs a function at all servers at once, and notes the lists of results that they return.
+   * @template Orders
+   * @param {Action<[Orders, number]>} action gets the orders of its server, and a timeout in ms
+   * @param {Orders[]} orders for each server
+   */
+  async volley(action, orders) {
+    const { disturbance } = this.#fleet;
+    const run = (/** @type {ServerName} */ server, /** @type {number} */ index) =>
+      this.at(server, action, /** @type {Orders} */ (orders[index]), disturbance.questionMs);
+    const results = await disturbance.during(() => Promise.all(SERVERS.map(run)));
+
+    for (const server of SERVERS) await this.#barrier(server);
+    // Messages of different senders have no order.
+    this.#note('volley', results.flat(), (messages) => messages.sort((x, y) => show(x).localeCompare(show(y))));
+  }
+
+  /**
    * Notes what each client has got since the previous step, also if that is nothing.
    *
    * Each server sends a barrier behind its messages. The actor is first, so that the barriers of
@@ -179,9 +197,18 @@ export class Stage {
   async settle(label, actor, result) {
     await this.#barrier(actor);
     await Promise.all(SERVERS.filter((server) => server !== actor).map((server) => this.#barrier(server)));
-    const all = [...this.#clients.keys()].sort().map((name) => [name, this.client(name).inbox.take()]);
+    return this.#note(label, [result]);
+  }
+
+  /**
+   * @param {string} label
+   * @param {unknown[]} results
+   * @param {(messages: unknown[]) => unknown[]} [arrange]
+   */
+  #note(label, results, arrange = (messages) => messages) {
+    const all = [...this.#clients.keys()].sort().map((name) => [name, arrange(this.client(name).inbox.take())]);
     const got = this.#plain(Object.fromEntries(all.filter(([, messages]) => Number(messages?.length) > 0)));
-    this.#transcript.note(label, { result: this.#plain(result), got });
+    this.#transcript.note(label, { results: this.#plain(results), got });
     return got;
   }
 
@@ -199,8 +226,11 @@ export class Stage {
       return present;
     };
     const [clients, id] = [[...this.#clients.values()], ++barriers];
-    const reached = await this.at(server, send, [...new Set(clients.map(({ namespace }) => namespace))], id, byEmitter);
-    await Promise.all(clients.map(({ namespace, inbox }) => reached.includes(namespace) && inbox.barrier(id)));
+    const post = () => this.at(server, send, [...new Set(clients.map(({ namespace }) => namespace))], id, byEmitter);
+    const reached = await post();
+
+    const arrivals = clients.map(({ namespace, inbox }) => reached.includes(namespace) && inbox.barrier(id));
+    await this.#fleet.disturbance.awaitBarrier(Promise.all(arrivals), post);
   }
 
   /**
