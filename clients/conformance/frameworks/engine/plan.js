@@ -81,9 +81,10 @@ function variantsOf({ variants, quickVariants, faultVariants }, { name, kind, se
   if (fault) return name === FAULT_OF_UPGRADE ? [own[0], 'upgrading'] : [own[0]];
   if (kind === 'fault') return faultVariants ?? [own[0]];
 
-  const released = isQuick ? ['upgrading'] : Object.keys(RELEASED_VARIANTS);
+  // Each stage of the second tier has the time for one of these.
+  const released = isQuick ? 'upgrading' : 'released';
   const isFurtherRound = seed !== undefined && seed !== firstSeed;
-  return [...((isQuick && quickVariants) || own), ...(isFurtherRound ? [] : released)];
+  return [...((isQuick && quickVariants) || own), ...(isFurtherRound ? [] : [released])];
 }
 
 /**
