@@ -101,17 +101,71 @@ fn hosts(cluster: &Cluster, name: &str) -> Vec<String> {
     hosts
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_of_a_dead_gateway_resume_their_tls_sessions_at_another_one() {
-    let (mut cluster, authority) = (Cluster::found(1), Authority::new("of the test"));
+/// Cluster with a secret and this many gateways, and the files of its certificate.
+async fn sharing_tickets(authority: &Authority, gateways: u64) -> (Cluster, [PathBuf; 2]) {
+    let mut cluster = Cluster::found(1);
     let [chain, key] = ["pem", "key"].map(|kind| cluster.file(&format!("tls.{kind}")));
     authority.issue(&[NAMES[0]]).write(&chain, &key).unwrap();
+
     cluster.set("SWITCHBOARD_TLS_CERT_FILE", &chain.display().to_string());
     cluster.set("SWITCHBOARD_TLS_KEY_FILE", &key.display().to_string());
     cluster.set("SWITCHBOARD_INSECURE", "yes");
     cluster.set_file("SWITCHBOARD_CLUSTER_SECRET_FILE", "secret", &random_text());
     cluster.http = Http::trusting(&TlsClient::trusting_anyone());
-    cluster.start_all(&[], 2).await;
+    cluster.start_all(&[], gateways).await;
+    (cluster, [chain, key])
+}
+
+/// Kind of a handshake with a listener, after which the client has its ticket.
+async fn handshake(tls: &TlsClient, address: &str) -> io::Result<HandshakeKind> {
+    let mut stream = in_time("a handshake", tls.connect(address, NAMES[0])).await?;
+    stream.write_all(b"GET /livez HTTP/1.1\r\nHost: chat.test\r\n\r\n").await?;
+    in_time("an answer", stream.read_u8()).await?;
+
+    Ok(stream.get_ref().1.handshake_kind().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ticket_opens_only_with_the_key_of_its_certificate_also_after_a_reload() {
+    let [first, second, stranger] = ["first", "second", "stranger"].map(Authority::new);
+    let (mut cluster, [chain, key]) = sharing_tickets(&first, 1).await;
+    let [other_chain, other_key] = ["pem", "key"].map(|kind| cluster.file(&format!("other.{kind}")));
+    stranger.issue(&NAMES).write(&other_chain, &other_key).unwrap();
+
+    // Both have the cluster secret. The first one has a further certificate, the second only that.
+    let flags = |chains: &[&PathBuf], keys: &[&PathBuf]| {
+        let list = |files: &[&PathBuf]| files.iter().map(|file| file.to_str().unwrap()).collect::<Vec<_>>().join(",");
+        [format!("--tls-cert-file={}", list(chains)), format!("--tls-key-file={}", list(keys))]
+    };
+    let both = flags(&[&chain, &other_chain], &[&key, &other_key]);
+    cluster.start_gateway_with("gw-2", &both.each_ref().map(String::as_str)).await;
+    cluster.start_gateway_with("gw-3", &flags(&[&other_chain], &[&other_key]).each_ref().map(String::as_str)).await;
+    let [own, same, foreign] = ["gw-1", "gw-2", "gw-3"].map(|gateway| cluster.gateway(gateway).address("clients"));
+
+    let check = async |authority: &Authority| {
+        for only in [TlsClient::with_tls12, TlsClient::with_tls13] {
+            let tls = only(TlsClient::trusting(&authority.pem())).resuming();
+            assert_eq!(handshake(&tls, own).await.unwrap(), HandshakeKind::Full);
+            assert_eq!(handshake(&tls, same).await.unwrap(), HandshakeKind::Resumed);
+
+            let refused = handshake(&tls, foreign).await.unwrap_err();
+            assert!(refused.to_string().contains("certificate"), "{refused}");
+        }
+    };
+    check(&first).await;
+
+    second.issue(&[NAMES[0]]).write(&chain, &key).unwrap();
+    let tls = TlsClient::trusting(&second.pem());
+    for (gateway, address) in [("gw-1", own), ("gw-2", same)] {
+        cluster.gateway(gateway).reload();
+        eventually("the new certificate is in use", async || handshake(&tls, address).await.ok()).await;
+    }
+    check(&second).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_a_dead_gateway_resume_their_tls_sessions_at_another_one() {
+    let (mut cluster, _) = sharing_tickets(&Authority::new("of the test"), 2).await;
     let connect = async |tls: &TlsClient, address: &str| {
         let stream = in_time("a handshake", tls.connect(address, NAMES[0])).await.unwrap();
         let kind = stream.get_ref().1.handshake_kind();

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ring::digest::{self, Digest};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use x509_cert::der::Decode;
@@ -26,8 +27,31 @@ const EARLY_S: u64 = 300;
 pub struct Certificate {
     /// Chain and key for TLS.
     pub(in crate::net) certified: Arc<CertifiedKey>,
+    /// Digest of the private key, for session tickets.
+    pub(super) key_digest: KeyDigest,
     /// Names and validity.
     pub facts: CertificateFacts,
+}
+
+/// Digest of a private key: a secret that only the holders of that key know.
+#[derive(Clone, Copy)]
+pub(super) struct KeyDigest(Digest);
+
+impl KeyDigest {
+    pub(super) fn of(key: &[u8]) -> Self {
+        Self(digest::digest(&digest::SHA256, key))
+    }
+
+    pub(super) fn bytes(&self) -> &[u8] {
+        self.0.as_ref()
+    }
+}
+
+impl fmt::Debug for KeyDigest {
+    /// Omits the digest.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("KeyDigest")
+    }
 }
 
 /// Names and validity of a certificate.
@@ -119,6 +143,7 @@ impl Certificate {
     /// # Errors
     /// A sentence with the reason why they can't be used.
     pub(super) fn of(mut chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<Self, String> {
+        let key_digest = KeyDigest::of(key.secret_der());
         let key = provider().key_provider.load_private_key(key);
         let key = key.map_err(|_| "the key is none of RSA with 2048 to 4096 bits, P-256, P-384 and Ed25519")?;
         let check = |der: &CertificateDer<'static>| CertifiedKey::new(vec![der.clone()], Arc::clone(&key)).keys_match();
@@ -131,7 +156,7 @@ impl Certificate {
         };
         let own = chain.remove(own);
         let facts = CertificateFacts::of(&own).ok_or("the certificate is damaged")?;
-        Ok(Self { certified: Arc::new(CertifiedKey::new(ordered(own, chain), key)), facts })
+        Ok(Self { certified: Arc::new(CertifiedKey::new(ordered(own, chain), key)), key_digest, facts })
     }
 
     /// Checks that the certificate of this file is valid now, and returns the time for which that

@@ -10,7 +10,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{Error, ServerConfig};
 
-use super::certificate::{Certificate, CertificateError, CertificateFacts};
+use super::certificate::{Certificate, CertificateError, CertificateFacts, KeyDigest};
 use super::tickets::SharedTickets;
 use super::{CompactTls, provider};
 use crate::lock::Lock;
@@ -26,6 +26,8 @@ pub struct ListenerTls {
     files: Vec<(PathBuf, PathBuf)>,
     store: Arc<CertificateStore>,
     config: Arc<ServerConfig>,
+    /// Secrets for tickets that other processes accept, too.
+    secrets: Option<Arc<ClusterSecrets>>,
     accepts_plain: bool,
 }
 
@@ -64,12 +66,13 @@ impl ListenerTls {
         }
         let store = Arc::new(CertificateStore(Lock::new(certificates.into())));
         let config = Arc::new(configure(Arc::clone(&store)).expect("the settings are constant"));
-        Ok(Self { files, store, config, accepts_plain })
+        Ok(Self { files, store, config, secrets: None, accepts_plain })
     }
 
-    /// Lets clients resume their sessions at all processes with these secrets, and not only here.
+    /// Lets clients resume their sessions at all processes with these secrets and the same
+    /// certificate, and not only here.
     pub fn share_sessions(&mut self, secrets: Arc<ClusterSecrets>) {
-        Arc::make_mut(&mut self.config).ticketer = Arc::new(SharedTickets(secrets));
+        self.secrets = Some(secrets);
     }
 
     /// Reads the files again. Returns whether a certificate has changed. A certificate that can't
@@ -130,7 +133,20 @@ impl ListenerTls {
     /// # Errors
     /// Those of the handshake.
     pub async fn accept(&self, stream: Stream, first: u8) -> io::Result<Stream> {
-        CompactTls::accept(Arc::clone(&self.config), stream, &[first]).await.map(Stream::compact)
+        CompactTls::accept(self.config_of_handshake(), stream, &[first]).await.map(Stream::compact)
+    }
+
+    /// Shared tickets depend on the certificate that a handshake chooses, and rustls does not tell
+    /// its ticketer that choice. So each handshake has a resolver and a ticketer of its own.
+    fn config_of_handshake(&self) -> Arc<ServerConfig> {
+        let Some(secrets) = &self.secrets else { return Arc::clone(&self.config) };
+        let tickets = Arc::new(SharedTickets::new(Arc::clone(secrets)));
+        let resolver = TicketBinder { store: Arc::clone(&self.store), tickets: Arc::clone(&tickets) };
+
+        let mut config = ServerConfig::clone(&self.config);
+        config.cert_resolver = Arc::new(resolver);
+        config.ticketer = tickets;
+        Arc::new(config)
     }
 }
 
@@ -155,8 +171,9 @@ impl fmt::Debug for CertificateStore {
     }
 }
 
-impl ResolvesServerCert for CertificateStore {
-    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+impl CertificateStore {
+    /// Certificate for a client, with the digest of its private key.
+    fn choose(&self, hello: &ClientHello<'_>) -> Option<(Arc<CertifiedKey>, KeyDigest)> {
         let certificates = Arc::clone(&self.0.lock());
         let usable =
             |certificate: &&Certificate| certificate.certified.key.choose_scheme(hello.signature_schemes()).is_some();
@@ -165,6 +182,28 @@ impl ResolvesServerCert for CertificateStore {
             .and_then(|host| certificates.iter().filter(usable).find(|certificate| certificate.covers(host)));
         // Without a usable one, the handshake fails with an error that names the reason.
         let chosen = named.or_else(|| certificates.iter().find(usable)).or(certificates.first());
-        chosen.map(|certificate| Arc::clone(&certificate.certified))
+        chosen.map(|certificate| (Arc::clone(&certificate.certified), certificate.key_digest))
+    }
+}
+
+impl ResolvesServerCert for CertificateStore {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        self.choose(&hello).map(|(certified, _)| certified)
+    }
+}
+
+/// Resolver of one handshake, which binds the tickets to the chosen certificate. rustls chooses the
+/// certificate before it opens a ticket.
+#[derive(Debug)]
+struct TicketBinder {
+    store: Arc<CertificateStore>,
+    tickets: Arc<SharedTickets>,
+}
+
+impl ResolvesServerCert for TicketBinder {
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        let (certified, key_digest) = self.store.choose(&hello)?;
+        self.tickets.bind(key_digest);
+        Some(certified)
     }
 }

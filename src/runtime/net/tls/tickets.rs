@@ -1,14 +1,19 @@
-//! Session tickets that every process of a cluster accepts, so that the clients of a lost gateway
-//! resume their TLS sessions at another one.
+//! Session tickets that all processes with one certificate accept, so that the clients of a lost
+//! gateway resume their TLS sessions at another one.
 //!
 //! A ticket is the number of its hour, a nonce, and the encrypted session. The key of each hour
-//! derives from the cluster secret, so processes agree on it without a message.
+//! derives from the cluster secret and from the private key of the certificate, so processes agree
+//! on it without a message. A client that resumes sees no certificate, so the cluster secret alone
+//! must not open a ticket.
 
 use std::sync::Arc;
 
 use ring::aead::{self, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
 use rustls::server::ProducesTickets;
 
+use super::certificate::KeyDigest;
+use crate::lock::Lock;
 use crate::secrets::{ClusterSecrets, DerivedKey};
 use crate::{clock, random};
 
@@ -19,15 +24,33 @@ const PERIOD_S: u32 = 3600;
 /// when that connection ends.
 const LIFETIME_PERIODS: u32 = 24;
 
-/// Tickets with keys from the secrets of the cluster.
+/// Tickets of one handshake.
 #[derive(Debug)]
-pub(super) struct SharedTickets(pub(super) Arc<ClusterSecrets>);
+pub(super) struct SharedTickets {
+    secrets: Arc<ClusterSecrets>,
+    /// Private key of the certificate that the handshake has chosen. No ticket exists without it.
+    certificate_key: Lock<Option<KeyDigest>>,
+}
 
 impl SharedTickets {
+    pub(super) fn new(secrets: Arc<ClusterSecrets>) -> Self {
+        Self { secrets, certificate_key: Lock::default() }
+    }
+
+    /// Binds the tickets to the private key of a certificate.
+    pub(super) fn bind(&self, certificate_key: KeyDigest) {
+        *self.certificate_key.lock() = Some(certificate_key);
+    }
+
     /// Keys of a period, one for each secret. The first one is in use.
     fn keys(&self, period: u32) -> impl Iterator<Item = LessSafeKey> {
-        let cipher = |key: DerivedKey| UnboundKey::new(&aead::CHACHA20_POLY1305, &key).map(LessSafeKey::new).ok();
-        self.0.keys(&format!("TLS tickets of period {period}")).into_iter().filter_map(cipher)
+        let certificate_key = *self.certificate_key.lock();
+        let cipher = move |of_secret: DerivedKey| {
+            let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &of_secret), certificate_key?.bytes());
+            UnboundKey::new(&aead::CHACHA20_POLY1305, key.as_ref()).map(LessSafeKey::new).ok()
+        };
+
+        self.secrets.keys(&format!("TLS tickets of period {period}")).into_iter().filter_map(cipher)
     }
 
     fn seal(&self, session: &[u8], period: u32) -> Option<Vec<u8>> {
@@ -80,7 +103,18 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let lines: Vec<_> = secrets.iter().map(|letter| letter.to_string().repeat(32)).collect();
         std::fs::write(&file, lines.join("\n")).unwrap();
-        SharedTickets(Arc::new(ClusterSecrets::read(&[file.path().into()]).unwrap()))
+        let tickets = SharedTickets::new(Arc::new(ClusterSecrets::read(&[file.path().into()]).unwrap()));
+        tickets.bind(KeyDigest::of(b"key"));
+        tickets
+    }
+
+    #[test]
+    fn a_ticket_does_not_open_with_the_key_of_another_certificate() {
+        let tickets = tickets(&['a']);
+        let ticket = tickets.seal(b"session", 1000).unwrap();
+
+        tickets.bind(KeyDigest::of(b"other key"));
+        assert_eq!(tickets.open(&ticket, 1000), None);
     }
 
     #[test]
