@@ -8,7 +8,6 @@ use redb::{Error, ReadableTable};
 use switchboard_directory::Retention;
 use switchboard_wire::store_backup::{Import, ImportCounts};
 use switchboard_wire::stored::{Entry, Position, StoreError};
-use switchboard_wire::survey::app_part;
 
 use super::export::ITEM_WEIGHT;
 use super::records::{Head, decode, encode, get, head_key, message_key};
@@ -44,7 +43,8 @@ impl StreamWriter<'_> {
     }
 
     fn import_part(&mut self, Import { stream, part }: &Import, counts: &mut ImportCounts) -> Result<(), Error> {
-        let (name, app, limits) = (head_key(&stream.key), app_part(&stream.key), stream.retention);
+        let name = head_key(&stream.key);
+        let limits = stream.retention;
         let stored = get::<Head>(&self.records.table, &name)?;
         let (exists, mut head) = (stored.is_some(), self.accessed(stored, limits));
         if exists {
@@ -64,8 +64,8 @@ impl StreamWriter<'_> {
                 continue;
             }
             let size = (entry.body.len() + ENTRY_OVERHEAD) as u64;
-            // Unlike a push, a restore takes no room from others.
-            full = full.or_else(|| self.room.for_message_of(app, self.records.state, self.records.ledger, size).err());
+            // Unlike a push, a restore evicts nothing.
+            full = full.or_else(|| self.room.for_saved_message(self.records.state, self.records.ledger, size).err());
             if let Some(full) = &full {
                 counts.without_room += 1;
                 counts.room_error.get_or_insert_with(|| full.to_string());

@@ -98,7 +98,14 @@ impl Room {
     pub(super) fn for_message(&self, state: &FileState, size: u64) -> Result<(), StoreError> {
         let bytes = state.bytes + size;
         self.check_size(bytes, self.size_max)?;
-        self.check_disk(bytes, if bytes <= state.bytes_peak { 6 } else { 8 })
+        self.check_disk_for_message(state, bytes)
+    }
+
+    /// Checks that a message of a backup fits. The saved store may have used the room that is
+    /// reserved for shares, and the excess through replacements.
+    pub(super) fn for_saved_message(&self, state: &FileState, ledger: &Ledger, size: u64) -> Result<(), StoreError> {
+        self.check_overdraft(state, ledger, size)?;
+        self.check_disk_for_message(state, state.bytes + size)
     }
 
     /// Checks that a message of an app fits, also beside the room that is reserved for others.
@@ -144,8 +151,7 @@ impl Room {
 
     /// Whether a message is taken that removes older ones of its stream, and leaves this growth.
     pub(super) fn takes_replacement(&self, state: &FileState, ledger: &Ledger, growth: u64) -> bool {
-        let counted = (state.bytes + growth).saturating_sub(ledger.idle_bytes.min(self.size_max / HEADS_PART));
-        let fits = counted <= self.size_max.saturating_add(self.size_max / OVERDRAFT_PART);
+        let fits = self.check_overdraft(state, ledger, growth).is_ok();
         if growth == 0 { self.check_disk(state.bytes, 6).is_ok() } else { fits && self.has_spare_disk(state) }
     }
 
@@ -214,6 +220,16 @@ impl Room {
             )));
         }
         Ok(())
+    }
+
+    /// Checks that the records, with this growth, stay within the excess through replacements.
+    fn check_overdraft(&self, state: &FileState, ledger: &Ledger, growth: u64) -> Result<(), StoreError> {
+        let counted = (state.bytes + growth).saturating_sub(ledger.idle_bytes.min(self.size_max / HEADS_PART));
+        self.check_size(counted, self.size_max.saturating_add(self.size_max / OVERDRAFT_PART))
+    }
+
+    fn check_disk_for_message(&self, state: &FileState, bytes: u64) -> Result<(), StoreError> {
+        self.check_disk(bytes, if bytes <= state.bytes_peak { 6 } else { 8 })
     }
 
     /// Checks that a store of this size leaves this many quarters of the reserve free.

@@ -1,6 +1,7 @@
 //! Parties that try to take all room: apps, accounts, streams, readers and idempotency keys.
 
 use switchboard_directory::{Retention, Stream};
+use switchboard_wire::store_backup::{Import, StreamPart};
 use switchboard_wire::stored::{Append, ReadFrom, StoreError, account};
 
 use super::bench::{Bench, SIZE_MAX, inbox, sized};
@@ -196,4 +197,27 @@ fn shares_also_apply_to_a_disk_that_is_full_before_the_limit() {
     bench.file.state.bytes_peak = 0;
     bench.fill(to_new_users(2, 1, 2000));
     assert!(bench.percent_of(2) >= 40 && bench.file.state.bytes <= before);
+}
+
+#[test]
+fn the_messages_of_a_full_store_fit_an_empty_one_of_the_same_size() {
+    let mut saved = Bench::of(1..=4);
+    let brief = Stream { retention: Retention { count: 1, ..WIDE }, ..inbox(1, "brief") };
+    saved.append(&sized(&brief, 1, 10)).unwrap();
+    for app in 1..=4 {
+        saved.fill(|n| sized(&inbox(app, n % 5), 1, 3000));
+    }
+    saved.append(&sized(&brief, 1, 50_000)).unwrap();
+    assert!(saved.file.state.bytes > SIZE_MAX);
+
+    let mut empty = Bench::of(1..=4);
+    let streams = (1..=4).flat_map(|app| (0..5).map(move |user| inbox(app, user)));
+    for stream in streams.chain([brief]) {
+        let page = saved.read(&stream);
+        let count = page.entries.len() as u64;
+        let part = StreamPart { head: page.head, entries: page.entries.into_iter().rev().collect() };
+
+        let counts = empty.write(|writer| writer.import(&[Import { stream, part }]).unwrap());
+        assert_eq!((counts.restored, counts.room_error), (count, None));
+    }
 }
