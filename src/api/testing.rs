@@ -337,7 +337,7 @@ impl TestBackend {
             DirectoryRequest::Rule(request) => Command::Rule(match request {
                 RuleRequest::Put(rule) => RuleCommand::Put { rule, generation: 1, store: StoreChoice::new(1, false) },
                 RuleRequest::Remove(name) => RuleCommand::Remove(name),
-                RuleRequest::MoveStore(node) => {
+                RuleRequest::MoveStore(node) | RuleRequest::MoveKeepingStore(node) => {
                     RuleCommand::ChooseStore { store: StoreChoice::new(node, false), former: None }
                 }
             }),

@@ -3,12 +3,13 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use axum::http::{Method, StatusCode};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use switchboard_runtime::net::is_name_of;
 use switchboard_wire::http::{
-    AddMemberBody, Cluster, LeaderAnswer, Member, MemberAnswer, MemberRemoved, MemberRole, TransferLeaderBody,
+    AddMemberBody, Cluster, KEEP_MESSAGES_HEADER, LeaderAnswer, Member, MemberAnswer, MemberRemoved, MemberRole,
+    TransferLeaderBody,
 };
 use tokio::time::{Instant, sleep};
 
@@ -136,12 +137,16 @@ async fn remove(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
     // The removal reports an API that fails, and works with a release that has no store.
     let store = client.get("/v1/message-store?consistency=cached").await.ok();
     let store = store.and_then(|answer| serde_json::from_slice::<serde_json::Value>(&answer.body).ok());
-    let has_store = store.is_some_and(|store| store["node"] == id);
+    let store = store.filter(|store| store["node"] == id);
+    let has_store = store.is_some();
+    // The store may fall silent between its answer to this command and the removal.
+    let has_answered = store.is_some_and(|store| store["state"] == "ready" || store["state"] == "full");
+    let keep = has_answered.then(|| (HeaderName::from_static(KEEP_MESSAGES_HEADER), HeaderValue::from_static("true")));
     if has_store && api.output.is_text() {
         print::note(&format!("node {id} has the message store, which moves first"));
     }
     let (path, within) = (format!("/v1/cluster/members/{id}"), if has_store { COPY_WITHIN } else { CHANGE_WITHIN });
-    let answer = client.send(Method::DELETE, &path, Bytes::new(), None, within).await?;
+    let answer = client.send(Method::DELETE, &path, Bytes::new(), keep, within).await?;
     if has_store {
         store_state::warn_if_full(&client, answer.url()).await;
     }

@@ -2,13 +2,16 @@
 //!
 //! The node with the store copies it, and reports when it has handed the store over. That report
 //! outlasts restarts, so any later leader finishes the move.
+//!
+//! A store that has answered since a move began is never given up. A new leader can't know that of
+//! an earlier one, so the caller says with each request what it has seen at the start.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Command, FORM_10, RuleCommand, StoreChoice};
-use switchboard_push::store::MessageStore;
+use switchboard_push::store::{MessageStore, is_alive};
 use switchboard_push::view::View;
 use switchboard_raft::MemberState;
 use switchboard_runtime::{clock, random};
@@ -28,8 +31,8 @@ const ASK_EVERY: Duration = Duration::from_millis(20);
 /// Interval of the looks for a handover that no leader has recorded.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
-/// Time without an answer after which the store counts as dead: if its node is silent to the log
-/// too, and otherwise.
+/// Time without an answer after which a move ends: if the store has never answered and its node is
+/// silent to the log too, and otherwise.
 const SILENT_FOR: (Duration, Duration) = (Duration::from_secs(4), Duration::from_secs(20));
 
 /// Time in which the leader learns the release of a node that has just restarted.
@@ -55,19 +58,52 @@ pub(crate) enum Destination {
     AwayFrom(u64),
 }
 
+/// Loss of the messages that the caller of a move accepts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Loss {
+    Never,
+    OfDeadStore,
+}
+
 /// Reason why the messages can't move.
 #[derive(Debug, Clone)]
 pub(crate) struct MoveFailure {
     pub(crate) why: String,
-    /// Whether the store itself is sound.
-    pub(crate) is_of_target: bool,
+    /// Whether the store has answered since the move began.
+    pub(crate) is_store_alive: bool,
 }
 
 #[derive(Debug, Clone)]
 enum Job {
     None,
-    Running(StoreChoice, Destination),
+    Running(StoreChoice, Destination, Loss),
     Failed(StoreChoice, Destination, MoveFailure, Instant),
+}
+
+/// Knowledge about the store during one move.
+#[derive(Debug)]
+struct Contact {
+    /// Whether the store has answered and used its file.
+    is_alive: bool,
+    /// Time of the latest answer of its node.
+    heard: Instant,
+}
+
+impl Contact {
+    fn note(&mut self, answer: &Result<CopyState, StoreError>) {
+        if matches!(answer, Ok(_) | Err(StoreError::Paused(_))) {
+            self.heard = Instant::now();
+        }
+
+        // A node that can't read its file begins a copy, too.
+        self.is_alive |= matches!(
+            answer,
+            Ok(CopyState::Idle
+                | CopyState::Running { bytes: 1.., .. }
+                | CopyState::Failed { is_of_target: true, .. }
+                | CopyState::HandedOver { .. })
+        );
+    }
 }
 
 /// Director of moves, one at a time.
@@ -104,7 +140,12 @@ impl StoreMover {
 
     /// Begins a move unless one runs, and waits for it. The caller finds out by [`Self::misplaced`]
     /// whether it has to ask again.
-    pub(crate) async fn advance(&self, destination: Destination, within: Duration) -> Result<(), MoveFailure> {
+    pub(crate) async fn advance(
+        &self,
+        destination: Destination,
+        allowed: Loss,
+        within: Duration,
+    ) -> Result<(), MoveFailure> {
         let Some(former) = self.misplaced(destination) else { return Ok(()) };
         let failure = |job: &Job| match job {
             Job::Failed(of, to, failure, at) if (*of, *to) == (former, destination) && at.elapsed() < FAILURE_LASTS => {
@@ -115,7 +156,7 @@ impl StoreMover {
         self.job.send_if_modified(|job| {
             let begins = !matches!(job, Job::Running(..)) && failure(job).is_none();
             if begins {
-                *job = Job::Running(former, destination);
+                *job = Job::Running(former, destination, allowed);
             }
             begins
         });
@@ -126,7 +167,11 @@ impl StoreMover {
             failed = failure(job).inspect(|_| *job = Job::None);
             false
         });
-        failed.filter(|_| self.misplaced(destination) == Some(former)).map_or(Ok(()), Err)
+        let Some(mut failed) = failed.filter(|_| self.misplaced(destination) == Some(former)) else { return Ok(()) };
+
+        // Another caller may have begun the move.
+        failed.is_store_alive |= allowed == Loss::Never;
+        Err(failed)
     }
 
     /// Carries out the requested moves, and finishes those of earlier leaders, until the task is
@@ -135,9 +180,11 @@ impl StoreMover {
         let mut jobs = self.job.subscribe();
         loop {
             let job = jobs.borrow_and_update().clone();
-            if let Job::Running(former, destination) = job {
+            if let Job::Running(former, destination, allowed) = job {
                 let failed = |failure| Job::Failed(former, destination, failure, Instant::now());
-                self.job.send_replace(self.carry_out(former, destination).await.map_or_else(failed, |()| Job::None));
+                self.job.send_replace(
+                    self.carry_out(former, destination, allowed).await.map_or_else(failed, |()| Job::None),
+                );
             } else if self.leads() && self.store.pause().is_some() {
                 self.record_handover().await;
             }
@@ -152,8 +199,22 @@ impl StoreMover {
         self.chooser.raft.leadership().borrow().is_some()
     }
 
-    async fn carry_out(&self, former: StoreChoice, destination: Destination) -> Result<(), MoveFailure> {
-        let mut failure = MoveFailure { why: String::from("the cluster has no other node"), is_of_target: true };
+    async fn carry_out(&self, former: StoreChoice, destination: Destination, allowed: Loss) -> Result<(), MoveFailure> {
+        let heard = Instant::now();
+        let is_alive = allowed == Loss::Never || is_alive(&*self.store).await;
+        let mut contact = Contact { is_alive, heard };
+
+        let moved = self.try_targets(former, destination, &mut contact).await;
+        moved.map_err(|why| MoveFailure { why, is_store_alive: contact.is_alive })
+    }
+
+    async fn try_targets(
+        &self,
+        former: StoreChoice,
+        destination: Destination,
+        contact: &mut Contact,
+    ) -> Result<(), String> {
+        let mut failure = String::from("the cluster has no other node");
         for attempt in 0..ATTEMPTS.0 {
             let mut targets = match destination {
                 Destination::Node(node) => vec![node],
@@ -161,7 +222,7 @@ impl StoreMover {
             };
             targets.retain(|node| *node != former.node);
             let Some(to) = targets.iter().cycle().nth(attempt) else { break };
-            match self.hand_over(former, *to).await? {
+            match self.hand_over(former, *to, contact).await? {
                 Some(failed) => failure = failed,
                 None => return Ok(()),
             }
@@ -172,36 +233,45 @@ impl StoreMover {
 
     /// Directs one copy, until the store has another place or this node leads no more. Returns the
     /// failure of that copy, or as an error one that no further copy would avoid.
-    async fn hand_over(&self, former: StoreChoice, to: u64) -> Result<Option<MoveFailure>, MoveFailure> {
-        let of_store = |why| MoveFailure { why, is_of_target: false };
-        let (id, mut latest) = (random::number(), CopyState::Idle);
-        let (mut heard, mut progressed) = (Instant::now(), Instant::now());
+    async fn hand_over(&self, former: StoreChoice, to: u64, contact: &mut Contact) -> Result<Option<String>, String> {
+        let id = random::number();
+        let mut latest = CopyState::Idle;
+        let mut progressed = Instant::now();
+
         while self.leads() && self.view.store_choice() == Some(former) {
             if let Some(node) = self.earlier_release() {
                 if progressed.elapsed() >= RELEASE_KNOWN_WITHIN {
-                    return Err(of_store(format!("node {node} runs a release before 0.4.0")));
+                    return Err(format!("node {node} runs a release before 0.4.0"));
                 }
                 sleep(ASK_EVERY).await;
                 continue;
             }
-            match self.store.copy(CopyRequest::Begin { id, to: Some(to) }).await {
-                Ok(CopyState::Failed { why, is_of_target, .. }) => return Ok(Some(MoveFailure { why, is_of_target })),
+
+            let answer = self.store.copy(CopyRequest::Begin { id, to: Some(to) }).await;
+            contact.note(&answer);
+            match answer {
+                Ok(CopyState::Failed { why, .. }) => return Ok(Some(why)),
                 Ok(CopyState::Idle) if self.view.store_choice() == Some(former) => {
-                    return Ok(Some(MoveFailure { why: format!("node {to} is no member"), is_of_target: true }));
+                    return Ok(Some(format!("node {to} is no member")));
                 }
                 Ok(state) => {
                     if matches!(state, CopyState::HandedOver { .. }) {
                         self.record_handover().await;
+                        contact.heard = Instant::now();
                     }
-                    heard = Instant::now();
-                    progressed = if std::mem::replace(&mut latest, state) == latest { progressed } else { heard };
+                    if state != latest {
+                        latest = state;
+                        progressed = Instant::now();
+                    }
                 }
-                Err(StoreError::Paused(_)) => heard = Instant::now(),
-                Err(error) if heard.elapsed() >= self.patience(former.node) => return Err(of_store(error.to_string())),
+                Err(error) if contact.heard.elapsed() >= self.patience(former.node, contact) => {
+                    return Err(error.to_string());
+                }
                 Err(_) => {}
             }
+
             if progressed.elapsed() >= STUCK_AFTER {
-                return Err(of_store(format!("node {} has copied nothing for {STUCK_AFTER:?}", former.node)));
+                return Err(format!("node {} has copied nothing for {STUCK_AFTER:?}", former.node));
             }
             sleep(ASK_EVERY).await;
         }
@@ -213,8 +283,8 @@ impl StoreMover {
         members.iter().all(|member| member.id != node || member.state == MemberState::Silent)
     }
 
-    fn patience(&self, node: u64) -> Duration {
-        if self.is_silent(node) { SILENT_FOR.0 } else { SILENT_FOR.1 }
+    fn patience(&self, node: u64, contact: &Contact) -> Duration {
+        if !contact.is_alive && self.is_silent(node) { SILENT_FOR.0 } else { SILENT_FOR.1 }
     }
 
     /// Running member that can't read the record of a move. A member that is down does not cost the

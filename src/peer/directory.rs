@@ -267,6 +267,7 @@ impl Directory {
                 return Err(Failure::Refused { why: format!("{why}; upgrade all directory nodes first") });
             }
             *may_be_sent = true;
+            let request = request.sent(control.version());
             let sent = control.send(|id| RequestFrame { id, request }).await;
             (control, term, sent)
         };

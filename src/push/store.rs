@@ -93,6 +93,16 @@ pub fn state_of(usage: &Result<Option<Usage>, StoreError>) -> StoreState {
     }
 }
 
+/// Whether a store answers and can use its file. A node that has stopped as planned does not count,
+/// although calls wait for it.
+pub async fn is_alive(store: &dyn MessageStore) -> bool {
+    match store.usage().await {
+        Ok(_) | Err(StoreError::Full(_)) => true,
+        Err(StoreError::Paused(_)) => store.pause().is_none_or(|pause| pause.stopped.is_none()),
+        Err(_) => false,
+    }
+}
+
 fn no_backups() -> StoreError {
     StoreError::Unavailable(String::from("only the embedded message store has backups of this kind"))
 }

@@ -16,7 +16,7 @@ pub type Versions = (u8, u8);
 
 /// Versions that this release supports. They include the newest version of every earlier release,
 /// so that processes can be replaced one by one.
-pub const SPEAKS: Versions = (3, 14);
+pub const SPEAKS: Versions = (3, 15);
 
 /// First version with these additions: each process sends a heartbeat every half second on each
 /// link, a `Term` follows a `Response`, and watches contain `Leader` frames.

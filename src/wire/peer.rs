@@ -68,6 +68,12 @@ pub enum GroupChange {
         /// Id of the new leader.
         to: u64,
     },
+    /// Like `Remove`, but refused if the messages of the node's store can't go along. Since
+    /// version 15.
+    RemoveKeepingStore {
+        /// Id of the node.
+        id: u64,
+    },
 }
 
 /// Answer to the [`Request`] with the same id.

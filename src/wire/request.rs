@@ -11,7 +11,7 @@ use switchboard_directory::{
 use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{GroupChange, Who};
-use super::versions::{APPS, KEYS, REVOKES, SESSION_STREAMS, STORE_MOVES, STORED_MESSAGES};
+use super::versions::{APPS, KEPT_STORES, KEYS, REVOKES, SESSION_STREAMS, STORE_MOVES, STORED_MESSAGES};
 
 /// Variants whose numbers stand on the wire as they are. The others follow [`LATER_REQUEST`], and
 /// count from 0 again.
@@ -142,6 +142,8 @@ pub enum RuleRequest {
     Remove(Arc<str>),
     /// Makes the directory node with this id the one with the embedded store.
     MoveStore(u64),
+    /// Like `MoveStore`, but refused if the messages can't go along. Since version 15.
+    MoveKeepingStore(u64),
 }
 
 impl DirectoryRequest {
@@ -151,10 +153,24 @@ impl DirectoryRequest {
             Self::RevokeTokens { .. } | Self::PutDelayedWebhook { .. } => REVOKES,
             Self::PutKey(_) | Self::RemoveKey { .. } | Self::RecordAudit(_) => KEYS,
             Self::PutApp(_) | Self::RemoveApp(_) => APPS,
+            Self::StoreRestart
+            | Self::Rule(RuleRequest::MoveKeepingStore(_))
+            | Self::Change(GroupChange::RemoveKeepingStore { .. }) => STORE_MOVES,
             Self::Rule(_) => STORED_MESSAGES,
-            Self::StoreRestart => STORE_MOVES,
             Self::Attachment(_) => SESSION_STREAMS,
             _ => 0,
+        }
+    }
+
+    /// Form of the request for a node that accepts it. A node of version 14 moves the store with
+    /// its messages, too, but decides by itself when to give them up.
+    #[must_use]
+    pub fn sent(self, version: u8) -> Self {
+        match self {
+            _ if version >= KEPT_STORES => self,
+            Self::Rule(RuleRequest::MoveKeepingStore(node)) => Self::Rule(RuleRequest::MoveStore(node)),
+            Self::Change(GroupChange::RemoveKeepingStore { id }) => Self::Change(GroupChange::Remove { id }),
+            other => other,
         }
     }
 }

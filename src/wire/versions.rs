@@ -61,3 +61,6 @@ pub const SESSION_STREAMS: u8 = 14;
 
 /// First version in which a watcher can do without all topics, and asks for those that it needs.
 pub const TOPIC_REQUESTS: u8 = 14;
+
+/// First version in which a caller can forbid a move or a removal to give the embedded store up.
+pub const KEPT_STORES: u8 = 15;

@@ -2,7 +2,7 @@
 
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use switchboard_directory::Revision;
 use switchboard_directory::Role;
@@ -37,7 +37,7 @@ pub(crate) const ROUTES: &[Route] = &[
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("member.remove"),
-        parameters: &[parameter::MEMBER],
+        parameters: &[parameter::MEMBER, store_moves::KEEP_MESSAGES],
         description: "If the node has the embedded message store, that moves first, and the answer waits for it.",
         answers: &[Success::json::<MemberRemoved>(200, "The node is removed.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
@@ -96,10 +96,10 @@ async fn promote(State(api): State<Api>, id: Segment) -> Result<Response, Error>
 }
 
 /// `DELETE /v1/cluster/members/{id}`
-async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+async fn remove(State(api): State<Api>, id: Segment, headers: HeaderMap) -> Result<Response, Error> {
     let id = member_id(&id)?;
     let mut fate = store_moves::earlier_loss(&api, id).await.map(Err);
-    let change = ChangeWithStore::request(&api, DirectoryRequest::Change(GroupChange::Remove { id })).await?;
+    let change = ChangeWithStore::remove(&api, id, store_moves::keeps_messages(&headers)?).await?;
     let revision = change.revision;
     if change.loss.is_some() || change.former.is_some_and(|store| store.node == id) {
         if change.loss.is_none() && change.fate(&api, id).is_err() {
@@ -107,6 +107,7 @@ async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> 
         }
         fate = Some(change.fate(&api, id));
         store_moves::until_replaced(&api, id).await;
+        change.check_kept(&api)?;
     }
     let messages_kept = fate.as_ref().map(Result::is_ok);
     let moved = |node| format!("the message store has moved to node {node} with all its messages");

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Revision, Role, StoreChoice};
+use switchboard_push::store::is_alive;
 use switchboard_wire::http::{
-    Applied, ErrorCode, MessageStoreBody, MessageStoreCompacted, MessageStoreMoved, StoreEngine,
+    Applied, ErrorCode, KEEP_MESSAGES_HEADER, MessageStoreBody, MessageStoreCompacted, MessageStoreMoved, StoreEngine,
 };
-use switchboard_wire::peer::Answer;
+use switchboard_wire::peer::{Answer, GroupChange};
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::store_copy::StoreAnswer;
 
@@ -20,6 +22,7 @@ use super::{members, message_rules};
 use crate::answer::{self, RevisionHeaders};
 use crate::audit::AuditTarget;
 use crate::extract::request;
+use crate::route::parameter::{self, Parameter};
 use crate::route::{Content, Route, Success, failure};
 use crate::rule::Rule;
 use crate::{Api, Error};
@@ -30,10 +33,17 @@ const REPLACED_WITHIN: Duration = Duration::from_secs(2);
 const RESCUE: &str = "To bring them back from a sound disk, stop that node, run `switchboard messages save --data-dir \
                       DIR FILE` on its machine, and then `switchboard messages restore FILE`";
 
+pub(super) const KEEP_MESSAGES: &[Parameter] = &[parameter::header(
+    "Switchboard-Keep-Messages",
+    "With `true`, the request fails rather than give up a store that was dead when it began.",
+    |_| json!({"type": "boolean", "default": false}),
+)];
+
 pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("store.move"),
-        description: "The messages and their positions go along. If they can't, `message` says so.",
+        parameters: &[KEEP_MESSAGES],
+        description: "The messages and their positions go along. If the store was dead before, `message` names their loss.",
         body: Some(Content::of::<MessageStoreBody>(r#"{"node":2}"#)),
         answers: &[Success::json::<MessageStoreMoved>(200, "The node has the store.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
@@ -57,12 +67,38 @@ pub(super) struct ChangeWithStore {
     pub(super) former: Option<StoreChoice>,
     /// Cause of a loss of the messages that the leader has reported.
     pub(super) loss: Option<String>,
+    /// Whether the store had to move with its messages.
+    must_keep: bool,
 }
 
 impl ChangeWithStore {
+    /// Moves the store to a node.
+    async fn move_to(api: &Api, node: u64, keeps_messages: bool) -> Result<Self, Error> {
+        let former = embedded_store(api);
+        let must_keep =
+            former.is_some_and(|store| store.node != node) && (keeps_messages || is_alive(api.backend.store()).await);
+
+        let request = if must_keep { RuleRequest::MoveKeepingStore(node) } else { RuleRequest::MoveStore(node) };
+        Self::request(api, DirectoryRequest::Rule(request), former, must_keep).await
+    }
+
+    /// Removes a member, after the store has left it.
+    pub(super) async fn remove(api: &Api, id: u64, keeps_messages: bool) -> Result<Self, Error> {
+        let former = embedded_store(api);
+        let must_keep =
+            former.is_some_and(|store| store.node == id) && (keeps_messages || is_alive(api.backend.store()).await);
+
+        let change = if must_keep { GroupChange::RemoveKeepingStore { id } } else { GroupChange::Remove { id } };
+        Self::request(api, DirectoryRequest::Change(change), former, must_keep).await
+    }
+
     /// Requests a change from the leader, for as long as the leader copies the store.
-    pub(super) async fn request(api: &Api, request: DirectoryRequest) -> Result<Self, Error> {
-        let former = api.backend.view().store_choice().filter(|store| !store.is_external);
+    async fn request(
+        api: &Api,
+        request: DirectoryRequest,
+        former: Option<StoreChoice>,
+        must_keep: bool,
+    ) -> Result<Self, Error> {
         loop {
             let (revision, loss) = match api.ask(request.clone()).await? {
                 Answer::Store(StoreAnswer::Moving) => continue,
@@ -70,7 +106,7 @@ impl ChangeWithStore {
                 Answer::Changed(changed) => (changed.map_err(members::refused)?, None),
                 other => return Err(crate::unexpected(&other).applied(Applied::Unknown)),
             };
-            return Ok(Self { revision, former, loss });
+            return Ok(Self { revision, former, loss, must_keep });
         }
     }
 
@@ -88,6 +124,27 @@ impl ChangeWithStore {
         };
         Err(format!("the stored messages of node {left} {loss}. {RESCUE}"))
     }
+
+    /// Fails if a store that had to keep its messages is lost all the same: with its disk, by
+    /// another request, or by a leader of an earlier release.
+    pub(super) fn check_kept(&self, api: &Api) -> Result<(), Error> {
+        let Some(former) = self.former.filter(|_| self.must_keep) else { return Ok(()) };
+        let Err(loss) = self.fate(api, former.node) else { return Ok(()) };
+
+        Err(Error::new(ErrorCode::Conflict, format!("the change is made, but {loss}")).applied(Applied::Unknown))
+    }
+}
+
+fn embedded_store(api: &Api) -> Option<StoreChoice> {
+    api.backend.view().store_choice().filter(|store| !store.is_external)
+}
+
+/// Whether the caller forbids the loss of a store that does not answer this process.
+pub(super) fn keeps_messages(headers: &HeaderMap) -> Result<bool, Error> {
+    let Some(value) = headers.get(KEEP_MESSAGES_HEADER) else { return Ok(false) };
+    let value = value.to_str().ok().and_then(|text| text.to_ascii_lowercase().parse().ok());
+
+    value.ok_or_else(|| Error::bad_request("Switchboard-Keep-Messages: true or false"))
 }
 
 /// Sentence on a loss that the first removal of a node may have reported, if this one repeats it.
@@ -115,11 +172,13 @@ pub(super) async fn until_replaced(api: &Api, removed: u64) {
 
 /// `PUT /v1/message-store`
 async fn move_store(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+    let keeps_messages = keeps_messages(request.headers())?;
     let MessageStoreBody { node } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(node.to_string());
     members::check_id("node", node)?;
-    let change = ChangeWithStore::request(&api, DirectoryRequest::Rule(RuleRequest::MoveStore(node))).await?;
+    let change = ChangeWithStore::move_to(&api, node, keeps_messages).await?;
     message_rules::until_in_force(&api, change.revision).await;
+    change.check_kept(&api)?;
     let left = change.former.map(|former| former.node).filter(|left| *left != node);
     let message = left.and_then(|left| change.fate(&api, left).err());
     let answer = MessageStoreMoved { engine: StoreEngine::Embedded, node, message };

@@ -273,6 +273,9 @@ fn a_move_of_the_store_keeps_its_form_and_the_generation() {
     let lost = StoreAnswer::Lost { revision: 5, why: "w".into() };
     let answers = [StoreAnswer::Restart(Some(stop)), StoreAnswer::Moving, lost].map(Answer::Store);
     check("store-answers-14.hex", &[(DirectoryRequest::StoreRestart, answers)]);
+
+    let removal = DirectoryRequest::Change(switchboard_wire::peer::GroupChange::RemoveKeepingStore { id: 2 });
+    check("kept-stores-15.hex", &[removal, DirectoryRequest::Rule(RuleRequest::MoveKeepingStore(2))]);
 }
 
 #[test]

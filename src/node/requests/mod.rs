@@ -38,7 +38,7 @@ use crate::log::proposals::{PendingProposal, Proposals};
 use crate::log::replicated::ReplicatedDirectory;
 use crate::log::view::NodeView;
 use crate::store_choice::StoreChooser;
-use crate::store_move::StoreMover;
+use crate::store_move::{Loss, StoreMover};
 use crate::webhook_secrets::WebhookSecrets;
 use new_names::NewNames;
 
@@ -223,11 +223,21 @@ impl Requests {
             DirectoryRequest::Leases => self.remaining_leases().await,
             DirectoryRequest::Cluster => Ok(Answer::Cluster(self.cluster_as_led().await)),
             DirectoryRequest::Members => self.members(),
-            DirectoryRequest::Change(GroupChange::Remove { id }) => self.remove_with_store(id, version).await,
+            DirectoryRequest::Change(GroupChange::Remove { id }) => {
+                self.remove_with_store(id, Loss::OfDeadStore, version).await
+            }
+            DirectoryRequest::Change(GroupChange::RemoveKeepingStore { id }) => {
+                self.remove_with_store(id, Loss::Never, version).await
+            }
             DirectoryRequest::Change(change) => self.change(change).await,
             DirectoryRequest::Find(whom) => self.find(&whom).await,
             DirectoryRequest::LastSeen { users, revision } => self.last_seen(&users, revision).await,
-            DirectoryRequest::Rule(RuleRequest::MoveStore(node)) => self.move_store(node, version).await,
+            DirectoryRequest::Rule(RuleRequest::MoveStore(node)) => {
+                self.move_store(node, Loss::OfDeadStore, version).await
+            }
+            DirectoryRequest::Rule(RuleRequest::MoveKeepingStore(node)) => {
+                self.move_store(node, Loss::Never, version).await
+            }
             DirectoryRequest::Rule(request) => self.change_rules(request).await,
             DirectoryRequest::StoreRestart => Ok(Answer::Store(StoreAnswer::Restart(self.mover.store.planned_stop()))),
             DirectoryRequest::Attachment(command) => self.change_attachment(command).await,

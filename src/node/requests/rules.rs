@@ -51,7 +51,9 @@ impl Requests {
                 Some(of_app) if of_app.rules.iter().any(|rule| rule.name == name) => Ok(RuleCommand::Remove(name)),
                 _ => refused(ChangeRefusal::NoMember, format!("there is no message rule {}", scope::bare(&name))),
             },
-            RuleRequest::MoveStore(_) => unreachable!("a move is carried out as one"),
+            RuleRequest::MoveStore(_) | RuleRequest::MoveKeepingStore(_) => {
+                unreachable!("a move is carried out as one")
+            }
         }
     }
 }

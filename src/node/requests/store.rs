@@ -1,7 +1,7 @@
 //! Requests that take the embedded message store from its node.
 //!
-//! The messages go along. If they can't, the change is made as far as it was possible without
-//! moves, and its answer says so.
+//! The messages go along. If they can't, the change is refused, unless the store was dead before:
+//! then the change is made, and its answer names the loss.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use switchboard_wire::store_copy::StoreAnswer;
 use switchboard_wire::versions::STORE_MOVES;
 
 use super::Requests;
-use crate::store_move::{Destination, MoveFailure};
+use crate::store_move::{Destination, Loss, MoveFailure};
 
 /// Longest wait of a removal for a move, and of a move itself. Callers wait 12 s and 2 s.
 const ANSWER_WITHIN: (Duration, Duration) = (Duration::from_secs(7), Duration::from_millis(1200));
@@ -31,6 +31,17 @@ fn moving(version: u8) -> Result<Answer, Failure> {
     }
 }
 
+/// Refusal of a change that would give up a living store. A repeated request may find the store
+/// dead, so this refusal is not one that callers repeat by themselves.
+fn keeping_store(why: &str) -> Result<Answer, Failure> {
+    let why = format!(
+        "{why}; the store and its messages stay where they are, unless a copy that has begun still arrives whole. \
+         Repeat the request only when `switchboard messages store` shows that the store answers: a request that finds \
+         the store dead gives its messages up"
+    );
+    refused(ChangeRefusal::Conflict, why)
+}
+
 /// Adds the cause of a loss to the answer of a change that was made.
 fn with_loss(answer: Answer, loss: Option<MoveFailure>, version: u8) -> Answer {
     let (&Answer::Changed(Ok(revision)), Some(MoveFailure { why, .. })) = (&answer, loss) else { return answer };
@@ -40,7 +51,7 @@ fn with_loss(answer: Answer, loss: Option<MoveFailure>, version: u8) -> Answer {
 
 impl Requests {
     /// Removes a member, after the store has moved away from it.
-    pub(super) async fn remove_with_store(&self, id: u64, version: u8) -> Result<Answer, Failure> {
+    pub(super) async fn remove_with_store(&self, id: u64, allowed: Loss, version: u8) -> Result<Answer, Failure> {
         let (removal, destination) = (GroupChange::Remove { id }, Destination::AwayFrom(id));
         let members = self.raft.status().members;
         let has_other_voter = members.iter().any(|member| member.id != id && member.role == MemberRole::Voter);
@@ -53,16 +64,19 @@ impl Requests {
         {
             return Err(failure);
         }
-        let loss = self.mover.advance(destination, ANSWER_WITHIN.0).await.err();
+
+        let failure = self.mover.advance(destination, allowed, ANSWER_WITHIN.0).await.err();
         let _turn = self.mover.turn.lock().await;
-        match self.mover.misplaced(destination) {
-            Some(_) if loss.is_none() => moving(version),
-            stays => Ok(with_loss(self.change(removal).await?, stays.and(loss), version)),
+        match (self.mover.misplaced(destination), failure) {
+            (None, _) => self.change(removal).await,
+            (Some(_), None) => moving(version),
+            (Some(_), Some(MoveFailure { why, is_store_alive: true })) => keeping_store(&why),
+            (Some(_), loss) => Ok(with_loss(self.change(removal).await?, loss, version)),
         }
     }
 
     /// Gives the embedded store to a node.
-    pub(super) async fn move_store(&self, node: u64, version: u8) -> Result<Answer, Failure> {
+    pub(super) async fn move_store(&self, node: u64, allowed: Loss, version: u8) -> Result<Answer, Failure> {
         self.confirm_leadership().await?;
         if self.stores.is_external {
             let why = "the cluster stores messages in Redis, and no node has them; see --message-store";
@@ -72,7 +86,7 @@ impl Requests {
             return refused(ChangeRefusal::NoMember, format!("node {node} is no member of the cluster"));
         }
         let answer_by = Deadline::after(ANSWER_WITHIN.1);
-        let loss = self.mover.advance(Destination::Node(node), answer_by.left()).await.err();
+        let loss = self.mover.advance(Destination::Node(node), allowed, answer_by.left()).await.err();
         // A caller of an earlier release would not ask again.
         if loss.is_none() && version >= STORE_MOVES && answer_by.limit(self.mover.turn.lock()).await.is_err() {
             return moving(version);
@@ -80,9 +94,7 @@ impl Requests {
         let former = self.view.store_choice();
         match loss {
             None if former.is_some_and(|store| !store.is_external && store.node != node) => moving(version),
-            Some(MoveFailure { why, is_of_target: true }) => {
-                refused(ChangeRefusal::Conflict, format!("{why}; the store and its messages stay where they are"))
-            }
+            Some(MoveFailure { why, is_store_alive: true }) => keeping_store(&why),
             loss => {
                 let command = RuleCommand::ChooseStore { store: StoreChoice::new(node, false), former };
                 Ok(with_loss(self.propose_rule(command).await?, loss, version))

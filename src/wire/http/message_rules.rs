@@ -2,6 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
+/// Header with which a move or a removal gives up no message store, not even a dead one.
+pub const KEEP_MESSAGES_HEADER: &str = "switchboard-keep-messages";
+
 /// Body of `PUT /v1/message-rules/{name}`, with at least one pattern.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

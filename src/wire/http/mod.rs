@@ -53,8 +53,8 @@ pub use logout::{LogoutAnswer, LogoutBody};
 pub use lookup::{ConnectionBody, ConnectionList, HistoryBody, Stats, UserBody, UsersBody, UsersQuery};
 pub use message_backup::MessagesRestored;
 pub use message_rules::{
-    MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody, MessageStoreCompacted, MessageStoreDetails,
-    MessageStoreMoved, StoreEngine,
+    KEEP_MESSAGES_HEADER, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody,
+    MessageStoreCompacted, MessageStoreDetails, MessageStoreMoved, StoreEngine,
 };
 pub use message_store::{MessageStoreReport, StoreState};
 pub use messages::{AppStreams, MessagePage, MessagesDeleted, StoredMessageBody, StreamDetails, StreamList};

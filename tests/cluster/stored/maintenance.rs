@@ -12,7 +12,7 @@ use super::clients::{connect, position};
 use crate::harness::{Cluster, Http, PROGRAM, Socket, eventually};
 
 /// Stores a rule for `room:*` and `inbox-*`, and returns the node with the store.
-async fn open_store(cluster: &Cluster) -> u64 {
+pub async fn open_store(cluster: &Cluster) -> u64 {
     let (api, rule) = (
         cluster.gateway("gw-1").api(),
         json!({ "topics": ["room:*"], "users": ["inbox-*"], "count": 100_000, "bytes": 1 << 28 }),
@@ -26,7 +26,7 @@ async fn open_store(cluster: &Cluster) -> u64 {
     store_node(cluster).await
 }
 
-async fn store_node(cluster: &Cluster) -> u64 {
+pub async fn store_node(cluster: &Cluster) -> u64 {
     cluster.http.get(&cluster.gateway("gw-1").api(), "/v1/message-store").await.body["node"].as_u64().unwrap()
 }
 
@@ -47,7 +47,7 @@ async fn follow(cluster: &Cluster, gateway: &str, user: &str) -> Socket {
 }
 
 /// Pushes once, and without a key.
-async fn push(http: &Http, api: &str, data: impl Into<Value>) -> String {
+pub async fn push(http: &Http, api: &str, data: impl Into<Value>) -> String {
     let answer = http.post(api, "/v1/topics/room:1/push", json!({ "data": data.into() })).await;
     assert!(answer.status < 300, "{} {}", answer.status, answer.body);
     position(&answer.body)
@@ -91,7 +91,7 @@ pub async fn stop(cluster: &mut Cluster, node: u64) {
 }
 
 /// Runs a command at the gateway, and returns its output.
-async fn run(cluster: &Cluster, line: &str) -> String {
+pub async fn run(cluster: &Cluster, line: &str) -> String {
     let api = cluster.gateway("gw-1").api();
     let words: Vec<&str> = line.split(' ').chain(["--api", &api]).collect();
     let done = cluster.verb(&words).await;
@@ -314,7 +314,7 @@ async fn a_drain_keeps_the_clients_that_wait_for_the_store_until_they_have_a_pos
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_move_beside_an_earlier_node_names_its_loss_and_an_earlier_gateway_follows_a_move() {
+async fn a_move_beside_an_earlier_node_gives_up_only_a_dead_store_and_an_earlier_gateway_follows_a_move() {
     let Some(old) = released_program("ab09c496") else { return };
     let mut cluster = Cluster::found(3);
     cluster.program = old;
@@ -336,6 +336,11 @@ async fn a_move_beside_an_earlier_node_names_its_loss_and_an_earlier_gateway_fol
         assert_eq!(moved.code, 0, "{moved:?}");
         moved.out
     };
+    let refused = cluster.verb(&["messages", "store", "--node", &second.to_string(), "--api", &at_node]).await;
+    assert!(refused.code == 1 && refused.err.contains("a release before 0.4.0"), "{refused:?}");
+    assert_eq!(store_node(&cluster).await, node);
+
+    stop(&mut cluster, node).await;
     let lost = move_to(&cluster, second).await;
     assert!(lost.contains("could not go along") && lost.contains("a release before 0.4.0"), "{lost}");
 
@@ -343,7 +348,8 @@ async fn a_move_beside_an_earlier_node_names_its_loss_and_an_earlier_gateway_fol
     let is_found = async || cluster.http.get(&api, "/v1/topics/room:1/messages").await.status == 200;
     eventually("the gateway finds the empty store", async || is_found().await.then_some(())).await;
 
-    upgrade(&mut cluster, node).await;
+    cluster.start_node(node).await;
+    cluster.wait_ready().await;
     upgrade(&mut cluster, third).await;
     let since = push(&cluster.http, &at_node, 1).await;
     let kept = move_to(&cluster, node).await;

@@ -4,6 +4,7 @@ mod clients;
 mod embedded;
 mod eviction;
 mod failover;
+mod interrupted_moves;
 pub mod maintenance;
 mod pushes;
 pub mod redis;
