@@ -8,7 +8,6 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use switchboard_api::telemetry::{self, LogFormat};
-use switchboard_runtime::net;
 use switchboard_runtime::net::http::Authorities;
 
 use crate::cli::{
@@ -311,18 +310,26 @@ async fn check(args: RoleArgs, of_file: &FileFlags, file: Option<&PathBuf>) -> R
         if let Some(advice) = command_line.verb.advice().filter(|_| !roles::is_dev_child()) {
             eprintln!("{name}: {}", names.rename(&advice));
         }
-        match command_line.verb {
-            Verb::Dev(args) => drop(args.gateways().await.map_err(named)?),
-            Verb::Standalone(args) => args.check().await.map_err(named)?,
-            Verb::Directory(args) => elections.push(args.settings().await.map_err(named)?.election.1),
+        let shortages = match command_line.verb {
+            Verb::Dev(args) => roles::shortages_of_dev(args.gateways().await.map_err(named)?),
+            Verb::Standalone(args) => {
+                let (mut node, mut gateway) = args.check().await.map_err(named)?;
+                Vec::from_iter(roles::fit_standalone(&mut node, &mut gateway))
+            }
+            Verb::Directory(args) => {
+                let mut settings = args.settings().await.map_err(named)?;
+                elections.push(settings.election.1);
+                Vec::from_iter(roles::fit_node(&mut settings))
+            }
             Verb::Gateway(args) => {
                 let mut settings = args.settings().await.map_err(named)?;
                 leases.push(settings.lease);
-                if let Some(fewer) = settings.fit(net::open_as_many_as_allowed()) {
-                    note(&format!("{name}: {fewer}"));
-                }
+                Vec::from_iter(roles::fit_gateway(&mut settings))
             }
             _ => return Err(no_role(&name).into()),
+        };
+        for fewer in shortages {
+            note(&format!("{name}: {fewer}"));
         }
         print_line(format!("{name}: ok").as_bytes())?;
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use switchboard_directory::limits::{BATCH_OPS_MAX, DEFAULT_APP};
 use switchboard_runtime::net::http::{Destinations, LongTargets, ServeLimits};
+use switchboard_runtime::net::{FileShare, file_shortage};
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 
 use crate::{AccessPolicy, GoimNodes, Origin};
@@ -139,10 +140,43 @@ impl Default for ApiLimits {
 }
 
 impl ApiLimits {
-    /// Reduces the limits of connections and watches to the sockets that the process can open.
-    pub fn fit(&mut self, connections_max: usize) {
-        self.listener.connections_max = self.listener.connections_max.min(connections_max);
-        self.watches_max = self.watches_max.min(self.listener.connections_max / 2);
+    /// Connections that the operator has asked for: by their limit, or by more watches than the
+    /// default, which take at most half of them.
+    pub fn requested_connections(&self) -> Option<usize> {
+        let default = Self::default();
+        let connections = self.listener.connections_max;
+        if connections != default.listener.connections_max {
+            return Some(connections);
+        }
+
+        (self.watches_max > default.watches_max).then(|| connections.min(2 * self.watches_max))
+    }
+
+    /// Lowers the limits to the connections that the process has files for. Returns a phrase for
+    /// each lowered limit.
+    pub fn fit(&mut self, connections: usize) -> Vec<String> {
+        let wanted = self.clone();
+        let wanted_connections = wanted.listener.connections_max;
+        if connections >= wanted_connections {
+            return Vec::new();
+        }
+
+        // Watches keep half of the connections, or the larger part that the operator gave them.
+        let same_part = self.watches_max * connections / wanted_connections;
+        self.watches_max = self.watches_max.min(same_part.max(connections / 2));
+        self.listener.connections_max = connections;
+
+        let shortages = [
+            file_shortage("api-connections-max", "API connections", wanted_connections, connections),
+            file_shortage("api-connections-max", "open calls of an app", wanted.calls_max(), self.calls_max()),
+            file_shortage("watches-max", "watches and session streams", wanted.watches_max, self.watches_max),
+        ];
+        shortages.into_iter().flatten().collect()
+    }
+
+    /// Whether another request may keep its connection for long, and others still find a file.
+    pub(crate) fn has_headroom(&self) -> bool {
+        self.listener.files.as_deref().is_none_or(FileShare::has_headroom)
     }
 
     /// Maximum open calls of one app. Each occupies a connection. All apps have a third of the

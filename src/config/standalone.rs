@@ -175,11 +175,12 @@ impl StandaloneArgs {
         self.roles(peer)?.settings().await
     }
 
-    /// Checks the settings without a start. Secrets that the start would create may be missing.
+    /// Checks the settings without a start, and returns them. Secrets that the start would create
+    /// may be missing.
     ///
     /// # Errors
     /// The first invalid setting, with the reason.
-    pub async fn check(&self) -> Result<(), ConfigError> {
+    pub async fn check(&self) -> Result<(node::Settings, gateway::Settings), ConfigError> {
         let (missing, mut roles) = (self.missing_secrets()?, self.roles(self.some_peer())?);
         let Roles { node, gateway } = &mut roles;
         if missing.contains(&CLUSTER_SECRET) {
@@ -191,7 +192,7 @@ impl StandaloneArgs {
             gateway.tokens.client_token_hmac_secret_file.clear();
             gateway.tokens.client_token_hmac_secret_key = random_text().parse().ok();
         }
-        roles.settings().await.map(drop)
+        roles.settings().await
     }
 
     /// Peer address for checks, which bind nothing.

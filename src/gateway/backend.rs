@@ -168,7 +168,8 @@ impl Backend for GatewayBackend {
 
     fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
         Box::pin(async move {
-            let feed = feed::open(&self.directory, &self.nodes, &request).await?;
+            let files = self.settings.api.listener.files.as_ref();
+            let feed = feed::open(&self.directory, &self.nodes, files, &request).await?;
 
             // The node has found the app by its id. This gateway has to know whether that is still
             // the app of the caller.

@@ -2,17 +2,19 @@
 //! past.
 
 use std::fmt::Display;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{StreamExt, stream};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use switchboard_api::nodes::{NodeApi, NodeClients};
 use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, marks};
 use switchboard_directory::{Revision, scope};
 use switchboard_peer::Directory;
+use switchboard_runtime::net::FileShare;
 use switchboard_runtime::net::http::{Response, ResponseStream};
 use switchboard_runtime::random;
 use switchboard_wire::http::HistoryBody;
@@ -34,9 +36,21 @@ const FIND: Duration = Duration::from_secs(2);
 /// Largest error body that is read, in bytes.
 const ERROR_BYTES: usize = 4 << 10;
 
-/// Opens a feed at the first directory node that serves it.
-pub(super) async fn open(directory: &Directory, http: &NodeClients, request: &FeedRequest) -> Result<Feed, FeedError> {
-    first_answer(directory, http, |api| open_at(api, request)).await
+/// Opens a feed at the first directory node that serves it. The connection to that node takes one
+/// of the API's files.
+pub(super) async fn open(
+    directory: &Directory,
+    http: &NodeClients,
+    files: Option<&Arc<FileShare>>,
+    request: &FeedRequest,
+) -> Result<Feed, FeedError> {
+    let no_file = || FeedError::Unavailable(String::from("this gateway has reached its limit of open files"));
+    let file = files.map(|files| files.take().ok_or_else(no_file)).transpose()?;
+
+    let feed = first_answer(directory, http, |api| open_at(api, request)).await?;
+    Ok(Box::pin(feed.inspect(move |_| {
+        let _held = &file;
+    })))
 }
 
 /// Gets the history of a user from the first directory node that has reached `revision`.

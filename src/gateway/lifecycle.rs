@@ -173,6 +173,7 @@ impl Listeners {
         let of_api = settings.api.listener(&telemetry::process_name("gateway", &settings.id));
         let limits = ServeLimits {
             connections_max: settings.clients.connections_max.saturating_add(settings.clients.handshakes_max),
+            files: settings.clients.files.clone(),
             per_address_max: settings.clients.handshakes_max / 2,
             write_stall: settings.clients.write_stall,
             is_draining: Some(driver.table().draining.follow()),

@@ -1,6 +1,7 @@
 //! Settings of a gateway, with their defaults and the reasons for them.
 
 mod goim;
+mod open_files;
 mod upstream;
 
 use std::fmt;
@@ -16,6 +17,7 @@ use switchboard_directory::{DrainPlan, Policy};
 use switchboard_peer::lease::LEASES;
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::limit::Limit;
+use switchboard_runtime::net::FileShare;
 use switchboard_runtime::net::http::Proxies;
 use switchboard_runtime::net::tls::PeerTls;
 use switchboard_store::StoreEngine;
@@ -28,10 +30,6 @@ pub use upstream::{UpstreamEvent, UpstreamLimits, UpstreamSettings};
 /// Period over which the reconnects of clients are spread when the gateway ends, per client: other
 /// gateways hardly notice 100 reconnects a second.
 const RETURN_EVERY: Duration = Duration::from_millis(10);
-
-/// Files that a gateway needs besides the sockets that have limits: its log, and its own streams to
-/// other processes.
-const FILES_OF_ITS_OWN: usize = 256;
 
 /// Path at which clients connect, besides the configured ones.
 pub const CLIENT_PATH: &str = "/ws";
@@ -152,6 +150,8 @@ impl FromStr for ReplicaMode {
 pub struct ClientLimits {
     /// Sockets of this gateway. One machine's memory and ports are planned for a million.
     pub connections_max: usize,
+    /// Open files that clients share with the API, if there are too few for the limits of both.
+    pub files: Option<Arc<FileShare>>,
     /// Sockets from one address. Large offices and carriers share addresses, so 10,000 stops only a
     /// single abuser.
     pub per_address_max: u32,
@@ -313,6 +313,7 @@ impl Default for ClientLimits {
     fn default() -> Self {
         Self {
             connections_max: 1_000_000,
+            files: None,
             per_address_max: 10_000,
             handshakes_max: 10_000,
             heartbeat: Duration::from_secs(25),
@@ -423,29 +424,6 @@ impl Settings {
         Ok(())
     }
 
-    /// Fits the connection limits to the number of files that the process may open, because each
-    /// socket is a file. Keeps some files for services, other processes and handshakes, so that
-    /// clients never take what the rest needs. Returns a log message if there can be fewer clients
-    /// than configured.
-    pub fn fit(&mut self, files_max: usize) -> Option<String> {
-        let needed =
-            self.clients.handshakes_max + self.api.listener.connections_max + self.peers.streams_max + FILES_OF_ITS_OWN;
-        // An eighth is enough if there are few files, but a gateway can hardly do with fewer than
-        // its own.
-        let kept = needed.min((files_max / 8).max(FILES_OF_ITS_OWN)).min(files_max / 2);
-        let wanted = self.clients.connections_max;
-        let most = wanted.min(files_max - kept);
-        let left = files_max - most;
-        if left < needed {
-            self.clients.handshakes_max = self.clients.handshakes_max.min(left / 2);
-            self.api.fit(left / 4);
-        }
-        self.clients.connections_max = most;
-        (most < wanted).then(|| {
-            format!("the process may open {files_max} files, so there can be {most} clients, not {wanted} (--connections-max)")
-        })
-    }
-
     /// Drain plan for this number of clients when the process is told to stop. They reconnect early
     /// enough for the deadline, and a few clients are spread over a shorter time than many.
     pub(super) fn drain_plan(&self, clients: usize) -> DrainPlan {
@@ -489,27 +467,6 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn clients_never_take_the_files_that_the_rest_needs() {
-        for files in [64, 1024, 20_000, 524_288, 1_048_576] {
-            let mut settings = Settings::default();
-            let told = settings.fit(files);
-            let Settings { clients, api, .. } = &settings;
-            let sockets = clients.connections_max + clients.handshakes_max + api.listener.connections_max;
-            assert!(clients.connections_max >= files.min(1_000_000) / 2 && sockets <= files, "{files}: {settings:?}");
-            assert!(
-                api.watches_max < api.listener.connections_max && clients.handshakes_max > 1,
-                "{files}: {settings:?}"
-            );
-            assert_eq!(told.is_some(), files < 1_000_000);
-            assert_eq!(clients.handshakes_max == 10_000 && api.watches_max == 1000, files >= 500_000);
-        }
-        let mut few = Settings::default();
-        few.clients.connections_max = 100;
-        assert_eq!(few.fit(20_000), None);
-        assert_eq!((few.clients.handshakes_max, few.api.listener.connections_max), (9950, 4975));
-    }
 
     #[test]
     fn a_replica_is_full_or_of_so_many_users() {

@@ -150,10 +150,20 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Fits the number of API connections to the process's limit of open files. Half of the files
-    /// stay available for the log and for connections to other processes.
-    pub fn fit(&mut self, files_max: usize) {
-        self.api.fit(files_max / 2);
+    /// Fits the limits of the API to the files that the process may open, and returns a phrase for
+    /// each lowered limit. Half of the files stay for the log and for connections to other
+    /// processes, unless the operator has asked for more connections.
+    pub fn fit(&mut self, files_max: usize) -> Vec<String> {
+        let requested = self.api.requested_connections().unwrap_or(0);
+        self.api.fit(requested.clamp(files_max / 2, Self::api_files_max(files_max)))
+    }
+
+    /// Files that the API can have at most. An eighth stays for the rest of the node, and more if
+    /// there are few.
+    pub fn api_files_max(files_max: usize) -> usize {
+        const OWN_FILES_MIN: usize = 256;
+
+        files_max - (files_max / 8).max(OWN_FILES_MIN).min(files_max / 2)
     }
 
     pub(super) fn retention(&self) -> Retention {

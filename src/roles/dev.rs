@@ -31,7 +31,7 @@ use self::playground::Playground;
 use self::ports::Reservations;
 use self::supervisor::{ProcessHandle, Supervisor};
 use super::dev_credentials::DevCredentials;
-use super::{failed, housekeeping, print_line, waiting};
+use super::{failed, housekeeping, print_line, shortages_of_dev, waiting};
 use crate::cli::CommandError;
 use crate::config::DevArgs;
 use crate::shutdown::Shutdown;
@@ -57,6 +57,9 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
         return Ok(());
     }
     let settings = args.gateways().await?;
+    for fewer in shortages_of_dev(settings.clone()) {
+        tracing::info!("{fewer}");
+    }
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
     // The temporary directory is dropped after all processes that write into it have ended.

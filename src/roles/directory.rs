@@ -6,14 +6,13 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use switchboard_api::telemetry;
 use switchboard_node::{self as node, Node};
-use switchboard_runtime::net;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::credentials::Credentials;
 use super::waiting::{self, MOMENT};
-use super::{ReadyLine, failed, housekeeping};
+use super::{ReadyLine, failed, fit_node, housekeeping};
 use crate::cli::CommandError;
 use crate::config::DirectoryArgs;
 use crate::shutdown::Shutdown;
@@ -24,7 +23,9 @@ use crate::shutdown::Shutdown;
 /// When a setting is invalid, the node can't start, or its log fails.
 pub async fn run(args: DirectoryArgs) -> Result<(), CommandError> {
     let mut settings = args.settings().await?;
-    settings.fit(net::open_as_many_as_allowed());
+    if let Some(fewer) = fit_node(&mut settings) {
+        tracing::info!("{fewer}");
+    }
     let shutdown = Shutdown::default();
     let _tasks = housekeeping(&shutdown);
     let start = async |settings, stop| Node::start(settings, stop).await.map_err(failed);

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use switchboard_api::telemetry;
 use switchboard_gateway::{Gateway, Settings};
-use switchboard_runtime::net;
 use tokio::task::JoinSet;
 
 use super::credentials::Credentials;
 use super::waiting::{self, MOMENT};
-use super::{ReadyLine, failed, housekeeping};
+use super::{ReadyLine, failed, fit_gateway, housekeeping};
 use crate::cli::CommandError;
 use crate::config::GatewayArgs;
 use crate::shutdown::Shutdown;
@@ -21,7 +20,7 @@ use crate::shutdown::Shutdown;
 /// When a setting is invalid, the gateway can't start, or another process has its name.
 pub async fn run(args: GatewayArgs) -> Result<(), CommandError> {
     let mut settings = args.settings().await?;
-    if let Some(fewer) = settings.fit(net::open_as_many_as_allowed()) {
+    if let Some(fewer) = fit_gateway(&mut settings) {
         tracing::info!(gateway = %settings.id, "{fewer}");
     }
     let shutdown = Shutdown::default();

@@ -12,20 +12,16 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::KeyHash;
 use switchboard_gateway::{self as gateway, CLIENT_PATH};
 use switchboard_node::{self as node, Node};
-use switchboard_runtime::net::{self, Listener};
+use switchboard_runtime::net::Listener;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::{ReadyLine, failed, housekeeping, print_line};
+use super::{ReadyLine, failed, fit_standalone, housekeeping, print_line};
 use crate::cli::{CommandError, FirstCommands};
 use crate::config::StandaloneArgs;
 use crate::installation::{is_data_dir, keep_or_write, new_secret, standalone_node_dir};
 use crate::shutdown::Shutdown;
-
-/// Open files for the node: an eighth of those of the process, and at most this number. Only the
-/// gateway connects to the node.
-const NODE_FILES_MAX: usize = 4096;
 
 /// Longest wait for the node to store the first key and the apps. After that, the gateway starts
 /// without them, and its health check says what it waits for.
@@ -46,7 +42,7 @@ pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
     let any = SocketAddr::new(args.inner_ip(), 0).to_string();
     let (api, peer) = (Listener::bind(&any).await.map_err(failed)?, Listener::bind(&any).await.map_err(failed)?);
     let (mut of_node, mut of_gateway) = args.settings(peer.address()).await?;
-    if let Some(fewer) = fit(&mut of_node, &mut of_gateway) {
+    if let Some(fewer) = fit_standalone(&mut of_node, &mut of_gateway) {
         tracing::info!("{fewer}");
     }
     let print = reporter(args, &of_gateway);
@@ -86,15 +82,6 @@ fn create_secrets(args: &StandaloneArgs) -> Result<(), CommandError> {
         tracing::info!(file = %file.display(), "a secret was created");
     }
     Ok(())
-}
-
-/// Shares the open files of the process between the roles. Returns a log message if there can be
-/// fewer clients than configured.
-fn fit(node: &mut node::Settings, gateway: &mut gateway::Settings) -> Option<String> {
-    let files = net::open_as_many_as_allowed();
-    let of_node = (files / 8).min(NODE_FILES_MAX);
-    node.fit(of_node);
-    gateway.fit(files - of_node)
 }
 
 /// Passes each request for a reload on to both roles.

@@ -49,6 +49,7 @@ mod names;
 mod odd_texts;
 mod old_copies;
 mod old_gateways;
+mod open_files;
 mod openapi;
 mod overload;
 mod ownership;

@@ -78,7 +78,7 @@ async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Res
 
     let mut tally = CallTally::begin(api, &request.to);
     let places = (1 + request.bytes() / BYTES_PER_PLACE).min(api.limits.calls_max());
-    let Some(_permit) = api.calls.try_take(caller.tenant.app(), places) else {
+    let Some(_permit) = api.calls.try_take(caller.tenant.app(), places).filter(|_| api.limits.has_headroom()) else {
         tally.outcome = "rate_limited";
         let why = format!(
             "this process has its {} open calls, a quarter of the connections that --api-connections-max and its \

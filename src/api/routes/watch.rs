@@ -71,7 +71,7 @@ async fn watch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     check_users(&caller, &wanted)?;
     let form = StreamFormat::accepted(request.headers());
     let stop = ListenerInfo::stop_of(request.extensions());
-    let permit = api.watches.try_take(caller.tenant.app(), 1);
+    let permit = api.watches.try_take(caller.tenant.app(), 1).filter(|_| api.limits.has_headroom());
     let end = Validity::of(&caller).into_end(Arc::clone(&api.backend));
     let full = || Error::new(ErrorCode::RateLimited, "too many watches are open on this process").beyond("watches_max");
     if sse::is_asked_for(request.headers()) {

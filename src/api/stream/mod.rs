@@ -60,11 +60,12 @@ async fn upgrade(State(api): State<Api>, caller: Caller, mut request: Request) -
     if *carrier.is_draining.borrow() {
         return Err(unavailable("this gateway is draining; use another one"));
     }
-    let permit = api.watches.try_take(caller.tenant.app(), 1).ok_or_else(|| {
-        let why = "this gateway has as many watches and session streams as --watches-max and its limit of open \
+    let permit =
+        api.watches.try_take(caller.tenant.app(), 1).filter(|_| api.limits.has_headroom()).ok_or_else(|| {
+            let why = "this gateway has as many watches and session streams as --watches-max and its limit of open \
                    files allow; use another one";
-        Error::new(ErrorCode::RateLimited, why).beyond("watches_max")
-    })?;
+            Error::new(ErrorCode::RateLimited, why).beyond("watches_max")
+        })?;
     let (stop, tasks) = (ListenerInfo::stop_of(request.extensions()), Arc::clone(&carrier.tasks));
     let (upgraded, peer) = (hyper::upgrade::on(&mut request), Peer { api, carrier, caller, stop });
     tasks.run(async move {

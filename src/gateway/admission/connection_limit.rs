@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use switchboard_runtime::net::AddressLimit;
+use switchboard_runtime::net::{AddressLimit, FileShare};
 use tokio::sync::watch;
 
 /// Clients over the limit that are accepted briefly, only to receive a close code and a redirect.
@@ -15,6 +15,8 @@ const REFUSALS_MAX: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct ConnectionLimit {
     taken_max: usize,
+    /// Open files, of which the API may have taken so many that the gateway is full earlier.
+    files: Option<Arc<FileShare>>,
     by_address: AddressLimit,
     taken: watch::Sender<usize>,
     refusals: AtomicUsize,
@@ -38,10 +40,10 @@ pub(crate) struct ConnectionPermit {
 }
 
 impl ConnectionLimit {
-    pub(super) fn new(taken_max: usize, per_address_max: u32) -> Arc<Self> {
+    pub(super) fn new(taken_max: usize, per_address_max: u32, files: Option<Arc<FileShare>>) -> Arc<Self> {
         let taken = watch::Sender::new(0);
         let refusals = AtomicUsize::new(0);
-        Arc::new(Self { taken_max, by_address: AddressLimit::new(per_address_max), taken, refusals })
+        Arc::new(Self { taken_max, files, by_address: AddressLimit::new(per_address_max), taken, refusals })
     }
 
     /// Number of open sockets, without those of clients over the limit.
@@ -59,8 +61,9 @@ impl ConnectionLimit {
     /// receive its refusal.
     pub(crate) fn take(self: &Arc<Self>, address: IpAddr) -> Result<ConnectionPermit, ExceededLimit> {
         let mut exceeded = Some(ExceededLimit::Gateway);
+        let has_file = self.files.as_deref().is_none_or(FileShare::has_headroom);
         self.taken.send_if_modified(|taken| {
-            if *taken < self.taken_max {
+            if has_file && *taken < self.taken_max {
                 exceeded = (!self.by_address.add(address)).then_some(ExceededLimit::Address);
                 *taken += usize::from(exceeded.is_none());
             }
@@ -111,7 +114,7 @@ mod tests {
 
     #[test]
     fn connections_are_limited_in_all_and_by_address_and_come_back() {
-        let limit = ConnectionLimit::new(3, 2);
+        let limit = ConnectionLimit::new(3, 2, None);
         let [a, b] = ["192.0.2.1", "192.0.2.2"].map(|text| text.parse::<IpAddr>().unwrap());
         let first = limit.take(a).unwrap();
         let _second = limit.take(a).unwrap();

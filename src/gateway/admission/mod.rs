@@ -57,7 +57,11 @@ impl Entrance {
             table: Arc::clone(table),
             lease: Arc::clone(lease),
             readiness: Readiness::new(settings, table, lease, replica),
-            connection_limit: ConnectionLimit::new(clients.connections_max, clients.per_address_max),
+            connection_limit: ConnectionLimit::new(
+                clients.connections_max,
+                clients.per_address_max,
+                clients.files.clone(),
+            ),
             redirects: Redirects::new(settings, replica),
             lease_waiters: Semaphore::new(clients.lease_waiters_max),
             refused_origins: LogThrottle::default(),

@@ -3,6 +3,7 @@
 //!
 //! - `sockets`, or `simulated`: streams
 //! - [`open_as_many_as_allowed`]: limit of open files, and so of sockets
+//! - [`FileShare`]: open files that two listeners share
 //! - [`check_reachable`]: form of addresses that are announced to other processes
 //! - [`read_text`]: files that operators write
 //! - `AddressLimit`: limit of connections per address
@@ -32,7 +33,7 @@ use std::time::Duration;
 
 pub use address::{check_reachable, check_reachable_url, has_host_name, is_name_of, split_address, with_port};
 pub use address_limit::{AddressLimit, AddressPermit};
-pub use files::open_as_many_as_allowed;
+pub use files::{FilePermit, FileReserve, FileShare, file_shortage, open_as_many_as_allowed};
 pub use log_throttle::LogThrottle;
 #[cfg(feature = "simulation")]
 use simulated as streams;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::http::Proxies;
 use switchboard_runtime::net::tls::{ListenerTls, OpeningByte};
-use switchboard_runtime::net::{AddressLimit, Listener, Stream};
+use switchboard_runtime::net::{AddressLimit, FileShare, Listener, Stream};
 use tokio::io::AsyncReadExt;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -30,8 +30,9 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
     while let Some((stream, from)) = stop.run_until_cancelled(listener.accept()).await {
         let place = by_address.take(from.ip());
         let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
+        let file = settings.clients.files.as_ref().map(FileShare::take);
         // Trusted proxies forward the connections of all clients.
-        if permit.is_none() || (place.is_none() && !settings.proxies.trusts(from.ip())) {
+        if permit.is_none() || matches!(file, Some(None)) || (place.is_none() && !settings.proxies.trusts(from.ip())) {
             goim.driver.metrics().limit_exceeded("handshakes_max");
             continue;
         }
@@ -41,6 +42,7 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
                 drop((place, permit));
                 client::serve(joining, socket, arrival).await;
             }
+            drop(file);
         });
     }
 }

@@ -29,11 +29,11 @@ use tower_service::Service;
 use super::pace::{ActivityTracker, ExceededTimeout, TrackedBody};
 use super::proxies::Proxies;
 use super::refusals;
-use super::socket::Socket;
+use super::socket::{Socket, SocketPermit};
 use super::takeover::Takeover;
 use crate::lock::Lock;
 use crate::net::tls::ListenerTls;
-use crate::net::{AddressLimit, Listener, Stream};
+use crate::net::{AddressLimit, FileShare, Listener, Stream};
 
 /// Idle time of a connection to a draining listener. A connection in steady use gets
 /// `Connection: close` before, so that the close does not cross a request.
@@ -45,6 +45,9 @@ const DRAINING_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 pub struct ServeLimits {
     /// Maximum open connections, including upgraded ones. Further ones get 503 and are closed.
     pub connections_max: usize,
+    /// Open files that the listener shares with another one, if the process has too few for the
+    /// limits of both. Connections without a file get 503 and are closed.
+    pub files: Option<Arc<FileShare>>,
     /// Maximum open connections from one address, without upgraded ones. Further ones get 429 and
     /// are closed. Trusted proxies have no such limit, because they forward the connections of all
     /// clients.
@@ -82,6 +85,7 @@ impl Default for ServeLimits {
     fn default() -> Self {
         Self {
             connections_max: 10_000,
+            files: None,
             per_address_max: usize::MAX,
             header_timeout: Duration::from_secs(10),
             idle_timeout: Duration::from_secs(120),
@@ -185,7 +189,7 @@ pub async fn serve(listener: Listener, router: impl Responder, limits: ServeLimi
                     refuse_connection(&stream, from, &ReachedLimit::Address, &limits);
                     continue;
                 }
-                let Ok(permit) = Arc::clone(&open).try_acquire_owned() else {
+                let Some(permit) = SocketPermit::take(&open, limits.files.as_ref()) else {
                     refuse_connection(&stream, from, &ReachedLimit::Listener, &limits);
                     continue;
                 };
@@ -222,7 +226,7 @@ pub fn serve_stream(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let pace = ActivityTracker::new();
-    let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("nobody else has the permit");
+    let permit = SocketPermit::take(&Arc::new(Semaphore::new(1)), None).expect("nobody else has the permit");
     let socket = Socket::new(stream, limits.write_stall, Arc::clone(&pace), permit);
     Box::pin(connection(socket, pace, from, None, router, limits, stop))
 }

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Sleep;
 
 use super::pace::ActivityTracker;
 use super::refusals::{self, Opening};
-use crate::net::Stream;
 use crate::net::tls::{ListenerTls, OpeningByte};
+use crate::net::{FilePermit, FileShare, Stream};
 
 /// Socket that counts as open until it is dropped. A write fails if the other side does not read
 /// for too long.
@@ -32,17 +32,30 @@ pub struct Socket {
     /// Set only while a write waits, so that an idle connection needs no timer.
     stalled: Option<Pin<Box<Sleep>>>,
     pace: Arc<ActivityTracker>,
-    _open: OwnedSemaphorePermit,
+    _open: SocketPermit,
+}
+
+/// Place of a socket among the connections of its listener, and among shared files.
+pub(super) struct SocketPermit {
+    _connection: OwnedSemaphorePermit,
+    _file: Option<FilePermit>,
+}
+
+impl SocketPermit {
+    pub(super) fn take(connections: &Arc<Semaphore>, files: Option<&Arc<FileShare>>) -> Option<Self> {
+        let connection = Arc::clone(connections).try_acquire_owned().ok()?;
+        let file = match files {
+            Some(files) => Some(files.take()?),
+            None => None,
+        };
+
+        Some(Self { _connection: connection, _file: file })
+    }
 }
 
 impl Socket {
     /// Wraps a stream. The socket reports all traffic to `pace`, and releases `open` when dropped.
-    pub(super) fn new(
-        stream: Stream,
-        write_stall: Duration,
-        pace: Arc<ActivityTracker>,
-        open: OwnedSemaphorePermit,
-    ) -> Self {
+    pub(super) fn new(stream: Stream, write_stall: Duration, pace: Arc<ActivityTracker>, open: SocketPermit) -> Self {
         Self { stream, first: None, opening: None, refusal: None, write_stall, stalled: None, pace, _open: open }
     }
 
