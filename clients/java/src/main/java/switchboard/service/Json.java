@@ -4,6 +4,8 @@ import com.fasterxml.jackson.databind.DeserializationFeature;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.JsonNodeFactory;
+import com.fasterxml.jackson.databind.node.NumericNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.util.RawValue;
 import java.io.IOException;
@@ -18,13 +20,27 @@ import java.util.function.Function;
 /** Reading and writing of JSON. */
 final class Json {
     private static final ObjectMapper MAPPER =
-            new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS);
+            new ObjectMapper().enable(DeserializationFeature.USE_BIG_DECIMAL_FOR_FLOATS)
+                    .setNodeFactory(new FiniteNodes());
 
     /** Fields with JSON of clients and applications. */
     private static final Set<String> PAYLOAD_FIELDS = Set.of("data", "reply", "meta");
 
     /** Levels of a response within which all its payloads begin. */
     private static final int ENVELOPE_DEPTH_MAX = 8;
+
+    /** Nodes without the infinity that Jackson 2.14 makes of a number too large for a double. */
+    private static final class FiniteNodes extends JsonNodeFactory {
+        private static final long serialVersionUID = 1;
+
+        @Override
+        public NumericNode numberNode(double value) {
+            if (Double.isInfinite(value)) {
+                throw new NumberFormatException("a number is too large");
+            }
+            return super.numberNode(value);
+        }
+    }
 
     private Json() { }
 
