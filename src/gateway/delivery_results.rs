@@ -100,6 +100,13 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
+    /// Creates a ticket that only keeps the progress of a message, for its repetitions.
+    pub(super) fn without_sender(progress: Arc<Progress>) -> Self {
+        let answers = PendingResults::new(1);
+        answers.expire(0..1);
+        answers.ticket(0).noting(Some(progress))
+    }
+
     /// Adds the progress of a message that may be repeated.
     pub(super) fn noting(self, progress: Option<Arc<Progress>>) -> Self {
         let mut ticket = self;
@@ -193,7 +200,18 @@ impl Stage {
 impl Progress {
     /// Progress of a message that waits for a detached client.
     pub(crate) fn queued() -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Stage { status: Some(TargetStatus::Queued), ..Stage::default() })))
+        Self::settled(TargetStatus::Queued, None)
+    }
+
+    /// Progress of a message with this result.
+    pub(crate) fn settled(status: TargetStatus, reply: Option<ClientReply>) -> Arc<Self> {
+        Arc::new(Self(Mutex::new(Stage { status: Some(status), reply: reply.map(Box::new), ..Stage::default() })))
+    }
+
+    /// Status and reply; `Timeout` while the message has no result.
+    pub(crate) fn result(&self) -> (TargetStatus, Option<ClientReply>) {
+        let stage = self.stage();
+        (stage.status.unwrap_or(TargetStatus::Timeout), stage.reply(Ack::Client))
     }
 
     /// Records that the message is in the socket, and that its client has not acknowledged it yet.

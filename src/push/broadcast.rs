@@ -209,13 +209,14 @@ impl Gateway {
             );
         }
         for (count, (topic, position)) in topics.iter().zip(&self.topics).enumerate() {
+            let mut message = copy(topic);
+            let mut filter = BroadcastFilter { except_topics: topics[..count].to_vec(), ..BroadcastFilter::default() };
             // A gateway takes a broadcast with a known id for a repetition, unless it has a key.
-            let id = if message.is_keyed { message.id.clone() } else { format!("{}t{position}", &*message.id).into() };
-            let except_topics = topics[..count].to_vec();
-            add(
-                Arc::new(Message { id, ..copy(topic) }),
-                BroadcastFilter { except_topics, ..BroadcastFilter::default() },
-            );
+            if *position > 0 && !message.is_keyed {
+                let own_id = format!("{}t{position}", &*message.id).into();
+                filter.id_of_list = Some(std::mem::replace(&mut message.id, own_id));
+            }
+            add(Arc::new(message), filter);
         }
     }
 }

@@ -8,7 +8,7 @@ use std::hash::Hasher;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use siphasher::sip::SipHasher13;
-use switchboard_wire::delivery::{Message, MessageId, Payload};
+use switchboard_wire::delivery::{Message, Payload};
 
 /// End of a text. UTF-8 never has this byte.
 const TEXT_END: &[u8] = &[0xff];
@@ -36,8 +36,8 @@ pub fn name_digest(name: &str) -> u32 {
     (digest as u32).max(1)
 }
 
-/// Short substitute for the id of a message, for the memory of one process.
-pub fn id_digest(id: &MessageId) -> [u8; 16] {
+/// Short substitute for the id of a message. Gateways exchange it when a client resumes.
+pub fn id_digest(id: &str) -> [u8; 16] {
     siphasher::sip128::SipHasher13::new().hash(id.as_bytes()).as_bytes()
 }
 

@@ -61,7 +61,7 @@ pub enum GatewayAsk {
     Presence {
         /// Name of the topic.
         topic: Arc<str>,
-        /// Version of the caller's list.
+        /// Version of the caller's list, or its cursor.
         known: Option<u64>,
         /// Time after which the gateway answers without a change, in ms.
         timeout_ms: u32,
@@ -303,6 +303,12 @@ pub enum GatewayAnswer {
         /// All subscribers, or an empty list if there are more than [`PRESENCE_MEMBERS_MAX`].
         /// `None`: the caller has the current list.
         members: Option<Vec<Subscriber>>,
+        /// With this list, `members` has only the new and changed subscribers, and these have left.
+        #[serde(default, skip_serializing_if = "is_default")]
+        left: Option<Vec<ConnectionId>>,
+        /// Value for `known` in the next query, if the caller takes changes in place of a list.
+        #[serde(default, skip_serializing_if = "is_default")]
+        cursor: Option<u64>,
     },
 }
 

@@ -51,15 +51,27 @@ pub struct Message {
     /// Place of a stored message in its stream.
     #[serde(skip_serializing_if = "is_default")]
     pub link: Option<Link>,
-    /// User who has published the message, or member of a presence channel that has sent it.
+    /// User who has published the message, in our protocol or in Pusher's.
     #[serde(skip_serializing_if = "is_default")]
     pub sender: Option<Arc<str>>,
-    /// Connection that has published the message in our own protocol.
+    /// Connection that has published the message.
     #[serde(skip_serializing_if = "is_default")]
     pub sender_connection: Option<ConnectionId>,
     /// Whether the message is dropped, without a notice, for a client that is away or behind.
     #[serde(skip_serializing_if = "is_default")]
     pub is_volatile: bool,
+    /// Kind of sender of an event of the Pusher protocol. Releases up to 0.4.0 name none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub pusher_origin: Option<PusherOrigin>,
+}
+
+/// Kind of sender of an event of the Pusher protocol.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PusherOrigin {
+    /// A service has triggered the event.
+    Service,
+    /// The event is a client event.
+    Client,
 }
 
 impl Message {
@@ -182,6 +194,9 @@ pub struct BroadcastFilter {
     /// Earlier topics of a list, whose subscribers have got their copy.
     #[serde(skip_serializing_if = "is_default")]
     pub except_topics: Vec<Arc<str>>,
+    /// Id that clients get, if the copy for a later topic of a list has an id of its own.
+    #[serde(skip_serializing_if = "is_default")]
+    pub id_of_list: Option<MessageId>,
     /// Only on a session stream: further topics after that of the message, if it has one.
     #[serde(skip_serializing_if = "is_default")]
     pub more_topics: Vec<Arc<str>>,

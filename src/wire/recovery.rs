@@ -7,6 +7,9 @@ use switchboard_directory::Revision;
 
 use crate::ask::TopicDecisions;
 use crate::client::{PushTail, tagged_tails};
+use crate::delivery::ClientReply;
+use crate::receipt::TargetStatus;
+use crate::tagged::is_default;
 
 /// Topics with which a client may resume.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,4 +52,23 @@ pub struct ClientState {
     pub has_missed: bool,
     /// Decisions about its topics.
     pub decisions: TopicDecisions,
+    /// Its messages with an idempotency key that may still be repeated.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keyed: Vec<KeyedMessage>,
+}
+
+/// Message with an idempotency key, and its result at one connection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyedMessage {
+    /// Digest of its id.
+    pub id: [u8; 16],
+    /// Digest of its body, if the gateway still has it.
+    pub body: Option<u64>,
+    /// Time for which a repetition still counts as one, in ms.
+    pub left_ms: u32,
+    /// Status; `Timeout` for a message that was sent and has no result.
+    pub status: TargetStatus,
+    /// Answer of the client.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reply: Option<ClientReply>,
 }

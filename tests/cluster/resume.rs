@@ -1,6 +1,7 @@
 //! Clients that lose their sockets and resume at any gateway.
 
 mod broken_streams;
+mod repetitions;
 mod stalls;
 
 use serde_json::{Value, json};

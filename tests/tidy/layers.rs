@@ -535,7 +535,8 @@ const LAYERS: [Layers; 7] = [
 ];
 
 /// Recovery reaches through the layers of a package, so each of its files stands in one of them.
-const RECOVERY: [(&str, &str, &str); 11] = [
+const RECOVERY: [(&str, &str, &str); 12] = [
+    ("src/gateway/", "idempotency", "connection"),
     ("src/gateway/", "cursors", "connection"),
     ("src/gateway/", "replay_buffer", "connection"),
     ("src/gateway/", "detached", "table"),

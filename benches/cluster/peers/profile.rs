@@ -44,7 +44,7 @@ pub(super) const PARTS: [(&str, &[&str]); 9] = [
             "siphasher",
             "hex::",
             "switchboard_push::key",
-            "switchboard_gateway::delivery::idempotency",
+            "switchboard_gateway::recovery::idempotency",
             "switchboard_runtime::expiring_map",
         ],
     ),

@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::{PushRefused, PushRequest, Target};
 use switchboard_runtime::random;
-use switchboard_wire::delivery::Message;
+use switchboard_wire::delivery::{Message, PusherOrigin};
 use switchboard_wire::peer::{Ack, Payload};
 
 use super::names::USER_CHANNEL;
@@ -32,7 +32,7 @@ pub struct ChannelEvent<'a> {
 }
 
 impl ChannelEvent<'_> {
-    /// Push that carries the event in an app.
+    /// Push that carries the event in an app. The gateway of a client adds that sender.
     pub fn request(&self, app: &str) -> PushRequest {
         let (target, topic) = match self.channel.strip_prefix(USER_CHANNEL) {
             Some(user) => (Target::User(scope::scoped(app, user)), None),
@@ -53,6 +53,7 @@ impl ChannelEvent<'_> {
             keep_ms: if topic.is_some() { u32::MAX } else { 0 },
             topic,
             sender: self.sender.map(Into::into),
+            pusher_origin: Some(PusherOrigin::Service),
             ..Message::default()
         };
         PushRequest { except: self.except.into_iter().collect(), ..PushRequest::new(target, message) }

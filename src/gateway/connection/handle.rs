@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use switchboard_directory::limits::CODE_SUPERSEDED;
 use switchboard_directory::{Epoch, Policy, Reason, Register, Release, Revision, Serial};
 use switchboard_runtime::clock::millis;
+use switchboard_runtime::lock::Lock;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::trace::Trace;
 use tokio::sync::Notify;
@@ -17,10 +18,11 @@ use super::close_reason::CloseReason;
 use super::heartbeat::{ClientHeartbeat, HeartbeatTiming, Liveness};
 use super::outbox::{BufferLimits, Burst, ConnectionGrant, GrantNotice, InFlightPushes, Outbox, OutgoingPush};
 use crate::connection::permissions::ClientPermissions;
-use crate::connection::reply::{Notice, Reply};
+use crate::connection::reply::{Notice, PresenceFrame, Reply};
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
-use crate::settings::Settings;
+use crate::recovery::idempotency::KeyedMessagesOfApps;
+use crate::settings::{PeerLimits, Settings};
 use crate::tokens::Grant;
 use crate::transport::frames::{Frames, Framing};
 
@@ -115,6 +117,9 @@ pub(crate) struct ConnectionContext {
     exclusive: bool,
     outbox_bytes: AtomicI64,
     pending: AtomicUsize,
+    /// Messages with an idempotency key. Locked after an outbox, never before one.
+    pub(crate) keyed: Lock<KeyedMessagesOfApps>,
+    key_limits: PeerLimits,
     pub(crate) metrics: GatewayMetrics,
 }
 
@@ -142,6 +147,8 @@ impl ConnectionContext {
             exclusive: settings.is_exclusive(),
             outbox_bytes: AtomicI64::new(0),
             pending: AtomicUsize::new(0),
+            keyed: Lock::default(),
+            key_limits: settings.peers.clone(),
             metrics,
         }
     }
@@ -482,18 +489,29 @@ impl Handle {
         }
     }
 
-    /// Queues the answer to a request. The client gets it after its `welcome`.
+    /// Queues the answer to a request, and closes a client that does not read. The client gets the
+    /// answer after its `welcome`.
     pub(crate) fn reply(&self, reply: Reply) {
-        self.outbox().reply(reply);
-        self.wake();
-    }
-
-    /// Queues a notice that the client asked for, and closes a client that does not read.
-    pub(crate) fn notice(&self, notice: Notice) {
-        if self.change(|outbox| outbox.notice(notice, self.context.outbox_limits)) {
+        if self.change(|outbox| outbox.reply(reply, self.context.outbox_limits)) {
             self.context.metrics.slow_consumer();
         }
         self.wake();
+    }
+
+    /// Queues a notice that the client asked for, like an answer.
+    pub(crate) fn notice(&self, notice: Notice) {
+        self.reply(Reply::Notice(notice));
+    }
+
+    /// Queues the change that has led to a `state` of a topic's presence, or else that state.
+    pub(crate) fn show_presence(&self, topic: &Arc<str>, change: Option<&Arc<str>>, state: &Arc<PresenceFrame>) {
+        self.change(|outbox| outbox.show_presence(topic, (change, state), self.context.outbox_limits));
+        self.wake();
+    }
+
+    /// Drops the waiting presence of topics that the client has left.
+    pub(crate) fn end_presence(&self, topics: &[Arc<str>]) {
+        self.change(|outbox| outbox.end_presence(topics));
     }
 
     /// Reason for which the connection is closing.
@@ -522,15 +540,13 @@ impl Handle {
     /// reason. `encode` adds a push to the frames, and returns `false` if the client does not want
     /// it.
     pub(crate) fn take(&self, framing: Framing, encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool) -> Burst {
-        let mut outbox = self.outbox();
-        if !outbox.is_ending() && !self.serves(&outbox) {
-            return Burst::new(framing);
-        }
-        let replay_bytes = outbox.replay_bytes();
-        let burst = outbox.take_as(self.context.burst_bytes, self.sent_limits(), framing, encode);
-        let (difference, has_more) = (outbox.replay_bytes() as i64 - replay_bytes as i64, outbox.has_more());
-        drop(outbox);
-        self.context.add_replay_bytes(difference);
+        let (burst, has_more) = self.change(|outbox| {
+            if !outbox.is_ending() && !self.serves(outbox) {
+                return (Burst::new(framing), false);
+            }
+            let burst = outbox.take_as(self.context.burst_bytes, self.sent_limits(), framing, encode);
+            (burst, outbox.has_more())
+        });
         if has_more {
             self.wake();
         }

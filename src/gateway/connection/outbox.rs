@@ -39,13 +39,13 @@ use super::close_reason::CloseReason;
 use super::decisions::Decisions;
 use super::heartbeat::Pings;
 use super::publication::Publication;
-use crate::connection::reply::{Notice, Reply};
 use crate::delivery_results::Ticket;
 use crate::recovery::cursors::{Cursors, Need};
 use crate::transport::frames::{Frames, Framing};
 use calls::Calls;
 use phase::{DrainNotice, Phase};
 use registration::Registration;
+use replies::Replies;
 use resumption::{Replay, Resumption};
 
 /// Bytes counted per message beside its payload: frame header, `seq`, grant and bookkeeping.
@@ -187,8 +187,8 @@ pub(super) struct Outbox {
     /// gateway.
     since: Revision,
     pings: Pings,
-    /// Answers to requests. The rate limit of the client bounds them: each answers one frame.
-    replies: Vec<Reply>,
+    /// `None` while none waits.
+    replies: Option<Box<Replies>>,
     pushes: VecDeque<Push>,
     queued: QueueSize,
     last_seq: u64,
@@ -239,14 +239,16 @@ impl Outbox {
         self.registration.current_epoch().filter(|_| !self.is_ending())
     }
 
+    /// Bytes that wait. Replies count from the grant on, because a connection without one may be
+    /// dropped without a stop.
     pub(super) fn bytes(&self) -> usize {
-        self.queued.bytes
+        self.queued.bytes + self.grant().map_or(0, |_| self.reply_bytes())
     }
 
     /// Whether more can be written now. A push that waits for its grant does not count: the
     /// socket's task would run in a loop and delay that grant.
     pub(super) fn has_more(&self) -> bool {
-        self.grant().is_some() && !self.resumption.is_in_progress() && self.has_due_push()
+        self.grant().is_some() && !self.resumption.is_in_progress() && (self.has_due_push() || self.replies.is_some())
     }
 
     pub(super) fn is_resuming(&self) -> bool {
@@ -379,24 +381,6 @@ impl Outbox {
         self.pushes.push_front(push);
     }
 
-    pub(super) fn reply(&mut self, reply: Reply) {
-        if !self.is_ending() {
-            // The client may have more topics from this revision on.
-            self.since = self.since.max(reply.revision().unwrap_or_default());
-            self.replies.push(reply);
-        }
-    }
-
-    /// Queues a notice. Returns whether the client is closed because it does not read.
-    pub(super) fn notice(&mut self, notice: Notice, limits: BufferLimits) -> bool {
-        let is_full = self.replies.len() >= limits.messages && !self.is_ending();
-        if is_full {
-            self.close(CloseReason::slow(limits));
-        }
-        self.reply(Reply::Notice(notice));
-        is_full
-    }
-
     pub(super) fn ping(&mut self, pings: Pings) {
         self.pings.frame |= pings.frame;
         self.pings.control |= pings.control;
@@ -454,7 +438,7 @@ impl Outbox {
             return burst;
         };
         burst.goodbye = self.drain.as_mut().and_then(|drain| drain.take_goodbye());
-        burst.replies = std::mem::take(&mut self.replies);
+        burst.replies = self.take_replies(bytes_max);
         // The task of the socket writes the replies only when every push finds their topics, and
         // asks the store after that.
         self.cursors.iter_mut().for_each(|cursors| cursors.join_confirmed());
@@ -615,7 +599,7 @@ impl Outbox {
     /// Drops replies, volatile messages, and pushes whose senders wait for the result and try
     /// elsewhere. The senders of broadcasts do not.
     fn drop_unsent(&mut self) {
-        self.replies = Vec::new();
+        self.replies = None;
         self.drop_queued_calls();
         self.drop_stored();
         let queued = &mut self.queued;
@@ -643,6 +627,7 @@ mod burst;
 mod calls;
 mod phase;
 mod registration;
+mod replies;
 mod resumption;
 mod streams;
 #[cfg(test)]

@@ -1,12 +1,15 @@
 //! Answers to requests of a client, and notices, which wait in its outbox.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use serde_json::value::RawValue;
 use switchboard_directory::Revision;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
 
 use super::handle::Handle;
+
+/// Memory of a text beside its bytes: its pointer, and the header of its allocation.
+const TEXT_OVERHEAD: usize = 32;
 
 /// Reason for which the gateway refuses a request about topics.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,6 +48,11 @@ impl SubscriptionError {
         Self::for_now("unavailable", "the directory did not confirm the subscription in time; try again")
     }
 
+    /// The app of the client has its share of the topics with presence.
+    pub(crate) fn too_much_presence() -> Self {
+        Self::for_now("limit", "this gateway has reached its limit of topics with presence; subscribe without presence")
+    }
+
     /// The gateway has reached the limit of topics that the directory accepts from one gateway.
     pub(crate) fn too_many_topics() -> Self {
         Self::for_now("limit", "this gateway has reached its limit of topics; try another one")
@@ -71,12 +79,33 @@ pub(crate) enum Reply {
 pub(crate) enum Notice {
     /// Frame of our protocol, which several clients may share.
     Frame(Arc<str>),
+    /// Whole presence of a topic.
+    Presence(Arc<PresenceFrame>),
     /// Followed users whose state has changed.
     Users(Arc<UserChanges>),
     /// Subscriptions that a service has begun or ended.
     Topics(Arc<TopicChanges>),
     /// Frames of Pusher's protocol about one channel.
     Channel(Arc<ChannelFrames>),
+}
+
+/// Frame with the whole presence of a topic. All viewers share it, and it has a text only once one
+/// of them is ready for it.
+#[derive(Debug)]
+pub(crate) struct PresenceFrame {
+    /// Approximate length of the text.
+    bytes: usize,
+    text: LazyLock<String, Box<dyn FnOnce() -> String + Send>>,
+}
+
+impl PresenceFrame {
+    pub(crate) fn new(bytes: usize, encode: impl FnOnce() -> String + Send + 'static) -> Arc<Self> {
+        Arc::new(Self { bytes, text: LazyLock::new(Box::new(encode)) })
+    }
+
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
 }
 
 /// Topics, by their stored names, to which a service has subscribed a client, or the opposite.
@@ -107,10 +136,25 @@ impl Reply {
         match self {
             Self::Subscribed(..) | Self::Refusal(..) | Self::Notice(Notice::Channel(_) | Notice::Topics(_)) => 0,
             Self::Notice(Notice::Frame(text)) => text.len(),
+            Self::Notice(Notice::Presence(frame)) => frame.bytes,
             Self::Notice(Notice::Users(users)) => {
                 users.online.iter().chain(&users.offline).map(|user| user.len() + 3).sum()
             }
         }
+    }
+
+    /// Memory that the reply holds while it waits, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let of_id = |id: &Option<Box<RawValue>>| id.as_ref().map_or(0, |id| id.get().len());
+        let contents = match self {
+            Self::Subscribed(id, _, topics) => of_id(id) + bytes_of(topics),
+            Self::Refusal(id, error) => of_id(id) + error.why.len(),
+            Self::Notice(Notice::Frame(_) | Notice::Presence(_)) => self.bytes(),
+            Self::Notice(Notice::Users(users)) => bytes_of(&users.online) + bytes_of(&users.offline),
+            Self::Notice(Notice::Topics(changes)) => bytes_of(&changes.topics),
+            Self::Notice(Notice::Channel(notice)) => notice.channel.len() + bytes_of(&notice.frames),
+        };
+        size_of::<Self>() + contents
     }
 
     /// Revision of the directory that contains the requested change.
@@ -125,6 +169,10 @@ impl Reply {
     pub(crate) fn topics(&self) -> &[Arc<str>] {
         if let Self::Subscribed(.., topics) = self { topics } else { &[] }
     }
+}
+
+fn bytes_of(texts: &[impl AsRef<str>]) -> usize {
+    texts.iter().map(|text| text.as_ref().len() + TEXT_OVERHEAD).sum()
 }
 
 /// Builds the frame of an answer. A successful request without an `id` gets none.

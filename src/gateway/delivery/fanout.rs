@@ -143,8 +143,11 @@ impl Audience {
 
     /// Encodes a message for this number of targets.
     fn entry(&self, sockets: &Sockets, message: Arc<Message>, targets: usize) -> OutgoingMessage {
-        let entry =
-            OutgoingMessage::new(PushTail::of(&message).shared(self.resolved), message, PendingResults::new(targets));
+        let tail = match &self.filter.id_of_list {
+            Some(id) => PushTail::of(&Message { id: id.clone(), ..Message::clone(&message) }),
+            None => PushTail::of(&message),
+        };
+        let entry = OutgoingMessage::new(tail.shared(self.resolved), message, PendingResults::new(targets));
         sockets.common.charge(&entry.tail);
         entry
     }

@@ -4,7 +4,6 @@
 
 pub(super) mod calls;
 pub(super) mod fanout;
-pub(super) mod idempotency;
 
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock};
@@ -15,7 +14,6 @@ use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, scope};
 use switchboard_push::carrier::Carrier;
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
-use switchboard_runtime::lock::Lock;
 use switchboard_runtime::own_wakes;
 use switchboard_runtime::random::Hashing;
 use switchboard_wire::call::{Call, CallOutcome};
@@ -39,7 +37,6 @@ use crate::replica::Replica;
 use crate::settings::PeerLimits;
 use crate::table::ConnectionTable;
 use fanout::{Audience, ListedTopics, PendingBroadcast, RateLimitedBroadcasts, YieldCounter};
-use idempotency::KeyedMessagesOfApps;
 
 /// Bytes that enter outboxes before the sockets may write. A batch can be larger than an outbox,
 /// and a client that reads must not be taken for a slow one.
@@ -58,13 +55,12 @@ pub(super) struct Deliveries {
     pub(super) carrier: Arc<Carrier>,
 }
 
-/// Access to the outboxes of this gateway, and the memory of messages with a key.
+/// Access to the outboxes of this gateway.
 #[derive(Debug)]
 pub(super) struct Sockets {
     pub(super) table: Arc<ConnectionTable>,
     pub(super) limits: PeerLimits,
     pub(super) common: Arc<ConnectionContext>,
-    remembered: Lock<KeyedMessagesOfApps>,
 }
 
 /// Batch whose messages have entered the outboxes.
@@ -149,7 +145,7 @@ impl Deliveries {
         carrier: Arc<Carrier>,
     ) -> Self {
         let paced = RateLimitedBroadcasts::new(limits.paced_max);
-        let sockets = Arc::new(Sockets { table, limits, common, remembered: Lock::default() });
+        let sockets = Arc::new(Sockets { table, limits, common });
         Self { sockets, lease, replica, paced, carrier }
     }
 
@@ -377,7 +373,7 @@ impl Sockets {
                 let status = queue.push(content, (message.ack != Ack::None).then(|| ticket(message.ack)));
                 taken += usize::from(status == TargetStatus::Written);
                 if is_keyed && status != TargetStatus::Written {
-                    self.remembered.lock().forget(message, target.serial);
+                    self.common.keyed.lock().forget(message, target.serial);
                 }
                 if message.ack == Ack::None || status != TargetStatus::Written {
                     answers.settle(position, status);
@@ -440,7 +436,7 @@ impl Sockets {
     pub(super) fn settled(&self, message: &Message, target: ConnectionId, status: TargetStatus) {
         self.common.metrics.targets(status, 1);
         if status == TargetStatus::Gone && message.is_keyed {
-            self.remembered.lock().forget(message, target.serial);
+            self.common.keyed.lock().forget(message, target.serial);
         }
     }
 
@@ -454,7 +450,7 @@ impl Sockets {
     /// `progress`.
     fn first(&self, message: &MessageId, handle: &Handle, progress: &Arc<Progress>) -> Option<Arc<Progress>> {
         let (app, now) = (scope::app_of(&handle.client.user), Instant::now());
-        self.remembered.lock().of(app, now, &self.limits).enter(message, handle.serial(), progress, now, &self.limits)
+        self.common.keyed.lock().of(app, now, &self.limits).enter(message, handle.serial(), progress, now, &self.limits)
     }
 
     /// Whether a message has a key that came with another body before.
@@ -467,11 +463,11 @@ impl Sockets {
         let handle = ids.find_map(|id| self.table.get(id.serial).or_else(|| self.table.detached().get(id.serial)));
         let name = handle.as_ref().map(|handle| &handle.client.user).or(message.topic.as_ref());
         let (app, now) = (name.and_then(|name| scope::app_of(name)), Instant::now());
-        !self.remembered.lock().of(app, now, &self.limits).claim(&message.id, digest, now, &self.limits)
+        !self.common.keyed.lock().of(app, now, &self.limits).claim(&message.id, digest, now, &self.limits)
     }
 
     /// Forgets the keyed messages of the apps that are not `kept`.
     pub(crate) fn retain_apps(&self, is_kept: impl Fn(&str) -> bool) {
-        self.remembered.lock().retain(is_kept);
+        self.common.keyed.lock().retain(is_kept);
     }
 }

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use futures_util::future::{AbortHandle, abortable, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Epoch, Session, scope};
+use switchboard_directory::{AttachmentId, ConnectionId, Epoch, Session, scope};
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_runtime::random::Hashing;
@@ -147,7 +147,8 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
         }
         GatewayAsk::Presence { topic, known, timeout_ms } => {
             let deadline = Deadline::after(Duration::from_millis(timeout_ms.into()));
-            subscribers::changed(&context.table, &topic, known, deadline).await
+            let whole = |known| subscribers::changed(&context.table, &topic, known, deadline);
+            context.presence.sent_lists.answer(known, whole).await
         }
         GatewayAsk::Resumable { serial, proof, user, stops } => {
             GatewayAnswer::Offer(resume::resumable(context, (serial, &proof), &user, stops).await)
@@ -163,7 +164,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             context.event_cache.lock().store(topic, event, context.common.now_ms());
             GatewayAnswer::LastEvent(None)
         }
-        GatewayAsk::Carried(id, ask) => Box::pin(context.carrier.ask(id, *ask)).await,
+        GatewayAsk::Carried(id, ask) => Box::pin(ask_process(context, id, *ask)).await,
         GatewayAsk::Missed(_) => GatewayAnswer::Unanswered,
         GatewayAsk::Cache { .. } => unreachable!("the link has translated this form"),
         GatewayAsk::Call(_) | GatewayAsk::CancelCall(_) => unreachable!("the link takes these itself"),
@@ -185,6 +186,13 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
         GatewayAsk::Detached(ask) => GatewayAnswer::Detached(context.table.answer_detached(&ask)),
         GatewayAsk::TopicsOf(connections) => GatewayAnswer::Most(topics_of(context, &connections)),
     }
+}
+
+/// Passes a query on to a process. Its subscribers go on as changes, like those of this gateway.
+async fn ask_process(context: &PeerContext, id: AttachmentId, ask: GatewayAsk) -> GatewayAnswer {
+    let GatewayAsk::Presence { topic, known, timeout_ms } = ask else { return context.carrier.ask(id, ask).await };
+    let whole = |known| context.carrier.ask(id, GatewayAsk::Presence { topic, known, timeout_ms });
+    context.presence.sent_lists.answer(known, whole).await
 }
 
 /// Topics of some connections, each with the number of its subscribers among them.

@@ -50,6 +50,7 @@ pub(super) async fn change(
     if !begins {
         context.table.subscriptions().unsubscribe(id.serial, topics);
         handle.close_streams(topics);
+        handle.end_presence(topics);
     } else if !topics.iter().all(is_subscribed) {
         // Pushes to these topics do not wait for the detached client.
         handle.record_miss();

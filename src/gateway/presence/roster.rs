@@ -5,6 +5,7 @@
 //! frame replaces the old connection by the new one, so a page that reloads is never absent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -13,9 +14,14 @@ use switchboard_directory::{ConnectionId, Revision, scope};
 use switchboard_wire::peer::{Member, Subscriber};
 use tokio::time::Instant;
 
+use crate::connection::reply::PresenceFrame;
+
 /// Time for which a subscriber stays listed: a second for its client to resume, and the way of that
 /// news from another gateway.
 const GRACE: Duration = Duration::from_millis(1500);
+
+/// Approximate length of an entry beside its texts: its connection, and the names of its fields.
+const ENTRY_BYTES: usize = 40;
 
 /// Subscribers by connection.
 pub(super) type Subscribers = BTreeMap<ConnectionId, Subscriber>;
@@ -31,7 +37,7 @@ pub(super) enum PresenceState {
 /// Presence of a topic as clients last received it.
 #[derive(Debug, Default)]
 pub(super) struct Roster {
-    told: Option<PresenceState>,
+    told: Option<Arc<PresenceState>>,
     /// Listed subscribers that have left, with the end of their grace.
     departed: BTreeMap<ConnectionId, Instant>,
 }
@@ -73,7 +79,7 @@ impl Roster {
 
     /// Whether a viewer would find this connection in the presence, as far as it lists any.
     pub(super) fn shows(&self, id: ConnectionId) -> bool {
-        !matches!(&self.told, Some(PresenceState::Members(members)) if !members.contains_key(&id))
+        !matches!(self.told.as_deref(), Some(PresenceState::Members(members)) if !members.contains_key(&id))
     }
 
     /// Time at which [`Self::update`] has news although no gateway has any.
@@ -90,7 +96,7 @@ impl Roster {
             // The old gateway may list a connection for a moment after its client has resumed.
             let replaced: BTreeSet<_> = members.values().filter_map(|of| of.replaces).collect();
             members.retain(|id, _| !replaced.contains(id));
-            let listed = before.iter().flat_map(PresenceState::members).flatten();
+            let listed = before.as_deref().and_then(PresenceState::members).into_iter().flatten();
             for (id, subscriber) in listed.filter(|(id, _)| !replaced.contains(id)) {
                 let until = departed.remove(id).unwrap_or(now + GRACE);
                 if !members.contains_key(id) && until > now {
@@ -99,17 +105,20 @@ impl Roster {
                 }
             }
         }
-        let after = self.told.insert(reported);
-        let frame = match (before.as_ref().filter(|before| *before != after)?, &*after) {
+        let after = &**self.told.insert(Arc::new(reported));
+        let frame = match (before.as_deref().filter(|before| *before != after)?, after) {
             (PresenceState::Members(before), PresenceState::Members(after)) => Frame::change(before, after),
             (_, after) => Frame::whole(after),
         };
         Some(frame.encode(of))
     }
 
-    /// Frame for a new viewer.
-    pub(super) fn whole(&self, of: (&str, Revision)) -> Option<String> {
-        Some(Frame::whole(self.told.as_ref()?).encode(of))
+    /// Frame for a viewer that is new or behind.
+    pub(super) fn whole(&self, topic: &Arc<str>, revision: Revision) -> Option<Arc<PresenceFrame>> {
+        let state = Arc::clone(self.told.as_ref()?);
+        let topic = Arc::clone(topic);
+        let bytes = state.members().into_iter().flat_map(BTreeMap::values).map(entry_bytes).sum();
+        Some(PresenceFrame::new(bytes, move || Frame::whole(&state).encode((&topic, revision))))
     }
 }
 
@@ -140,6 +149,11 @@ impl<'a> Frame<'a> {
     fn encode(self, (topic, revision): (&'a str, Revision)) -> String {
         serde_json::to_string(&Self { topic: scope::bare(topic), revision, ..self }).expect("a frame has a JSON form")
     }
+}
+
+fn entry_bytes(Subscriber { member, status, .. }: &Subscriber) -> usize {
+    let data: usize = [&member.meta, status].into_iter().flatten().map(|text| text.len()).sum();
+    ENTRY_BYTES + member.user.len() + member.device.len() + data
 }
 
 fn entry(subscriber: &Subscriber, replaces: Option<ConnectionId>) -> (String, Entry<'_>) {
@@ -195,7 +209,7 @@ mod tests {
             update(&mut roster, list(&[(1, 0)]), now);
             let frames: Vec<_> = reports.into_iter().filter_map(|state| update(&mut roster, state, now)).collect();
             assert_eq!((frames, roster.next_departure()), (vec![replaced.clone()], None));
-            assert!(!roster.whole(("room", 9)).unwrap().contains("c-1-1"));
+            assert!(!roster.whole(&"room".into(), 9).unwrap().text().contains("c-1-1"));
         }
     }
 

@@ -36,10 +36,10 @@ pub(crate) async fn changed(
             let count = listed.as_ref().map_or(count, |(members, _)| members.len() as u64);
             let members =
                 listed.into_iter().flat_map(|(members, _)| members).filter_map(|of| shown(table, of)).collect();
-            return GatewayAnswer::Subscribers { version, count, members: Some(members) };
+            return GatewayAnswer::Subscribers { version, count, members: Some(members), left: None, cursor: None };
         }
         if deadline.limit(changes.next()).await.is_err() {
-            return GatewayAnswer::Subscribers { version, count, members: None };
+            return GatewayAnswer::Subscribers { version, count, members: None, left: None, cursor: None };
         }
         deadline.min(Deadline::after(WINDOW)).passed().await;
     }

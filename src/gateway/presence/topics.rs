@@ -2,9 +2,10 @@
 //!
 //! One task watches each topic whose presence a client of this gateway wants to see. The task
 //! queries every gateway that has subscribers of the topic; a gateway answers as soon as its
-//! subscribers change. The task then sends the differences to the clients. So changes within a
-//! short time become one frame, and the frames are in order. If a gateway does not respond, its
-//! last known subscribers stay until its session ends. Between changes the task has nothing to do.
+//! subscribers change, with those that have changed. The task then sends the differences to the
+//! clients. So changes within a short time become one frame, and the frames are in order. If a
+//! gateway does not respond, its last known subscribers stay until its session ends. Between
+//! changes the task has nothing to do.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -19,12 +20,14 @@ use switchboard_push::{CallLinks, QueryLinks};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random::{self, Hashing};
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::peer::{GatewayAnswer, PRESENCE_MEMBERS_MAX, Subscriber};
+use switchboard_wire::peer::{GatewayAnswer, PRESENCE_MEMBERS_MAX};
 use tokio::time::{Instant, sleep_until};
 
-use super::roster::{PresenceState, Roster};
+use super::directory_meta::DirectoryMeta;
+use super::places::{TopicPlace, TopicPlaces};
+use super::roster::{PresenceState, Roster, Subscribers};
+use super::sent_lists::SentLists;
 use super::subscribers;
-use crate::connection::reply::Notice;
 use crate::lease::Lease;
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
@@ -42,8 +45,8 @@ const DOUBLINGS_MAX: u32 = 5;
 /// for the answers of all gateways, and for the client itself to be in the list.
 const FIRST_WAIT: Duration = Duration::from_secs(2);
 
-/// Maximum number of watched topics per gateway. Each needs a task, and a pending query to each
-/// gateway of the topic.
+/// Maximum number of watched topics of one app per gateway. Each needs a task, and a pending query
+/// to each gateway of the topic.
 const WATCHED_MAX: usize = 10_000;
 
 /// Topics whose subscribers are shown to clients of this gateway.
@@ -51,6 +54,9 @@ const WATCHED_MAX: usize = 10_000;
 pub(crate) struct Presence {
     /// Viewers of each watched topic.
     watched: Lock<HashMap<Arc<str>, Viewers, Hashing>>,
+    places: TopicPlaces,
+    /// Answers to the other gateways.
+    pub(crate) sent_lists: SentLists,
     table: Arc<ConnectionTable>,
     replica: Arc<Replica>,
     lease: Arc<Lease>,
@@ -59,19 +65,21 @@ pub(crate) struct Presence {
     tasks: TaskSet,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Viewers {
+    _place: Arc<TopicPlace>,
     told: BTreeSet<Serial>,
     /// Clients that have not received a list yet, and the start of their wait.
     new: BTreeMap<Serial, Instant>,
 }
 
 /// Last known subscribers at one gateway.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct GatewaySubscribers {
-    members: Vec<Subscriber>,
+    members: Subscribers,
     count: u64,
-    version: u64,
+    /// Cursor or version for the next query; `None` asks for the whole list.
+    version: Option<u64>,
 }
 
 /// Query that waits for its answer.
@@ -85,21 +93,23 @@ impl Presence {
         links: &QueryLinks,
     ) -> Self {
         let (tasks, links) = (TaskSet::new("presence of topics"), Arc::new(CallLinks::new(links)));
-        Self { watched: Lock::default(), table, replica, lease, links, tasks }
+        let places = TopicPlaces::new(WATCHED_MAX);
+        Self { watched: Lock::default(), places, sent_lists: SentLists::default(), table, replica, lease, links, tasks }
     }
 
-    /// Whether the gateway watches this topic already, or can watch one more.
-    pub(crate) fn has_room(&self, topic: &str) -> bool {
-        let watched = self.watched.lock();
-        watched.contains_key(topic) || watched.len() < WATCHED_MAX
+    /// Place for the presence of a topic. `None` if its app can't have one more.
+    pub(crate) fn place_of(&self, topic: &Arc<str>) -> Option<Arc<TopicPlace>> {
+        self.places.of(topic)
     }
 
     /// Shows the subscribers of a topic to a client that is subscribed, too. The client receives
     /// the whole list, and then the changes.
-    pub(crate) fn show(self: &Arc<Self>, topic: &Arc<str>, serial: Serial) {
+    pub(crate) fn show(self: &Arc<Self>, place: Arc<TopicPlace>, serial: Serial) {
+        let topic = &Arc::clone(&place.topic);
         let (mut watched, changed) = (self.watched.lock(), &self.table.subscriptions().changed);
         let is_new = !watched.contains_key(topic);
-        let viewers = watched.entry(Arc::clone(topic)).or_default();
+        let nobody = Viewers { _place: place, told: BTreeSet::new(), new: BTreeMap::new() };
+        let viewers = watched.entry(Arc::clone(topic)).or_insert(nobody);
         viewers.told.remove(&serial);
         viewers.new.insert(serial, Instant::now());
         if is_new {
@@ -127,13 +137,22 @@ struct TopicWatcher {
     pending_queries: FuturesUnordered<Abortable<PendingQuery>>,
     /// Gateways whose last query has failed, with the number of failures and the next attempt.
     failed: BTreeMap<Epoch, (u32, Instant)>,
+    directory_meta: DirectoryMeta,
     roster: Roster,
 }
 
 impl TopicWatcher {
     fn new(presence: Weak<Presence>, topic: Arc<str>) -> Self {
-        let (known, under_way, failed, roster) = Default::default();
-        Self { presence, topic, known, under_way, pending_queries: FuturesUnordered::new(), failed, roster }
+        Self {
+            presence,
+            topic,
+            known: BTreeMap::new(),
+            under_way: BTreeMap::new(),
+            pending_queries: FuturesUnordered::new(),
+            failed: BTreeMap::new(),
+            directory_meta: DirectoryMeta::default(),
+            roster: Roster::default(),
+        }
     }
 
     /// Runs until no client of this gateway wants to see the topic. The two subscriptions report
@@ -143,7 +162,8 @@ impl TopicWatcher {
         while let Some(presence) = self.presence.upgrade().filter(|presence| self.retain_viewers(presence)) {
             let window = Deadline::after(WINDOW);
             let complete = self.query_gateways(&presence, first_wait);
-            if complete || self.roster.has_begun() || first_wait.has_passed() {
+            self.follow_meta(&presence.replica);
+            if (complete && self.directory_meta.is_complete()) || self.roster.has_begun() || first_wait.has_passed() {
                 self.tell(&presence);
             }
             let has_newcomers = presence.watched.lock().get(&self.topic).is_some_and(|of| !of.new.is_empty());
@@ -154,6 +174,7 @@ impl TopicWatcher {
             tokio::select! {
                 () = in_directory.next() => {}
                 () = here.next() => {}
+                Some(()) = self.directory_meta.next() => {}
                 Some(answered) = self.pending_queries.next() => answered.into_iter().for_each(|of| self.take(of)),
                 () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
             }
@@ -208,7 +229,7 @@ impl TopicWatcher {
     }
 
     fn ask(&self, presence: &Presence, epoch: Epoch, session: &Arc<Session>) -> PendingQuery {
-        let (topic, known) = (Arc::clone(&self.topic), self.known.get(&epoch).map(|known| known.version));
+        let (topic, known) = (Arc::clone(&self.topic), self.known.get(&epoch).and_then(|known| known.version));
         if presence.lease.epoch() == Some(epoch) {
             let table = Arc::clone(&presence.table);
             return Box::pin(async move {
@@ -222,26 +243,54 @@ impl TopicWatcher {
     fn take(&mut self, (epoch, answer): (Epoch, Option<GatewayAnswer>)) {
         self.under_way.remove(&epoch);
         let failures = self.failed.remove(&epoch).map_or(0, |(failures, _)| failures);
-        let Some(GatewayAnswer::Subscribers { version, count, members }) = answer else {
+        let Some(GatewayAnswer::Subscribers { version, count, members, left, cursor }) = answer else {
             let pause = random::jittered(WINDOW * (1 << failures.min(DOUBLINGS_MAX)), 0.2);
             self.failed.insert(epoch, (failures.saturating_add(1), Instant::now() + pause));
+            // The query has spent its cursor, and the next one may reach another carrier.
+            if let Some(known) = self.known.get_mut(&epoch) {
+                known.version = None;
+            }
             return;
         };
+
+        let known = self.known.entry(epoch).or_default();
+        known.version = Some(cursor.unwrap_or(version));
         let Some(members) = members else { return };
-        self.known.insert(epoch, GatewaySubscribers { members, count, version });
+        known.count = count;
+        if left.is_none() {
+            known.members.clear();
+        }
+        for id in left.iter().flatten() {
+            known.members.remove(id);
+        }
+        known.members.extend(members.into_iter().map(|of| (of.member.id, of)));
+    }
+
+    /// Number of subscribers, if they are too many to list.
+    fn excess(&self) -> Option<u64> {
+        let count = self.known.values().map(|known| known.count).sum();
+        (count > PRESENCE_MEMBERS_MAX as u64).then_some(count)
+    }
+
+    /// Follows the users of the listed subscribers that are clients of own servers.
+    fn follow_meta(&mut self, replica: &Arc<Replica>) {
+        let is_listed = self.excess().is_none();
+        let is_own_server = |epoch| replica.session(epoch).value.is_some_and(|session| session.attachment.is_some());
+        let of_own_servers = self.known.iter().filter(|(epoch, _)| is_listed && is_own_server(**epoch));
+        let users = of_own_servers.flat_map(|(_, known)| known.members.values()).map(|of| &of.member.user);
+        self.directory_meta.follow(replica, &users.collect());
     }
 
     /// Sends the changes to the viewers, and the whole list to new viewers.
     fn tell(&mut self, presence: &Presence) {
-        let count: u64 = self.known.values().map(|known| known.count).sum();
-        let reported = if count > PRESENCE_MEMBERS_MAX as u64 {
+        let reported = if let Some(count) = self.excess() {
             PresenceState::Count(count)
         } else {
             let members = self.known.values().flat_map(|known| &known.members);
-            PresenceState::Members(members.map(|of| (of.member.id, of.clone())).collect())
+            PresenceState::Members(members.map(|(id, of)| (*id, self.directory_meta.apply(of))).collect())
         };
-        let of = (&*self.topic, presence.replica.revision());
-        let change = self.roster.update(reported, Instant::now(), of);
+        let revision = presence.replica.revision();
+        let change = self.roster.update(reported, Instant::now(), (&self.topic, revision)).map(Arc::from);
         let (told, new) = {
             let mut watched = presence.watched.lock();
             let Some(viewers) = watched.get_mut(&self.topic) else { return };
@@ -253,19 +302,15 @@ impl TopicWatcher {
             viewers.told.extend(&new);
             (told, new)
         };
-        let whole = (!new.is_empty()).then(|| self.roster.whole(of)).flatten();
-        for (viewers, frame) in [(told, change), (new, whole)] {
-            frame.into_iter().for_each(|frame| self.send(&presence.table, &viewers, &frame.into()));
-        }
-    }
 
-    fn send(&self, table: &ConnectionTable, to: &BTreeSet<Serial>, text: &Arc<str>) {
-        for serial in to {
+        let Some(state) = self.roster.whole(&self.topic, revision) else { return };
+        let earlier = told.iter().filter(|_| change.is_some()).map(|serial| (*serial, change.as_ref()));
+        for (serial, change) in earlier.chain(new.iter().map(|serial| (*serial, None))) {
             // The second check keeps nearly all frames from following the answer to `unsubscribe`.
-            if table.subscriptions().has(*serial, &self.topic)
-                && let Some(handle) = table.get(*serial)
+            if presence.table.subscriptions().has(serial, &self.topic)
+                && let Some(handle) = presence.table.get(serial)
             {
-                handle.notice(Notice::Frame(Arc::clone(text)));
+                handle.show_presence(&self.topic, change, &state);
             }
         }
     }
@@ -287,14 +332,23 @@ mod tests {
     #[test]
     fn a_gateway_that_does_not_answer_keeps_its_last_known_subscribers() {
         let mut watch = TopicWatcher::new(Weak::new(), "room".into());
-        let id = ConnectionId { epoch: 1, serial: 2 };
-        let member = Member { id, user: "a".into(), device: "".into(), meta: None };
-        watch.take((1, Some(GatewayAnswer::Subscribers { version: 5, count: 1, members: Some(vec![member.into()]) })));
-        watch.take((1, None));
-        watch.take((1, Some(GatewayAnswer::Subscribers { version: 5, count: 1, members: None })));
-        let known = &watch.known[&1];
-        assert_eq!((known.members.len(), known.version), (1, 5));
-        watch.take((1, Some(GatewayAnswer::Subscribers { version: 6, count: 0, members: Some(Vec::new()) })));
-        assert!(watch.known[&1].members.is_empty());
+        let answer = |version, serials: Option<&[u64]>, left: Option<&[u64]>| {
+            let id = |serial: &u64| ConnectionId { epoch: 1, serial: *serial };
+            let member = |serial| Member { id: id(serial), user: "a".into(), device: "".into(), meta: None }.into();
+            let members = serials.map(|serials| serials.iter().map(member).collect());
+            let left = left.map(|serials| serials.iter().map(id).collect());
+            Some(GatewayAnswer::Subscribers { version, count: 1, members, left, cursor: None })
+        };
+        let mut take = |answer| {
+            watch.take((1, answer));
+            let known = &watch.known[&1];
+            (known.members.keys().map(|id| id.serial).collect::<Vec<_>>(), known.version)
+        };
+
+        assert_eq!(take(answer(5, Some(&[1, 2]), None)), (vec![1, 2], Some(5)));
+        assert_eq!(take(answer(5, None, None)), (vec![1, 2], Some(5)));
+        assert_eq!(take(answer(6, Some(&[3]), Some(&[1]))), (vec![2, 3], Some(6)));
+        assert_eq!(take(None), (vec![2, 3], None));
+        assert_eq!(take(answer(7, Some(&[]), None)), (vec![], Some(7)));
     }
 }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use switchboard_directory::limits::SHARES;
 use switchboard_directory::{Event, Revision, Serial, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::random::Hashing;
@@ -23,7 +24,7 @@ use crate::table::ConnectionTable;
 /// Maximum number of users that one client follows.
 pub(crate) const USERS_OF_CLIENT_MAX: usize = 100;
 
-/// Maximum number of pairs of a client and a followed user per gateway.
+/// Maximum number of pairs of a client and a followed user of one app per gateway.
 const PAIRS_MAX: usize = 1_000_000;
 
 /// Changes within this time become one frame.
@@ -54,6 +55,8 @@ struct State {
     /// Followers of each user, with the online state that each follower last received.
     users: HashMap<Arc<str>, BTreeMap<Serial, Option<bool>>, Hashing>,
     by_client: HashMap<Serial, BTreeSet<Arc<str>>, Hashing>,
+    /// Number of pairs of each app that has any. The default app has the empty id.
+    by_app: BTreeMap<String, usize>,
     /// Users whose state may have changed.
     dirty: BTreeSet<Arc<str>>,
 }
@@ -71,14 +74,16 @@ impl UserFollowers {
     /// Adds users to those that a client follows. The client receives their current state.
     pub(crate) fn follow(&self, client: Serial, users: &[Arc<str>]) -> Result<(), FollowError> {
         let mut state = self.state();
-        let State { users: followed, by_client, dirty } = &mut *state;
+        let State { users: followed, by_client, by_app, dirty } = &mut *state;
+        let app = users.first().and_then(|user| scope::app_of(user)).unwrap_or_default();
         let mine = by_client.entry(client).or_default();
         let mut all = mine.clone();
         all.extend(users.iter().cloned());
         let added = all.len() - mine.len();
+        let of_app = by_app.get(app).unwrap_or(&0) + added;
         let refused = if all.len() > USERS_OF_CLIENT_MAX {
             Some(FollowError::Client)
-        } else if self.pairs.load(Ordering::Relaxed) + added > PAIRS_MAX {
+        } else if of_app > PAIRS_MAX || self.pairs.load(Ordering::Relaxed) + added > SHARES * PAIRS_MAX {
             Some(FollowError::Gateway)
         } else {
             None
@@ -91,6 +96,9 @@ impl UserFollowers {
         }
         *mine = all;
         self.pairs.fetch_add(added, Ordering::Relaxed);
+        if added > 0 {
+            by_app.insert(app.to_owned(), of_app);
+        }
         for user in users {
             // A repeated request gets the state again.
             followed.entry(Arc::clone(user)).or_default().insert(client, None);
@@ -116,6 +124,12 @@ impl UserFollowers {
             self.pairs.fetch_sub(1, Ordering::Relaxed);
             if mine.is_empty() {
                 state.by_client.remove(&client);
+            }
+
+            let app = scope::app_of(user).unwrap_or_default();
+            match state.by_app.get_mut(app) {
+                Some(pairs) if *pairs > 1 => *pairs -= 1,
+                _ => drop(state.by_app.remove(app)),
             }
         }
         if let Some(followers) = state.users.get_mut(user) {
@@ -269,6 +283,22 @@ mod tests {
         following.sweep(|client| client == 1);
         assert_eq!(following.pairs.load(Ordering::Relaxed), 1);
         assert_eq!(told(&[("ann", true)]), []);
+    }
+
+    #[test]
+    fn an_app_that_has_its_share_of_followed_users_leaves_room_for_others() {
+        let following = UserFollowers::default();
+        let follow = |client, app| following.follow(client, &[scope::scoped(app, "ann")]);
+        following.state().by_app.insert("shop".into(), PAIRS_MAX - 1);
+        following.pairs.store(PAIRS_MAX - 1, Ordering::Relaxed);
+
+        assert_eq!(
+            [follow(1, "shop"), follow(2, "shop"), follow(3, "blog")],
+            [Ok(()), Err(FollowError::Gateway), Ok(())]
+        );
+        following.sweep(|_| false);
+        assert_eq!(following.state().by_app.keys().collect::<Vec<_>>(), ["shop"]);
+        assert_eq!(follow(2, "shop"), Ok(()));
     }
 
     #[test]

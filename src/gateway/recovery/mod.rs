@@ -11,6 +11,7 @@
 //! | was [`detached`] when the message came | [`replay_buffer`] | [`detached_queries`] |
 //! | had moved on when a broadcast came | nothing | [`late_broadcasts`], which tells it |
 //! | lacks a stored message | the store | [`cursors`], which ask [`streams`] |
+//! | may have the message | its sender | a repetition, which [`idempotency`] checks |
 //! | joins a cache channel | [`event_cache`] | its subscription |
 //!
 //! All of these ways are released. Use one of them for a new kind of message, and add none. The
@@ -21,6 +22,7 @@ pub(crate) mod cursors;
 pub(crate) mod detached;
 mod detached_queries;
 pub(crate) mod event_cache;
+pub(crate) mod idempotency;
 pub(crate) mod late_broadcasts;
 pub(crate) mod replay_buffer;
 pub(crate) mod resume;

@@ -2,12 +2,12 @@
 
 use switchboard_wire::delivery::{
     BatchResults, BroadcastFilter, BroadcastTotals, CachedEvent, Delivery, DeliveryBatch, DeliveryFailure,
-    DeliveryResult, DetachedRecipients, Message, Receipt, Recipients,
+    DeliveryResult, DetachedRecipients, Message, PusherOrigin, Receipt, Recipients,
 };
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
 use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{ClientPost, PostOutcome, ReplyError, ResumeTarget, Subscriber, TopicDecision};
-use switchboard_wire::recovery::{ClientState, Missed, ResumeOffer};
+use switchboard_wire::recovery::{ClientState, KeyedMessage, Missed, ResumeOffer};
 use switchboard_wire::stored::{Link, Position};
 
 use super::*;
@@ -83,8 +83,33 @@ fn published_messages_and_subscribers_keep_their_form() {
     check_frame("published-14.hex", &LinkRequest::new(14, 1, &[delivery], None));
     let member = Member { id: ID, user: "alice".into(), device: "ios".into(), meta: Some("{}".into()) };
     let members = Some(vec![Subscriber { member, status: Some("1".into()), replaces: Some(ID) }]);
-    let answer = GatewayAnswer::Subscribers { version: 1, count: 1, members };
+    let answer = GatewayAnswer::Subscribers { version: 1, count: 1, members, left: None, cursor: None };
     check_frame("subscribers-14.hex", &QueryAnswer::new(14, 1, answer));
+}
+
+#[test]
+fn client_events_changes_of_subscribers_and_keyed_messages_keep_their_form() {
+    let filter = Arc::new(BroadcastFilter { id_of_list: Some("m-0".into()), ..Default::default() });
+    let deliveries = [PusherOrigin::Service, PusherOrigin::Client].map(|origin| {
+        let message = Arc::new(Message { pusher_origin: Some(origin), ..Message::clone(&message()) });
+        Delivery { message, to: Recipients::Broadcast(Arc::clone(&filter)), resolved: 9, granted: 0 }
+    });
+    check_frame("pusher-events-14.hex", &LinkRequest::new(14, 1, &deliveries, None));
+
+    let id = switchboard_push::key::id_digest("m-k-1");
+    let keyed =
+        KeyedMessage { id, body: Some(1), left_ms: 2, status: TargetStatus::Acked, reply: Some(Ok("7".into())) };
+    let answers = [
+        GatewayAnswer::Subscribers {
+            version: 1,
+            count: 0,
+            members: Some(vec![]),
+            left: Some(vec![ID]),
+            cursor: Some(2),
+        },
+        GatewayAnswer::HandOver(Missed::default(), ClientState { keyed: vec![keyed], ..ClientState::default() }),
+    ];
+    check_frames("changes-and-keys-14.hex", &answers.map(|answer| QueryAnswer::new(14, 1, answer)));
 }
 
 #[test]
@@ -136,7 +161,7 @@ fn answers_to_queries_keep_their_form() {
         GatewayAnswer::Detached(DetachedAnswer::Of(Some((user.clone(), vec![ID])))),
         GatewayAnswer::Detached(DetachedAnswer::Noted),
         GatewayAnswer::Offer(Some(offer)),
-        GatewayAnswer::HandOver(missed, ClientState { has_missed: true, decisions: decisions() }),
+        GatewayAnswer::HandOver(missed, ClientState { has_missed: true, decisions: decisions(), keyed: Vec::new() }),
         GatewayAnswer::LastEvent(None),
     ];
     check_frames("query-answers-14.hex", &answers.map(|answer| QueryAnswer::new(14, 1, answer)));

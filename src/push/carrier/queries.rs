@@ -68,9 +68,10 @@ impl CarriedStream {
     /// Asks the process. `None` without an answer, and for queries that only our gateways take.
     pub(super) async fn ask(&self, ask: GatewayAsk) -> Option<GatewayAnswer> {
         Some(match ask {
-            GatewayAsk::Missed(missed) => {
-                self.exchange::<IgnoredAny>(DELIVER, notice(&missed), 0).await.map(|_| GatewayAnswer::Noted)?
-            }
+            GatewayAsk::Missed(missed) => self
+                .exchange::<IgnoredAny>(&request(DELIVER, &notice(&missed), 0))
+                .await
+                .map(|_| GatewayAnswer::Noted)?,
             GatewayAsk::Counts(topics) => GatewayAnswer::Counts(self.counts(&topics).await?),
             GatewayAsk::Most { prefix, .. } if !self.owns(&prefix) => GatewayAnswer::Most(Vec::new()),
             GatewayAsk::Most { prefix, limit } => self.topics(scope::bare(&prefix), limit, None).await?,
@@ -116,10 +117,12 @@ impl CarriedStream {
         let (topic, limit) = (scope::bare(topic), PRESENCE_MEMBERS_MAX);
         let query =
             json!({ "query": "members", "topic": topic, "limit": limit, "known": known, "timeout_ms": timeout_ms });
-        let Members { members, more, count, version } = self.query(query, timeout_ms).await?;
+        let mut request = query_request(query, timeout_ms);
+        request.is_repeatable = true;
+        let Members { members, more, count, version } = self.exchange(&request).await?;
         let members = self.checked(members, None, if more { 0 } else { limit });
         let members = (known != Some(version)).then(|| members.into_iter().map(Into::into).collect());
-        Some(GatewayAnswer::Subscribers { version, count: count.into(), members })
+        Some(GatewayAnswer::Subscribers { version, count: count.into(), members, left: None, cursor: None })
     }
 
     /// Valid members after a serial, in order.
@@ -159,17 +162,28 @@ impl CarriedStream {
         Some(GatewayAnswer::Subscribed(results.into_iter().map(result).collect()))
     }
 
-    /// Sends a query without its absent fields. The process may take `wait_ms` before it answers.
-    async fn query<T: DeserializeOwned>(&self, mut body: Value, wait_ms: u32) -> Option<T> {
-        body.as_object_mut()?.retain(|_, value| !value.is_null());
-        self.exchange("query", body, wait_ms).await
+    async fn query<T: DeserializeOwned>(&self, body: Value, wait_ms: u32) -> Option<T> {
+        self.exchange(&query_request(body, wait_ms)).await
     }
 
-    async fn exchange<T: DeserializeOwned>(&self, kind: &'static str, body: Value, wait_ms: u32) -> Option<T> {
-        let within = ANSWER_WITHIN + Duration::from_millis(wait_ms.into());
-        let sent = self.send(&Request::new((kind, &body), None, within, OnStall::Refuse)).ok()?;
+    async fn exchange<T: DeserializeOwned>(&self, request: &Request) -> Option<T> {
+        let sent = self.send(request).ok()?;
         let read = serde_json::from_slice(&sent.result().await.ok()?);
         read.inspect_err(|error| tracing::debug!(%error, "the answer to a query on a session stream can't be read"))
             .ok()
     }
+}
+
+/// Frame of a query, without its absent fields.
+fn query_request(mut body: Value, wait_ms: u32) -> Request {
+    if let Some(fields) = body.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+    }
+    request("query", &body, wait_ms)
+}
+
+/// Frame for which the process may take `wait_ms` before it answers.
+fn request(kind: &'static str, body: &Value, wait_ms: u32) -> Request {
+    let within = ANSWER_WITHIN + Duration::from_millis(wait_ms.into());
+    Request::new((kind, body), None, within, OnStall::Refuse)
 }

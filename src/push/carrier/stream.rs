@@ -93,6 +93,8 @@ pub(super) struct Request {
     /// Further fields, and the closing brace.
     fields: Vec<u8>,
     pub(super) payload: Option<Vec<u8>>,
+    /// Whether the sender asks the next stream again, so that this one need not stay for it.
+    pub(super) is_repeatable: bool,
     within: Duration,
     on_stall: OnStall,
 }
@@ -117,7 +119,7 @@ impl Request {
         }
         add(",\"body\":", &|to| serde_json::to_writer(to, body));
         fields.push(b'}');
-        Self { kind, fields, payload: None, within, on_stall }
+        Self { kind, fields, payload: None, is_repeatable: false, within, on_stall }
     }
 
     fn bytes(&self) -> usize {
@@ -156,6 +158,7 @@ struct OpenFrame {
     result: oneshot::Sender<Result<Bytes, NoResult>>,
     deadline: Deadline,
     on_stall: OnStall,
+    is_repeatable: bool,
     bytes: usize,
 }
 
@@ -277,7 +280,8 @@ impl CarriedStream {
         }
         let ((sender, result), bytes) = (oneshot::channel(), request.bytes() + OPEN_OVERHEAD);
         let (deadline, on_stall) = (Deadline::after(request.within), request.on_stall);
-        state.open.insert(seq, OpenFrame { result: sender, deadline, on_stall, bytes });
+        let is_repeatable = request.is_repeatable;
+        state.open.insert(seq, OpenFrame { result: sender, deadline, on_stall, is_repeatable, bytes });
         state.open_bytes += bytes;
         Ok(SentFrame { seq, result })
     }
@@ -373,10 +377,11 @@ impl CarriedStream {
         is_stalled && !was_stalled
     }
 
-    /// Closes the stream unless a result is awaited. Returns whether it is closed.
+    /// Closes the stream unless a result is awaited that only this stream can give. Returns whether
+    /// it is closed.
     pub fn close_if_idle(&self) -> bool {
         let state = &mut *self.state.lock();
-        state.is_closed |= state.open.is_empty();
+        state.is_closed |= state.open.values().all(|open| open.is_repeatable);
         state.is_closed
     }
 

@@ -209,6 +209,13 @@ impl PushTail {
         self.fields.is_keyed
     }
 
+    /// Whether the frame asks its client for an acknowledgement.
+    #[doc(hidden)]
+    pub fn asks_for_ack(&self) -> bool {
+        // The quotes of names are escaped, so only the data could contain these texts, too.
+        self.text.split_once(",\"data").is_some_and(|(head, _)| head.contains(",\"ack\":true"))
+    }
+
     /// Whether the message is dropped for a client that is away or behind.
     #[doc(hidden)]
     #[inline]

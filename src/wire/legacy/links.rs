@@ -8,10 +8,11 @@ use smallvec::smallvec;
 use switchboard_directory::{AttachmentId, ConnectionId};
 use switchboard_runtime::net::framed::Frame;
 
+use super::client_events::with_senders;
 use super::forms::{self, Deliver, DeliverFrame, Delivered, Pick, Reached, Targets, Whereabouts};
 use crate::delivery::{
     Batch, BatchResults, BroadcastFilter, BroadcastTotals, Delivery, DeliveryBatch, DeliveryFailure, DeliveryResult,
-    DetachedRecipients, Message, Receipt, Recipients,
+    DetachedRecipients, Message, PusherOrigin, Receipt, Recipients,
 };
 use crate::peer::FRAME_BYTES_MAX;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
@@ -56,8 +57,12 @@ impl LinkRequest {
 
     /// Whether a gateway with this version can take these deliveries. An earlier one would drop the
     /// sender of a published message, so its clients would take it for the message of a service.
+    /// Client events of the Pusher protocol pass: such a gateway has always had them, and their
+    /// names mark them.
     pub fn fits(version: u8, deliveries: &[Delivery]) -> bool {
-        version >= TAGGED_FRAMES || deliveries.iter().all(|of| of.message.sender_connection.is_none())
+        let needs_sender =
+            |of: &Message| of.sender_connection.is_some() && of.pusher_origin != Some(PusherOrigin::Client);
+        version >= TAGGED_FRAMES || !deliveries.iter().any(|of| needs_sender(&of.message))
     }
 
     /// Whether the sender relies on the order of its frames.
@@ -111,7 +116,7 @@ fn deliver(id: u64, Delivery { message, to, resolved, .. }: &Delivery) -> Delive
 impl From<LinkRequest> for DeliveryBatch {
     fn from(request: LinkRequest) -> Self {
         let DeliverFrame { deliver: Deliver { id, message, targets, resolved }, trace } = match request {
-            LinkRequest::Tagged(batch) => return batch,
+            LinkRequest::Tagged(batch) => return with_senders(batch),
             LinkRequest::Positional(frame) => frame,
         };
         let to = match targets {
@@ -126,7 +131,8 @@ impl From<LinkRequest> for DeliveryBatch {
             })),
         };
         let message = Arc::new(Message::from(&*message));
-        Self { id, deliveries: smallvec![Delivery { message, to, resolved, granted: 0 }], trace, stream: None }
+        let deliveries = smallvec![Delivery { message, to, resolved, granted: 0 }];
+        with_senders(Self { id, deliveries, trace, stream: None })
     }
 }
 

@@ -7,6 +7,7 @@
 //! - `queries`: the same for queries
 //! - `requests`: requests to directory nodes, as the first Rust SDKs name them
 
+mod client_events;
 pub(crate) mod forms;
 mod ids;
 mod links;

@@ -87,13 +87,13 @@ impl GatewayAnswer {
             }
             Self::HandOver(
                 Missed { complete, tails, since, known_at, before },
-                ClientState { has_missed, decisions },
+                ClientState { has_missed, decisions, .. },
             ) => {
                 let missed = forms::Missed { complete, tails, since, known_at, before };
                 Self::ResumedWith(missed, forms::ClientState { has_missed, decisions })
             }
             Self::LastEvent(event) => Self::Cached(event.map(Into::into)),
-            Self::Subscribers { version, count, members } => Self::Presence {
+            Self::Subscribers { version, count, members, .. } => Self::Presence {
                 version,
                 count,
                 members: members.map(|all| all.into_iter().map(|of| of.member).collect()),
@@ -121,6 +121,8 @@ impl From<QueryAnswer> for GatewayAnswer {
                 version,
                 count,
                 members: members.map(|all| all.into_iter().map(Into::into).collect()),
+                left: None,
+                cursor: None,
             },
             answer => answer,
         }
@@ -135,7 +137,8 @@ fn offer(named: Vec<Arc<str>>, decisions: TopicDecisions) -> ResumeOffer {
 
 fn hand_over(missed: forms::Missed, forms::ClientState { has_missed, decisions }: forms::ClientState) -> GatewayAnswer {
     let forms::Missed { complete, tails, since, known_at, before } = missed;
-    GatewayAnswer::HandOver(Missed { complete, tails, since, known_at, before }, ClientState { has_missed, decisions })
+    let state = ClientState { has_missed, decisions, keyed: Vec::new() };
+    GatewayAnswer::HandOver(Missed { complete, tails, since, known_at, before }, state)
 }
 
 impl From<forms::CachedEvent> for CachedEvent {

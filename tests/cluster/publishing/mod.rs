@@ -1,6 +1,7 @@
 //! Messages that clients publish to each other, and presence data of live connections.
 
 mod presence;
+mod presence_load;
 mod receivers;
 
 use serde_json::{Value, json};

@@ -1,11 +1,13 @@
 //! Published messages beside other transports, protocols, apps and releases.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use switchboard_test_kit::{PusherApp, PusherSocket, RELEASES, SocketEvent, released_program};
 
 use super::{enter, message, mint, open, publish, start, start_gateway, token};
-use crate::harness::{Events, GoimClient, eventually, goim_frame, in_time};
+use crate::harness::{Cluster, Events, GoimClient, eventually, goim_frame, in_time};
 use crate::session_streams::process::Stream;
+
+const APP: PusherApp = PusherApp { id: "shop", key: "key", secret: "secret" };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn event_streams_and_own_servers_learn_the_sender_and_goim_gets_nothing() {
@@ -40,7 +42,6 @@ async fn event_streams_and_own_servers_learn_the_sender_and_goim_gets_nothing() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_message_stays_in_its_app_where_pusher_clients_get_a_client_event() {
-    const APP: PusherApp = PusherApp { id: "shop", key: "key", secret: "secret" };
     let cluster = start(&[]).await;
     assert_eq!(cluster.http.post(&cluster.node(1).api(), "/v1/apps", APP.definition()).await.status, 201);
     let address = cluster.gateway("gw-2").address("clients");
@@ -77,5 +78,86 @@ async fn a_released_gateway_gets_no_message_without_its_sender_and_shares_presen
         assert_eq!(socket.expect_push().await, "of a service");
         socket.send(json!({ "type": "subscribe", "topics": ["room:7"], "presence": true })).await;
         while !socket.frame("presence").await.to_string().contains(&other) {}
+    }
+}
+
+/// Pusher client in the channel `private-room`.
+async fn pusher_client(cluster: &Cluster, gateway: &str) -> PusherSocket {
+    let address = cluster.gateway(gateway).address("clients");
+    let mut client = eventually("the app is known", async || PusherSocket::connect(address, APP).await.ok()).await;
+    client.subscribe("private-room", None).await.unwrap();
+    client
+}
+
+async fn next_event(client: &mut PusherSocket) -> Value {
+    let SocketEvent::Frame(frame) = in_time("an event", client.event()).await else { panic!("closed") };
+    frame
+}
+
+/// Starts a cluster with an app that has client events. Returns it with the token of a subscriber.
+async fn with_client_events() -> (Cluster, String) {
+    let cluster = start(&[]).await;
+    let mut app = APP.definition();
+    app["client_events"] = json!(true);
+    assert_eq!(cluster.http.post(&cluster.node(1).api(), "/v1/apps", app).await.status, 201);
+    let flags = ["--topic=private-room", "--topic=presence-room", "--claims", r#"{"app":"shop"}"#];
+    let token = mint(&cluster, "alice", &flags).await;
+    (cluster, token)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_event_of_a_pusher_client_names_its_sender() {
+    let (cluster, token) = with_client_events().await;
+    let mut sender = pusher_client(&cluster, "gw-1").await;
+    let mut other = pusher_client(&cluster, "gw-2").await;
+    let mut alice = open(&cluster, "gw-2", &token).await;
+    let mut whisper = async |sender: &mut PusherSocket, channel: &str| {
+        sender.whisper(channel, "client-note", json!([1])).await;
+        let from = alice.frame("push").await["from"].take();
+        let path = format!("/v1/connections/{}?app=shop", from["connection"].as_str().expect("a sender"));
+        assert_eq!(cluster.http.get(&cluster.node(1).api(), &path).await.body["user"], from["user"]);
+        from["user"].as_str().unwrap().to_owned()
+    };
+    let unchanged = json!({ "event": "client-note", "channel": "private-room", "data": [1] });
+
+    assert!(whisper(&mut sender, "private-room").await.starts_with("pusher:"));
+    assert_eq!(next_event(&mut other).await, unchanged);
+    sender.sign_in("ann").await.unwrap();
+    assert_eq!(whisper(&mut sender, "private-room").await, "ann");
+    assert_eq!(next_event(&mut other).await, unchanged);
+
+    sender.subscribe("presence-room", Some("member-1")).await.unwrap();
+    other.subscribe("presence-room", Some("member-2")).await.unwrap();
+    assert_eq!(whisper(&mut sender, "presence-room").await, "member-1");
+    assert_eq!(next_event(&mut other).await["user_id"], "member-1");
+
+    let event = json!({ "name": "client-note", "channel": "private-room", "data": "1", "socket_id": "999999.1" });
+    let api = format!("http://{}", cluster.gateway("gw-1").address("clients"));
+    assert_eq!(cluster.http.post(&api, &APP.signed_path("events", &event), event).await.status, 200);
+    assert_eq!(alice.frame("push").await.get("from"), None, "a service has sent it");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_of_pusher_clients_cross_releases_with_their_sender() {
+    let (mut cluster, token) = with_client_events().await;
+    let mut new = pusher_client(&cluster, "gw-1").await;
+    let mut alice = open(&cluster, "gw-1", &token).await;
+
+    for (release, gateway, has_from) in [(RELEASES[3], "gw-3", true), (RELEASES[2], "gw-4", false)] {
+        let Some(released) = released_program(release) else { return };
+        cluster.program = released;
+        start_gateway(&mut cluster, gateway, &[]).await;
+        cluster.wait_ready().await;
+        let mut old = pusher_client(&cluster, gateway).await;
+
+        old.whisper("private-room", "client-note", json!([1])).await;
+        assert_eq!(alice.frame("push").await["from"]["user"], "pusher:", "{release}");
+        assert_eq!(next_event(&mut new).await.get("user_id"), None);
+
+        let mut at_old = open(&cluster, gateway, &token).await;
+        new.whisper("private-room", "client-note", json!([2])).await;
+        assert_eq!(next_event(&mut old).await["data"], json!([2]));
+        assert_eq!(at_old.frame("push").await["from"].is_object(), has_from, "{release}");
+        alice.frame("push").await;
     }
 }

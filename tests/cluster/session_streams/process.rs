@@ -149,6 +149,18 @@ impl Stream {
         self.send(Message::text(json!({ "type": "result", "re": frame["seq"], "body": body }).to_string())).await;
     }
 
+    /// Answers queries for members, from this one on, until a gateway waits for a change of this
+    /// version. Returns that query, which is acknowledged, so that the process does not stall.
+    pub async fn report_members(&mut self, mut query: Value, members: &[Value], version: u64) -> Value {
+        while query["body"]["known"] != version {
+            let body = json!({ "members": members, "more": false, "count": members.len(), "version": version });
+            self.answer(&query, body).await;
+            query = self.frame("query").await;
+        }
+        self.send(Message::text(json!({ "type": "ack", "seq": query["seq"] }).to_string())).await;
+        query
+    }
+
     /// Reads the next delivery, reports it as written, and returns its body.
     pub async fn take(&mut self) -> Value {
         let mut frame = self.frame("deliver").await;

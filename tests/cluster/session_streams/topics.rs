@@ -1,5 +1,6 @@
 //! Topics of a process: its answers to queries, lists of topics, and the names of apps.
 
+use axum::http::Method;
 use serde_json::{Value, json};
 
 use super::LONG_MS;
@@ -29,6 +30,71 @@ async fn a_native_client_sees_the_members_of_a_process_come_and_go() {
     assert_eq!((&shown["user"], &shown["meta"]), (&json!("ann"), &json!({ "mood": "fine" })));
     stream.answer(&query, json!({ "members": [], "more": false, "count": 0, "version": 0 })).await;
     presence_with(&mut viewer, &["leaves"], id).await;
+}
+
+/// Lets a new viewer watch the room of a process whose one member is ann. Returns the viewer when
+/// its gateway waits for a change.
+async fn watch(cluster: &Cluster, gateway: &str, stream: &mut Stream) -> Socket {
+    let mut viewer = cluster.connect(gateway, "bob").await;
+    viewer.send(json!({ "type": "subscribe", "topics": ["room"], "presence": true })).await;
+    report_ann(stream).await;
+    viewer
+}
+
+async fn report_ann(stream: &mut Stream) {
+    let query = stream.frame("query").await;
+    stream.report_members(query, &[json!({ "serial": 1, "user": "ann", "meta": { "mood": "fine" } })], 7).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metadata_of_a_service_reaches_the_presence_of_a_client_of_a_process() {
+    let mut cluster = Cluster::start(1, 1).await;
+    cluster.start_gateway_with("gw-2", &["--replica", "lru:1"]).await;
+    cluster.wait_ready().await;
+    let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
+    let ann = stream.register(&["ann"], &["room"]).await;
+    let id = ann[0].as_str().unwrap();
+    let set_meta = async |meta: &Value| {
+        let path = format!("/v1/connections/{id}/meta");
+        let answer = cluster.http.send(Method::PUT, &cluster.node(1).api(), &path, &[], Some(meta)).await;
+        assert_eq!(answer.unwrap().status, 200);
+    };
+
+    let early = json!({ "mood": "early" });
+    set_meta(&early).await;
+    let mut viewers = Vec::new();
+    for gateway in ["gw-1", "gw-2"] {
+        let mut viewer = watch(&cluster, gateway, &mut stream).await;
+        while presence_with(&mut viewer, &["state", "joins"], id).await["meta"] != early {}
+        viewers.push(viewer);
+    }
+
+    // Another user takes the one place of the partial replica.
+    cluster.user(&cluster.gateway("gw-2").api(), "bob").await;
+    let late = json!({ "mood": "late" });
+    for (meta, shown) in [(&late, &late), (&json!({ "mood": "x".repeat(600) }), &Value::Null)] {
+        set_meta(meta).await;
+        for viewer in &mut viewers {
+            assert_eq!(&presence_with(viewer, &["joins"], id).await["meta"], shown);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_viewer_does_not_delay_the_end_of_a_carrier() {
+    let mut cluster = Cluster::start(1, 1).await;
+    cluster.start_gateway_with("gw-2", &["--drain", "5m"]).await;
+    cluster.wait_ready().await;
+    let mut old = Stream::start(&cluster, "gw-2", "chat").await;
+    old.register(&["ann"], &["room"]).await;
+    let _viewer = watch(&cluster, "gw-1", &mut old).await;
+
+    cluster.gateway("gw-2").terminate();
+    old.frame("move").await;
+    let mut next = old.moved(&cluster, "gw-1", ("chat", 2)).await;
+    old.closed().await;
+    assert_eq!(cluster.gateways.remove("gw-2").unwrap().ended().await, 0);
+    report_ann(&mut next).await;
 }
 
 /// Reads presence frames until one of these fields has a connection, and returns that member.
@@ -64,10 +130,12 @@ async fn each_subscriber_of_a_list_of_topics_gets_one_copy_at_every_kind_of_gate
             assert_eq!((&request.json()["topic"], &request.json()["except_topics"]), (&json!(topic), &except));
             request.answer(r#"{"delivered":10}"#);
         }
-        assert_eq!(push.body().await["delivered"], 24);
+        let response = push.body().await;
+        assert_eq!(response["delivered"], 24);
         for (client, first) in &mut clients {
             let frame = client.frame("push").await;
             assert_eq!((&frame["topic"], &frame["data"]), (&json!(first), &json!(n)));
+            assert_eq!(frame["id"], response["id"]);
         }
     }
     let many: Vec<_> = (0..257).map(|n| n.to_string()).collect();
@@ -112,7 +180,7 @@ async fn the_process_of_an_app_has_only_its_names_and_ends_with_its_key() {
     let names: Vec<_> = gateways.as_array().unwrap().iter().map(|gateway| gateway["id"].as_str().unwrap()).collect();
     assert_eq!(names, ["gw-1", "shop:chat"]);
 
-    let revoked = cluster.http.send(axum::http::Method::DELETE, &api, "/v1/keys/server?app=shop", &[], None).await;
+    let revoked = cluster.http.send(Method::DELETE, &api, "/v1/keys/server?app=shop", &[], None).await;
     assert!(revoked.unwrap().status < 300);
     assert_eq!(of_shop.closed().await, Some(4401));
     let is_offline = async || (shop.get(&api, "/v1/users/ann").await.body["online"] == false).then_some(());

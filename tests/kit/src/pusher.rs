@@ -134,8 +134,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
         self.data_of_next("pusher:signin_success").await.map(drop)
     }
 
-    /// Subscribes to a public channel, or as `member` to a presence channel. Returns the data of
-    /// the confirmation.
+    /// Subscribes to a public or private channel, or as `member` to a presence channel. Returns the
+    /// data of the confirmation.
     ///
     /// # Errors
     /// The event that came instead of the confirmation.
@@ -146,6 +146,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
             let signature = self.app.sign(&format!("{}:{channel}:{member}", self.id));
             data["auth"] = json!(format!("{}:{signature}", self.app.key));
             data["channel_data"] = json!(member);
+        } else if channel.starts_with("private-") {
+            data["auth"] = json!(format!("{}:{}", self.app.key, self.app.sign(&format!("{}:{channel}", self.id))));
         }
         self.send("pusher:subscribe", data).await;
         self.data_of_next("pusher_internal:subscription_succeeded").await

@@ -274,6 +274,7 @@ impl PushBody<'_> {
             sender: None,
             sender_connection: None,
             is_volatile: false,
+            pusher_origin: None,
         };
         let key_memory_s = limits.key_memory.as_secs().try_into().unwrap_or(u32::MAX);
         Ok(PushRequest {

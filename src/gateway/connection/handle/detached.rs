@@ -3,13 +3,16 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use switchboard_directory::scope;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::close;
-use switchboard_wire::recovery::{ClientState, Missed};
+use switchboard_wire::recovery::{ClientState, KeyedMessage, Missed};
+use tokio::time::Instant;
 
 use super::{ConnectionContext, Handle, Outbox};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::outbox::{BufferLimits, DroppedMessage, ResumePosition};
+use crate::recovery::idempotency::KeyedMessages;
 
 /// Limits of a connected client's sent messages while replay buffers are scarce. They cover the
 /// messages on their way in a drain.
@@ -123,8 +126,11 @@ impl Handle {
         self.close(if self.is_drained() { CloseReason::overtaken() } else { CloseReason::resumed() });
         let now_ms = self.context.now_ms();
         let (missed, state, dropped) = self.change(|outbox| {
-            let (state, mut missed) = (outbox.client_state(now_ms), outbox.hand_over(seq, now_ms));
+            let mut state = outbox.client_state(now_ms);
+            let mut missed = outbox.hand_over(seq, now_ms);
             let dropped = outbox.count_attempt(seq, &mut missed);
+            // Under the lock of the outbox no message is between its entry and its refusal.
+            state.keyed = self.with_keyed(|keyed, now| keyed.hand_over(self.serial(), now));
             (missed, state, dropped)
         });
         self.note_dropped(dropped);
@@ -195,9 +201,23 @@ impl Handle {
     }
 
     /// Ends a resume: the client continues at this position, and gets the missed messages next.
-    pub(crate) fn resume(&self, start: ResumePosition, missed: Missed) {
+    /// `earlier` has the keyed messages of its old connection.
+    pub(crate) fn resume(&self, start: ResumePosition, missed: Missed, earlier: Vec<KeyedMessage>) {
         missed.tails.iter().for_each(|tail| self.context.charge(tail));
-        self.change(|outbox| outbox.resume(start, missed));
+        self.change(|outbox| {
+            let limits = &self.context.key_limits;
+            let inheritance =
+                self.with_keyed(|keyed, now| keyed.inherit(self.serial(), (earlier, &missed), now, limits));
+            outbox.resume(start, missed);
+            outbox.inherit(inheritance);
+        });
         self.wake();
+    }
+
+    /// Calls `change` with the keyed messages of the client's app, and the time.
+    fn with_keyed<T>(&self, change: impl FnOnce(&mut KeyedMessages, Instant) -> T) -> T {
+        let now = Instant::now();
+        let mut of_apps = self.context.keyed.lock();
+        change(of_apps.of(scope::app_of(&self.client.user), now, &self.context.key_limits), now)
     }
 }

@@ -126,7 +126,7 @@ impl Outbox {
         } else {
             // Each burst takes these frames, so the open calls bound their number.
             let frame = format!(r#"{{"type":"cancel","id":{},"reason":"{reason}"}}"#, json!(id));
-            self.reply(Reply::Notice(Notice::Frame(frame.into())));
+            self.add_reply(Reply::Notice(Notice::Frame(frame.into())));
             call.end(Interruption::Timeout);
         }
     }

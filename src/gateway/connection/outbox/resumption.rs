@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use switchboard_directory::Revision;
+use switchboard_push::key::id_digest;
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::{Ack, TargetStatus};
@@ -13,6 +14,7 @@ use switchboard_wire::recovery::{ClientState, Missed};
 use super::{BufferLimits, Outbox, Push, QueueSize, settle};
 use crate::connection::close_reason::CloseReason;
 use crate::delivery_results::Ticket;
+use crate::recovery::idempotency::Inheritance;
 use crate::recovery::replay_buffer::ReplayBuffer;
 
 /// Replayed messages that are remembered per client, until all copies on their way have arrived.
@@ -256,7 +258,7 @@ impl Outbox {
     /// State that follows the client to its next connection.
     pub(crate) fn client_state(&self, now_ms: u64) -> ClientState {
         let has_missed = self.replay.buffer().is_some_and(|buffer| buffer.has_miss(now_ms));
-        ClientState { has_missed, decisions: self.decisions.all() }
+        ClientState { has_missed, decisions: self.decisions.all(), keyed: Vec::new() }
     }
 
     /// Whether the client has resumed here from another gateway, or is about to.
@@ -342,6 +344,30 @@ impl Outbox {
                 self.queued.remove(&push);
                 settle(push.ticket, TargetStatus::Queued);
             }
+        }
+    }
+
+    /// Applies the keyed messages of the old connection to the queue after a resume.
+    pub(crate) fn inherit(&mut self, Inheritance { mut replayed, repeated }: Inheritance) {
+        for mut push in std::mem::take(&mut self.pushes) {
+            let id = push.tail.is_keyed().then(|| id_digest(push.tail.id()));
+            if let Some(first) = id.and_then(|id| repeated.get(&id)) {
+                self.queued.remove(&push);
+                if let Some((ticket, ack)) = push.ticket {
+                    first.follow(ticket, ack);
+                }
+                continue;
+            }
+
+            if let Some(progress) = id.and_then(|id| replayed.remove(&id)) {
+                if push.tail.is_notice() {
+                    progress.settle(TargetStatus::Refused);
+                } else if push.ticket.is_none() {
+                    let ack = if push.tail.asks_for_ack() { Ack::Client } else { Ack::Written };
+                    push.ticket = Some((Ticket::without_sender(progress), ack));
+                }
+            }
+            self.pushes.push_back(push);
         }
     }
 

@@ -21,7 +21,7 @@ use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::{ClientKind, Handle};
 use crate::connection::heartbeat::Liveness;
 use crate::connection::outbox::{Burst, ConnectionGrant, GrantNotice, OutgoingPush};
-use crate::connection::reply::{Notice, Reply, UserChanges, answer_frame};
+use crate::connection::reply::{Notice, Reply, SubscriptionError, UserChanges, answer_frame};
 use crate::driver::closing::{ProtocolViolation, text_of};
 use crate::driver::{self, Arrival, Connection, DisconnectCause, Newcomer, Protocol, Step};
 use crate::peers::context::PeerContext;
@@ -310,12 +310,15 @@ async fn resume_here(
         Ok(_) => peers.common.metrics.resumed(),
         Err(failure) => peers.common.metrics.resume_failed(failure.word()),
     }
-    handle.resume(start.unwrap_or_default(), missed);
+    handle.resume(start.unwrap_or_default(), missed, state.keyed);
     // Presence shows the client from now on.
     peers.table.subscriptions().renamed(to.serial);
     let lacks_pushes = service_topics::catch_up(peers, handle, &known, state.decisions).await;
-    for topic in seen.iter().filter(|topic| peers.presence.has_room(topic)) {
-        peers.presence.show(topic, handle.serial());
+    for topic in &seen {
+        match peers.presence.place_of(topic) {
+            Some(place) => peers.presence.show(place, handle.serial()),
+            None => handle.reply(Reply::Refusal(None, SubscriptionError::too_much_presence())),
+        }
     }
     Continuity { resumed, missed: state.has_missed || lacks_pushes }
 }
@@ -375,6 +378,7 @@ fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events
             return frames.text(&json_frames::topic_changes(&changes));
         }
         Reply::Notice(Notice::Frame(text)) => return frames.text(&text),
+        Reply::Notice(Notice::Presence(state)) => return frames.text(state.text()),
         Reply::Notice(Notice::Users(users)) => {
             let UserChanges { online, offline, revision } = Arc::unwrap_or_clone(users);
             Some(ServerFrame::Users { online, offline, revision })

@@ -20,6 +20,7 @@ use crate::admission::authenticator::Authenticator;
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Reply, SubscriptionError, TopicChanges, answer_frame};
 use crate::peers::context::PeerContext;
+use crate::presence::places::TopicPlace;
 use crate::presence::topics::Presence;
 use crate::recovery::resume::ResumableClient;
 use crate::session::requests::submit;
@@ -53,21 +54,22 @@ pub(crate) async fn take(native: &Native, handle: &Arc<Handle>, request: Subscri
         context.table.subscriptions().unsubscribe(handle.serial(), &topics);
         handle.decide(&topics, None);
         handle.close_streams(&topics);
+        handle.end_presence(&topics);
         return answer_frame(id, Ok(context.replica.revision()));
     }
     let beyond: Vec<_> = topics.iter().filter(|topic| !handle.may_subscribe(topic)).cloned().collect();
     if let Err(refusal) = authorize(&native.authenticator, handle, &beyond, token.as_deref(), id.as_deref()).await {
         return refusal;
     }
-    if presence && !topics.iter().all(|topic| context.presence.has_room(topic)) {
-        let why = "this gateway has reached its limit of topics with presence; subscribe without presence";
-        return answer_frame(id, Err(SubscriptionError::for_now("limit", why)));
-    }
+    let shown = if presence { &topics[..] } else { &[] };
+    let Some(places) = shown.iter().map(|topic| context.presence.place_of(topic)).collect::<Option<Vec<_>>>() else {
+        return answer_frame(id, Err(SubscriptionError::too_much_presence()));
+    };
     let openings = recovery::openings(&context.streams, handle, &recovery, &topics).await;
     let mut subscribe =
         match UnconfirmedSubscription::enter(&context.table, Arc::clone(handle), topics, Requester::Client(id.clone()))
         {
-            Ok(subscribe) if presence => subscribe.then(show(&context.presence)),
+            Ok(subscribe) if presence => subscribe.then(show(&context.presence, places)),
             Ok(subscribe) => subscribe,
             Err(why) => return answer_frame(id, Err(why)),
         };
@@ -122,10 +124,14 @@ pub(super) fn standing_decisions(context: &PeerContext, handle: &Handle) -> [Top
     [TopicChanges { begins: true, topics: subscribed }, TopicChanges { begins: false, topics: unsubscribed }]
 }
 
-/// Shows the other subscribers of these topics to a client.
-fn show(presence: &Arc<Presence>) -> impl FnOnce(&Handle, &[Arc<str>]) + Send + 'static {
+/// Shows a client the other subscribers of the topics with these places.
+fn show(presence: &Arc<Presence>, places: Vec<Arc<TopicPlace>>) -> impl FnOnce(&Handle, &[Arc<str>]) + Send + 'static {
     let presence = Arc::clone(presence);
-    move |handle, topics| topics.iter().for_each(|topic| presence.show(topic, handle.serial()))
+    move |handle, _| {
+        for place in places {
+            presence.show(place, handle.serial());
+        }
+    }
 }
 
 /// Returns the topics of a connect request. If one of them is invalid or forbidden, or there are

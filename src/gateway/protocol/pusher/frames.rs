@@ -4,9 +4,9 @@
 use serde::Serialize;
 use serde_json::{Value, json};
 use switchboard_api::pusher::events::text_of;
-use switchboard_api::pusher::names::{USER_CHANNEL, is_reserved};
+use switchboard_api::pusher::names::{ChannelKind, USER_CHANNEL, is_reserved};
 use switchboard_directory::scope::Membership;
-use switchboard_wire::delivery::Message;
+use switchboard_wire::delivery::{Message, PusherOrigin};
 use switchboard_wire::peer::Payload;
 
 use crate::connection::publication::topic_of;
@@ -114,5 +114,11 @@ pub(super) fn event(message: &Message, user: Option<&str>) -> Option<Vec<u8>> {
     let data = if matches!(message.data, Payload::Json(_)) { text_of(&text) } else { (&*text).into() };
     let of_user = user.map(|user| format!("{USER_CHANNEL}{user}"));
     let channel = topic_of(message).or(of_user.as_deref());
-    serde_json::to_vec(&Envelope { event, channel, data, user_id: message.sender.as_deref() }).ok()
+    serde_json::to_vec(&Envelope { event, channel, data, user_id: user_id(message) }).ok()
+}
+
+/// Sender that Pusher clients see. Among themselves they see only members of presence channels.
+fn user_id(message: &Message) -> Option<&str> {
+    let is_of_member = || topic_of(message).is_some_and(|name| ChannelKind::of(name) == Ok(ChannelKind::Presence));
+    message.sender.as_deref().filter(|_| message.pusher_origin != Some(PusherOrigin::Client) || is_of_member())
 }

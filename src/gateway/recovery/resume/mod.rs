@@ -12,7 +12,7 @@
 //! only for that one. Message ids reveal pushes that both gateways took. For a broadcast, the
 //! revision that its sender knew decides: if that is older than the revision that shows the client
 //! at its new gateway, the broadcast belongs to the old gateway, however late it reaches the new
-//! one.
+//! one. The idempotency keys of the old connection come with the missed messages.
 //!
 //! *Without a gap.* A broadcast that reaches the old gateway too late would be missing. So the old
 //! gateway answers a moment later than it could, and reports even later ones to the new gateway,

@@ -77,7 +77,7 @@ impl Bench {
     async fn come_from_elsewhere(&self, query: &str) -> ConnectedClient {
         let (known, _) = self.come(query).await;
         let start = ResumePosition { seq: 0, since: 1, known_at: 100 };
-        self.driver.table().get(known.serial).unwrap().resume(start, Missed::default());
+        self.driver.table().get(known.serial).unwrap().resume(start, Missed::default(), Vec::new());
         known
     }
 

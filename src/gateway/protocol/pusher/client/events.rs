@@ -7,9 +7,10 @@ use switchboard_api::app_metrics;
 use switchboard_api::pusher::events::{ChannelEvent, payload};
 use switchboard_api::pusher::names::ChannelKind;
 use switchboard_directory::AppEvent;
-use switchboard_directory::scope::Membership;
+use switchboard_directory::scope::{self, Membership};
+use switchboard_wire::delivery::PusherOrigin;
 
-use super::{Client, connection_id};
+use super::{Client, Connection, connection_id};
 use crate::connection::handle::Handle;
 use crate::protocol::client_events::ClientEvents;
 use crate::protocol::pusher::frames::EVENT_REFUSED;
@@ -17,7 +18,12 @@ use crate::protocol::pusher::requests::ClientEvent;
 
 impl Client<'_> {
     /// Sends an event on its way. The error has the code and the message for the client.
-    pub(super) fn forward(&mut self, handle: &Arc<Handle>, event: &ClientEvent) -> Result<(), (Option<u16>, String)> {
+    pub(super) fn forward(
+        &mut self,
+        connection: &Connection<'_>,
+        event: &ClientEvent,
+    ) -> Result<(), (Option<u16>, String)> {
+        let handle = &connection.handle;
         let (ClientEvent { name, channel, data }, pusher) = (event, self.pusher);
         let Some(membership) = self.channels.get(channel).map(|channel| channel.membership.clone()) else {
             return Err((
@@ -28,7 +34,14 @@ impl Client<'_> {
         self.check(event).map_err(|why| (Some(EVENT_REFUSED), why))?;
         let sender = membership.as_deref().and_then(Membership::of).map(|member| member.user);
         let except = Some(connection_id(handle));
-        let push = ChannelEvent { channel, name, data: &payload(data), except, sender }.request(&self.app.id);
+        let mut push = ChannelEvent { channel, name, data: &payload(data), except, sender }.request(&self.app.id);
+
+        let listed = listed_as(connection.listed(), sender.or(self.user.as_ref().map(|user| &*user.id)));
+        let message = Arc::make_mut(&mut push.message);
+        message.pusher_origin = Some(PusherOrigin::Client);
+        message.sender = Some(scope::bare(&listed.client.user).into());
+        message.sender_connection = Some(connection_id(listed));
+
         let events = self.events.get_or_insert_with(|| ClientEvents::new(&pusher.backend, handle));
         // The protocol has no answer to a client event.
         if !events.add(&pusher.driver.tasks, push, Box::new(|_, _| {})) {
@@ -64,4 +77,10 @@ impl Client<'_> {
         }
         Ok(())
     }
+}
+
+/// Registration of a client under this user, or else its first one.
+fn listed_as<'a>(listed: &'a [Arc<Handle>], user: Option<&str>) -> &'a Handle {
+    let named = listed.iter().find(|handle| Some(scope::bare(&handle.client.user)) == user);
+    named.or(listed.first()).expect("the directory lists every client under some name")
 }

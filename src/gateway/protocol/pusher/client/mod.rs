@@ -164,7 +164,7 @@ impl Protocol<Socket> for Client<'_> {
                 Ok(Request::Subscribe(request)) => self.subscribe(connection, &request).await,
                 Ok(Request::Unsubscribe(channel)) => self.unsubscribe(connection, &channel).await,
                 Ok(Request::SignIn(request)) => self.sign_in(connection, &request).await,
-                Ok(Request::Event(event)) => match self.forward(&connection.handle, &event) {
+                Ok(Request::Event(event)) => match self.forward(connection, &event) {
                     Ok(()) => Ok(()),
                     Err((code, why)) => send(connection, &frames::error(code, &why)).await,
                 },

@@ -56,7 +56,9 @@ impl Client<'_> {
                     notice.frames.iter().for_each(|frame| out.text(frame));
                 });
             }
-            Reply::Notice(Notice::Frame(_) | Notice::Topics(_)) | Reply::Subscribed(..) | Reply::Refusal(..) => {}
+            Reply::Notice(Notice::Frame(_) | Notice::Presence(_) | Notice::Topics(_))
+            | Reply::Subscribed(..)
+            | Reply::Refusal(..) => {}
         }
     }
 
