@@ -4,8 +4,9 @@ use std::process::Stdio;
 
 use futures_util::future::join_all;
 use serde_json::json;
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
 use tokio::process::Command;
-use tokio::task::JoinSet;
 
 use crate::harness::{Cluster, PROGRAM, Socket, eventually, in_time};
 use crate::session_streams::process::Stream;
@@ -39,6 +40,17 @@ async fn start() -> Cluster {
     cluster
 }
 
+/// Begins a call that waits for as long as its connection is open.
+async fn begin_call(address: &str) -> TcpStream {
+    let body = json!({ "event": "e", "wait_ms": 300_000 }).to_string();
+    let headers = format!("Host: {address}\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+    let request = format!("POST /v1/users/nobody/call HTTP/1.1\r\n{headers}\r\n\r\n{body}");
+
+    let mut connection = TcpStream::connect(address).await.unwrap();
+    connection.write_all(request.as_bytes()).await.unwrap();
+    connection
+}
+
 /// Connects a client, unless the gateway tells it that it is full.
 async fn connect(cluster: &Cluster, number: usize) -> Option<Socket> {
     let mut socket = Socket::open(cluster.gateway("gw-1"), &format!("/ws?user=user-{number}")).await;
@@ -68,14 +80,7 @@ async fn the_api_and_clients_each_get_the_files_that_the_other_leaves() {
     assert!(cluster.gateway("gw-1").log().contains("320 API connections, not 10000 (--api-connections-max)"));
     assert!(cluster.node(1).log().contains("192 watches and session streams, not 1000 (--watches-max)"));
 
-    let mut calls = JoinSet::new();
-    for _ in 0..80 {
-        let http = cluster.http.clone();
-        let api = api.clone();
-        calls.spawn(async move {
-            http.try_post(&api, "/v1/users/nobody/call", &json!({ "event": "e", "wait_ms": 300_000 })).await
-        });
-    }
+    let calls = join_all((0..80).map(|_| begin_call(cluster.gateway("gw-1").address("api")))).await;
     let are_open = async || cluster.metric(&api, "switchboard_calls_open").await == 80.0;
     eventually("all calls are open", async || are_open().await.then_some(())).await;
 

@@ -180,7 +180,6 @@ async fn many_open_calls_get_their_own_answers_and_hold_up_no_push() {
     let cluster = start().await;
     for mut driver in drivers {
         let user = driver.name;
-        // With few open files, a gateway keeps most of them for clients, and takes fewer calls.
         driver.use_apis(&[cluster.node(1).api()]).await;
         let mut socket = agent(&cluster, user, "web").await;
         // The second round finds the idle connections of the first one.

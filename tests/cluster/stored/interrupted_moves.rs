@@ -8,7 +8,7 @@ use switchboard_test_kit::released_program;
 use tokio::task::JoinSet;
 
 use super::maintenance::{open_store, push, run, store_node, three_nodes};
-use crate::harness::{Cluster, CommandOutput, PROGRAM, eventually, in_time, verb};
+use crate::harness::{Cluster, CommandOutput, PROGRAM, eventually, in_time, patience, verb};
 use crate::released::rolling::replace;
 
 /// Time after which a leader has given up a store that was dead from the start, with an election.
@@ -94,7 +94,8 @@ async fn commands_fail_if_the_store_dies_during_its_move_and_stays_away() {
     cluster.nodes.get_mut(&node).unwrap().kill();
     cluster.node(4).thaw();
 
-    let done = in_time("the end of the command", command.join_next()).await.unwrap().unwrap();
+    // The leader waits 20 s for the store.
+    let done = tokio::time::timeout(2 * patience(), command.join_next()).await.unwrap().unwrap().unwrap();
     assert_ne!(done.code, 0, "{done:?}");
     cluster.nodes.get_mut(&node).unwrap().restart().await;
     cluster.wait_ready().await;
