@@ -1,5 +1,6 @@
-//! Link on which everything from the server arrives late, and which can hold up requests.
+//! Link on which everything from the server arrives late, and which can cut a process off.
 
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -8,10 +9,14 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+/// Bytes of a connection within which a process names itself.
+const START_BYTES: usize = 64;
+
 /// Listener that passes connections on. Dropping it ends them.
 pub struct LaggingLink {
     pub address: String,
-    is_holding: watch::Sender<bool>,
+    /// Text in the first bytes of the connections that are cut off.
+    cut_off: watch::Sender<Option<&'static str>>,
     _tasks: JoinSet<()>,
 }
 
@@ -19,23 +24,38 @@ impl LaggingLink {
     pub async fn to(server: String, lag: Duration) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, mut tasks) = (listener.local_addr().unwrap().to_string(), JoinSet::new());
-        let (is_holding, holding) = watch::channel(false);
+        let cut_off = watch::Sender::new(None);
+        let holding = cut_off.subscribe();
         tasks.spawn(async move {
             let mut links = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                links.spawn(pass_on(client, TcpStream::connect(&server).await.unwrap(), lag, holding.clone()));
+                if let Ok(server) = TcpStream::connect(&server).await {
+                    links.spawn(pass_on(client, server, lag, holding.clone()));
+                }
             }
         });
-        Self { address, is_holding, _tasks: tasks }
+        Self { address, cut_off, _tasks: tasks }
     }
 
-    /// Keeps the bytes of clients, as TCP does during a partition, or lets them go on.
-    pub fn hold_requests(&self, is_holding: bool) {
-        self.is_holding.send_replace(is_holding);
+    /// Keeps the bytes of the connections that name this process at their start, as TCP does during
+    /// a partition. The empty name stands for all connections.
+    pub fn cut_off(&self, name: &'static str) {
+        self.cut_off.send_replace(Some(name));
+    }
+
+    /// Lets all bytes go on.
+    pub fn heal(&self) {
+        self.cut_off.send_replace(None);
     }
 }
 
-async fn pass_on(mut client: TcpStream, mut server: TcpStream, lag: Duration, mut holding: watch::Receiver<bool>) {
+async fn pass_on(mut client: TcpStream, mut server: TcpStream, lag: Duration, holding: watch::Receiver<Option<&str>>) {
+    let start = Mutex::new(String::new());
+    let is_released = async || {
+        let is_free = |name: &Option<&str>| name.is_none_or(|name| !start.lock().unwrap().contains(name));
+        holding.clone().wait_for(is_free).await.is_ok()
+    };
+
     [&client, &server].into_iter().for_each(|stream| stream.set_nodelay(true).unwrap());
     let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
     let (on_the_way, mut arrivals) = mpsc::unbounded_channel();
@@ -48,7 +68,7 @@ async fn pass_on(mut client: TcpStream, mut server: TcpStream, lag: Duration, mu
     let send = async {
         while let Some((due, piece)) = arrivals.recv().await {
             sleep_until(due).await;
-            if to_client.write_all(&piece).await.is_err() {
+            if !is_released().await || to_client.write_all(&piece).await.is_err() {
                 return;
             }
         }
@@ -56,8 +76,10 @@ async fn pass_on(mut client: TcpStream, mut server: TcpStream, lag: Duration, mu
     let request = async {
         let mut piece = vec![0; 16 << 10];
         while let Ok(read @ 1..) = from_client.read(&mut piece).await {
-            let is_released = holding.wait_for(|is_holding| !is_holding).await.is_ok();
-            if !is_released || to_server.write_all(&piece[..read]).await.is_err() {
+            if start.lock().unwrap().len() < START_BYTES {
+                start.lock().unwrap().push_str(&String::from_utf8_lossy(&piece[..read]));
+            }
+            if !is_released().await || to_server.write_all(&piece[..read]).await.is_err() {
                 return;
             }
         }

@@ -140,6 +140,16 @@ impl Cluster {
         self.launch_node(id, self.arguments_of(id, founders), flags).await;
     }
 
+    /// Starts the only node behind a link. The node gives the address of that link as its own, so
+    /// gateways with it as their `--directory` learn of no other way.
+    pub async fn start_node_behind_link(&mut self) -> LaggingLink {
+        let link = LaggingLink::to(self.peer(1), Duration::ZERO).await;
+        let founders = [(1, link.address.clone())];
+        let arguments = arguments::directory_node(1, &self.network.ip(1), &self.data_dir(1), &founders);
+        self.launch_node(1, arguments, &[]).await;
+        link
+    }
+
     /// Starts a node without an id, with these `--nodes`. The test refers to it as `place`.
     pub async fn start_listed_node(&mut self, place: u64, nodes: &[String], flags: &[&str]) {
         let arguments = arguments::listed_node(&self.network.ip(place), &self.data_dir(place), nodes);

@@ -19,19 +19,19 @@ async fn until_late() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_abandoned_socket_at_a_gateway_that_was_cut_off_leaves_the_newer_one_alone() {
-    let mut cluster = Cluster::start(1, 0).await;
-    let link = LaggingLink::to(cluster.peer(1), Duration::ZERO).await;
+    let mut cluster = Cluster::found(1);
+    let link = cluster.start_node_behind_link().await;
     cluster.start_gateway_with("gw-1", &["--directory", &link.address, "--policy=newest_wins", "--lease=60s"]).await;
     cluster.start_gateway_with("gw-2", &["--policy=newest_wins"]).await;
     cluster.wait_ready().await;
     cluster.connect("gw-1", "witness").await;
 
-    link.hold_requests(true);
+    link.cut_off("gw-1");
     let mut abandoned = Socket::open(cluster.gateway("gw-1"), "/ws?user=charger").await;
     let mut lonely = Socket::open(cluster.gateway("gw-1"), "/ws?user=meter").await;
     let mut newer = cluster.connect("gw-2", "charger").await;
     until_late().await;
-    link.hold_requests(false);
+    link.heal();
 
     let goodbye = abandoned.expect_close(4100).await;
     assert_eq!(goodbye["reconnect"], true, "{goodbye}");
@@ -55,11 +55,11 @@ async fn a_claim_of_a_worker_that_was_cut_off_leaves_the_newer_owner_alone() {
     let other = start(&api, "worker-2").await.unwrap();
     let claim = Claim::new("cart").newest_wins();
 
-    link.hold_requests(true);
+    link.cut_off("");
     let (late, newer) = tokio::join!(biased; cut_off.claim(claim.clone()), async {
         let newer = other.claim(claim.clone()).await.unwrap();
         until_late().await;
-        link.hold_requests(false);
+        link.heal();
         newer
     });
 
