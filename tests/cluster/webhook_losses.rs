@@ -202,3 +202,30 @@ async fn events_of_an_app_arrive_during_a_rolling_upgrade() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn client_events_of_a_removed_app_do_not_go_out_as_those_of_the_next_one() {
+    let cluster = Cluster::start(1, 1).await;
+    let receiver = Receiver::start().await;
+    let gateway = cluster.gateway("gw-1");
+    let whisper_in_new_app = async |number: u64| {
+        cluster.create_app_for(&receiver, "client_event").await;
+        cluster.user(&gateway.api(), "nobody").await;
+        let mut socket = cluster.member(&receiver, "presence-a", number).await;
+        socket.whisper("presence-a", "client-e", json!(1)).await;
+        socket.send("pusher:ping", json!({})).await;
+        socket.event().await;
+    };
+
+    receiver.is_down.store(true, Ordering::Relaxed);
+    whisper_in_new_app(1).await;
+    let removed = cluster.http.send("DELETE".parse().unwrap(), &gateway.api(), "/v1/apps/1", &[], None).await;
+    assert_eq!(removed.unwrap().status, 204);
+    whisper_in_new_app(2).await;
+    receiver.is_down.store(false, Ordering::Relaxed);
+
+    let is_dropped = async || gateway.log().contains("events for a webhook of an app are dropped").then_some(());
+    eventually("the former event is dropped", is_dropped).await;
+    receiver.judge(1).await;
+    assert_eq!(receiver.ledger.lock().unwrap().missing(), 1);
+}

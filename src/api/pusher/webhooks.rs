@@ -9,7 +9,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use switchboard_directory::{AppEvent, AppWebhook};
+use switchboard_directory::{App, AppEvent, AppWebhook};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{Client, without_password};
@@ -69,9 +69,9 @@ impl WebhookPoster {
     }
 
     /// Signs with the present secret, and uses the present password of the URL.
-    async fn post(&self, app: &str, key: u64, events: &[Bytes]) -> Result<(), PostError> {
+    async fn post(&self, owner: &App, key: u64, events: &[Bytes]) -> Result<(), PostError> {
         let removed = || PostError::refused("the app no longer has this webhook");
-        let app = self.backend.apps().get(app).cloned().ok_or_else(removed)?;
+        let app = self.backend.apps().get(&owner.id).filter(|app| app.continues(owner)).cloned().ok_or_else(removed)?;
         let webhook = app.webhooks.iter().find(|webhook| receiver_key(webhook) == key).ok_or_else(removed)?;
         let start = format!(r#"{{"time_ms":{},"events":["#, clock::wall_ms());
         let body = [start.as_bytes(), &events.join(&b","[..]), b"]}"].concat();
@@ -95,16 +95,16 @@ impl WebhookPoster {
 /// Receiver of an app, as a part of a courier's route.
 pub struct AppReceiver {
     poster: Arc<WebhookPoster>,
-    /// Id of the app.
-    pub app: Arc<str>,
+    /// App of the events. A later app with the same id and the same webhook gets none of them.
+    pub app: Arc<App>,
     /// Definition of the receiver.
     pub webhook: AppWebhook,
 }
 
 impl AppReceiver {
     /// Creates the receiver for a webhook of an app.
-    pub fn new(poster: &Arc<WebhookPoster>, app: &Arc<str>, webhook: &AppWebhook) -> Self {
-        Self { poster: Arc::clone(poster), app: Arc::clone(app), webhook: webhook.clone() }
+    pub fn new(poster: &Arc<WebhookPoster>, app: &App, webhook: &AppWebhook) -> Self {
+        Self { poster: Arc::clone(poster), app: Arc::new(app.clone()), webhook: webhook.clone() }
     }
 
     /// Policy that gives up an event after `dead_after`.
@@ -115,7 +115,7 @@ impl AppReceiver {
 
     /// Keys of all receivers that the app has now.
     pub fn keys_of_app(&self) -> Vec<u64> {
-        self.poster.backend.apps().get(&self.app).iter().flat_map(|app| &app.webhooks).map(receiver_key).collect()
+        self.poster.backend.apps().get(&self.app.id).iter().flat_map(|app| &app.webhooks).map(receiver_key).collect()
     }
 
     /// Posts events.
@@ -126,7 +126,8 @@ impl AppReceiver {
 
     /// Counts and logs the news of its courier. `if_dead` explains events that were given up.
     pub fn note(&self, news: CourierNews<'_>, if_dead: &str) {
-        let Self { poster, app, .. } = self;
+        let poster = &self.poster;
+        let app = &self.app.id;
         match news {
             CourierNews::Taken(events) => app_metrics::webhook_events(&poster.process, app, "delivered", events),
             CourierNews::Refused(events, why) => {

@@ -44,6 +44,8 @@ pub(crate) struct AppWebhooks {
 /// Courier of a receiver. Dropping it ends its task.
 struct RunningCourier {
     task: JoinSet<()>,
+    /// App at the start of the courier.
+    app: Arc<App>,
     /// Revision up to which the receiver needs no change.
     posted: Arc<AtomicU64>,
 }
@@ -106,21 +108,24 @@ impl AppWebhooks {
         let wanted: BTreeMap<u64, &AppWebhook> =
             app.webhooks.iter().map(|webhook| (receiver_key(webhook), webhook)).collect();
         // A task ends only by a panic, and then begins again.
-        running.retain(|key, courier| wanted.contains_key(key) && courier.task.try_join_next().is_none());
+        running.retain(|key, courier| {
+            wanted.contains_key(key) && app.continues(&courier.app) && courier.task.try_join_next().is_none()
+        });
         for (key, webhook) in wanted {
-            running.entry(key).or_insert_with(|| self.start(&app.id, key, webhook));
+            running.entry(key).or_insert_with(|| self.start(app, key, webhook));
         }
     }
 
-    fn start(&self, app: &Arc<str>, key: u64, webhook: &AppWebhook) -> RunningCourier {
+    fn start(&self, app: &App, key: u64, webhook: &AppWebhook) -> RunningCourier {
         let (posted, mut recorded) = {
             let directory = self.adoption.state.read();
-            let known = directory.outboxes().get(app).and_then(|outbox| outbox.receivers.get(&key));
-            (directory.posted(app), known.map(|known| known.report.clone()).unwrap_or_default())
+            let known = directory.outboxes().get(&app.id).and_then(|outbox| outbox.receivers.get(&key));
+            (directory.posted(&app.id), known.map(|known| known.report.clone()).unwrap_or_default())
         };
         recorded.next = recorded.next.max(FeedPlace::after((posted, None)));
         let posted = Arc::new(AtomicU64::new(posted_of(&recorded)));
         let receiver = AppReceiver::new(&self.poster, app, webhook);
+        let app = Arc::clone(&receiver.app);
         let courier = Courier::new(receiver.policy(self.dead_after), REPORT_EVERY, recorded, |read| OutboxRoute {
             receiver,
             adoption: self.adoption.clone(),
@@ -130,7 +135,7 @@ impl AppWebhooks {
         });
         let mut task = JoinSet::new();
         task.spawn(courier.run());
-        RunningCourier { task, posted }
+        RunningCourier { task, app, posted }
     }
 
     /// Removes the changes that no receiver needs.
@@ -164,7 +169,7 @@ impl OutboxRoute {
     /// Reads the next changes. Returns whether more are there.
     fn read_on(&mut self) -> bool {
         let (now_ms, outboxes) = (clock::wall_ms(), self.adoption.state.outboxes());
-        let of_app = outboxes.iter().filter_map(|outboxes: &AppOutboxes| outboxes.get(&self.receiver.app));
+        let of_app = outboxes.iter().filter_map(|outboxes: &AppOutboxes| outboxes.get(&self.receiver.app.id));
         let from = self.read;
         let mut changes = of_app.flat_map(|outbox| outbox.changes.range(from..)).peekable();
         for _ in 0..READ_MAX {
@@ -211,7 +216,7 @@ impl Route for OutboxRoute {
     fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool> {
         let (adoption, posted, up_to) = (self.adoption.clone(), Arc::clone(&self.posted), posted_of(&report));
         let command = Command::App(AppCommand::ReportReceiver(Box::new(ReceiverReport {
-            app: Arc::clone(&self.receiver.app),
+            app: Arc::clone(&self.receiver.app.id),
             receiver: receiver_key(&self.receiver.webhook),
             current: self.receiver.keys_of_app(),
             progress: ReceiverProgress { report, letters },

@@ -30,6 +30,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(2);
 type Queues = Lock<BTreeMap<(Arc<str>, u64), Queue>>;
 
 struct Queue {
+    /// App at the start of the queue.
+    app: Arc<App>,
     /// Channels with their events. [`Counts::unread_bytes`] bounds them.
     events: mpsc::UnboundedSender<(Arc<str>, Bytes)>,
     counts: Arc<Counts>,
@@ -60,8 +62,14 @@ impl WebhookSender {
         let Some(json) = wanting.peek().map(|_| event_json(event, channel, fields)) else { return };
         for webhook in wanting {
             let (key, mut queues) = (receiver_key(webhook), self.queues.lock());
-            let start = || self.start(AppReceiver::new(&self.poster, &app.id, webhook), key);
-            let Queue { events, counts } = queues.entry((Arc::clone(&app.id), key)).or_insert_with(start);
+            let start = || self.start(AppReceiver::new(&self.poster, app, webhook), key);
+            let queue = queues.entry((Arc::clone(&app.id), key)).or_insert_with(start);
+            // The app of a client can be older or newer than that of the queue.
+            if !app.continues(&queue.app) && !queue.app.continues(app) {
+                *queue = start();
+            }
+
+            let Queue { events, counts, .. } = queue;
             if counts.unread_bytes.load(Ordering::Relaxed) >= UNREAD_BYTES_MAX {
                 self.poster.lose(&app.id, 1, "too many events wait for the receiver");
                 continue;
@@ -76,16 +84,24 @@ impl WebhookSender {
     fn start(&self, receiver: AppReceiver, key: u64) -> Queue {
         let ((sender, events), counts) = (mpsc::unbounded_channel(), Arc::<Counts>::default());
         let (queues, poster, own) = (Arc::clone(&self.queues), Arc::clone(&self.poster), Arc::clone(&counts));
-        let (name, policy) = ((Arc::clone(&receiver.app), key), receiver.policy(GIVE_UP_AFTER));
+        let app = Arc::clone(&receiver.app);
+        let name = (Arc::clone(&app.id), key);
+        let policy = receiver.policy(GIVE_UP_AFTER);
         let route =
             |read| MemoryRoute { receiver, poster: Arc::clone(&poster), events, counts: Arc::clone(&counts), read };
         let courier = Courier::new(policy, REPORT_EVERY, WebhookReport::default(), route);
+        let owner = Arc::clone(&app);
         let unneeded = async move {
             loop {
                 tokio::time::sleep(LOOK_EVERY).await;
-                let apps = poster.backend.apps();
-                let exists = apps.get(&name.0).is_some_and(|app| app.webhooks.iter().any(|it| receiver_key(it) == key));
+                let present = poster.backend.apps().get(&name.0).filter(|present| present.continues(&owner)).cloned();
+                let exists = present.is_some_and(|app| app.webhooks.iter().any(|it| receiver_key(it) == key));
+
                 let mut queues = queues.lock();
+                let is_replaced = queues.get(&name).is_none_or(|queue| !Arc::ptr_eq(&queue.counts, &own));
+                if is_replaced {
+                    return None;
+                }
                 if !exists || own.open.load(Ordering::Relaxed) == 0 {
                     return queues.remove(&name);
                 }
@@ -97,7 +113,7 @@ impl WebhookSender {
                 _ = unneeded => {}
             }
         });
-        Queue { events: sender, counts }
+        Queue { app, events: sender, counts }
     }
 }
 
@@ -149,6 +165,6 @@ impl Route for MemoryRoute {
 impl Drop for MemoryRoute {
     fn drop(&mut self) {
         let why = "the webhook was removed, or the gateway stops";
-        self.poster.lose(&self.receiver.app, self.counts.open.load(Ordering::Relaxed), why);
+        self.poster.lose(&self.receiver.app.id, self.counts.open.load(Ordering::Relaxed), why);
     }
 }
