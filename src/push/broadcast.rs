@@ -192,8 +192,13 @@ impl Gateway {
         to: &mut Batch<Delivery>,
     ) {
         let mut add = |message, filter| {
-            let (devices, except, rate_per_s) = (devices.to_vec(), except.to_vec(), self.rate_per_s);
-            let recipients = Recipients::Broadcast(Arc::new(BroadcastFilter { devices, except, rate_per_s, ..filter }));
+            let filter = BroadcastFilter {
+                devices: Arc::clone(devices),
+                except: Arc::clone(except),
+                rate_per_s: self.rate_per_s,
+                ..filter
+            };
+            let recipients = Recipients::Broadcast(Arc::new(filter));
             to.push(Delivery { message, to: recipients, resolved: self.resolved, granted: 0 });
         };
         let Target::Topics(list) = target else {

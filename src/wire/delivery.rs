@@ -186,9 +186,9 @@ impl Delivery {
 #[serde(default)]
 pub struct BroadcastFilter {
     /// Only these devices; empty: all.
-    pub devices: Vec<Arc<str>>,
+    pub devices: Arc<[Arc<str>]>,
     /// Excluded connections.
-    pub except: Vec<ConnectionId>,
+    pub except: Arc<[ConnectionId]>,
     /// Connections per second, with an answer before the end; 0: as fast as possible.
     pub rate_per_s: u32,
     /// Earlier topics of a list, whose subscribers have got their copy.
@@ -212,7 +212,7 @@ pub struct DetachedRecipients {
     /// Former connections of the clients.
     pub connections: Vec<ConnectionId>,
     /// Only clients on these devices; empty: all.
-    pub devices: Vec<Arc<str>>,
+    pub devices: Arc<[Arc<str>]>,
     /// Whether the message waits for them. Otherwise they learn that they have missed a push, and
     /// the message comes without its payload.
     pub may_wait: bool,

@@ -74,7 +74,7 @@ impl ConnectionTable {
             return;
         }
         let Some(ClientLocation::Moved(to)) = self.detached().find(client.serial) else { return };
-        let pick = BroadcastFilter { devices: push.devices.clone(), ..BroadcastFilter::default() };
+        let pick = BroadcastFilter { devices: push.devices.as_slice().into(), ..BroadcastFilter::default() };
         if self.late_broadcasts().missed(client.serial, push.resolved, &pick, [UNKNOWN_MESSAGE].into_iter()) {
             return;
         }

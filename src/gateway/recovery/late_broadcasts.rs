@@ -291,9 +291,9 @@ mod tests {
             late_broadcasts.missed(1, 10, &BroadcastFilter::default(), ids(1).iter().map(|id| &**id)),
             "the sender knew the new gateway"
         );
-        assert!(missed(&BroadcastFilter { devices: vec!["ios".into()], ..BroadcastFilter::default() }, 1));
+        assert!(missed(&BroadcastFilter { devices: ["ios".into()].into(), ..BroadcastFilter::default() }, 1));
         for except in [ConnectionId { epoch: 1, serial: 1 }, ConnectionId { epoch: 9, serial: 1 }] {
-            assert!(missed(&BroadcastFilter { except: vec![except], ..BroadcastFilter::default() }, 1));
+            assert!(missed(&BroadcastFilter { except: [except].into(), ..BroadcastFilter::default() }, 1));
         }
         assert_eq!(told(&late_broadcasts), []);
         assert!(missed(&BroadcastFilter::default(), 2) && missed(&BroadcastFilter::default(), 3));

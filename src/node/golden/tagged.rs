@@ -44,14 +44,14 @@ fn deliveries_and_their_results_keep_their_form() {
     let recipients = [
         Recipients::Connections([ID].into()),
         Recipients::Broadcast(Arc::new(BroadcastFilter {
-            devices: devices(),
-            except: vec![ID],
+            devices: devices().into(),
+            except: [ID].into(),
             rate_per_s: 5,
             ..Default::default()
         })),
         Recipients::Detached(Box::new(DetachedRecipients {
             connections: vec![ID],
-            devices: devices(),
+            devices: devices().into(),
             may_wait: true,
         })),
     ];

@@ -361,6 +361,6 @@ fn for_detached(PushRequest { message, devices, may_wait, .. }: &PushRequest, id
         Arc::new(Message { id, link, timeout_ms: NOTICE_TIMEOUT_MS, ..Message::default() })
     };
     let message = if *may_wait { Arc::clone(message) } else { without_payload() };
-    let to = DetachedRecipients { connections: ids.to_vec(), devices: devices.to_vec(), may_wait: *may_wait };
+    let to = DetachedRecipients { connections: ids.to_vec(), devices: Arc::clone(devices), may_wait: *may_wait };
     Delivery { message, to: Recipients::Detached(Box::new(to)), resolved: 0, granted: 0 }
 }

@@ -100,14 +100,14 @@ fn deliver(id: u64, Delivery { message, to, resolved, .. }: &Delivery) -> Delive
         Recipients::Connections(connections) => Targets::Each(connections.into_vec()),
         Recipients::Broadcast(filter) => {
             let BroadcastFilter { devices, except, rate_per_s, .. } = Arc::unwrap_or_clone(filter);
-            Targets::Many(Pick { devices, except, rate_per_s })
+            Targets::Many(Pick { devices: devices.to_vec(), except: except.to_vec(), rate_per_s })
         }
         Recipients::Detached(detached) => {
             if !detached.may_wait {
                 let id = link.map_or_else(|| MISSED.into(), |link| link.message_id(MISSED).into());
                 message = forms::Message { id, ack: Ack::None, keep_ms: 0, ..message };
             }
-            Targets::Away(detached.devices, detached.connections)
+            Targets::Away(detached.devices.to_vec(), detached.connections)
         }
     };
     Deliver { id, message: Arc::new(message), targets, resolved: *resolved }
@@ -121,12 +121,15 @@ impl From<LinkRequest> for DeliveryBatch {
         };
         let to = match targets {
             Targets::Each(connections) => Recipients::Connections(connections.into()),
-            Targets::Many(Pick { devices, except, rate_per_s }) => {
-                Recipients::Broadcast(Arc::new(BroadcastFilter { devices, except, rate_per_s, ..Default::default() }))
-            }
+            Targets::Many(Pick { devices, except, rate_per_s }) => Recipients::Broadcast(Arc::new(BroadcastFilter {
+                devices: devices.into(),
+                except: except.into(),
+                rate_per_s,
+                ..Default::default()
+            })),
             Targets::Away(devices, connections) => Recipients::Detached(Box::new(DetachedRecipients {
                 connections,
-                devices,
+                devices: devices.into(),
                 may_wait: message.keep_ms > 0,
             })),
         };

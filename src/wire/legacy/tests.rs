@@ -41,7 +41,7 @@ fn named() -> Recipients {
 }
 
 fn detached(may_wait: bool) -> Recipients {
-    Recipients::Detached(Box::new(DetachedRecipients { connections: vec![ID], devices: Vec::new(), may_wait }))
+    Recipients::Detached(Box::new(DetachedRecipients { connections: vec![ID], devices: [].into(), may_wait }))
 }
 
 fn stored() -> Message {

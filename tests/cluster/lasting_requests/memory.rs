@@ -171,3 +171,21 @@ async fn answers_that_nobody_reads_count_against_the_share_of_their_app() {
     drop(unread);
     eventually("the answers have left", async || (list().await.status().await == 200).then_some(())).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_to_many_topics_has_its_devices_once() {
+    let cluster = Cluster::start(1, 1).await;
+    let gateway = cluster.gateway("gw-1");
+    let topics: Vec<String> = (0..256).map(|n| format!("t{n}")).collect();
+    let _alice = cluster.connect("gw-1", &format!("alice&topics={}", topics.join(","))).await;
+    let before = peak_resident_bytes(gateway.pid());
+
+    let mut devices = short_names(60_000);
+    devices[0] = json!("web");
+    let push = json!({ "topics": topics, "data": 1, "devices": devices });
+    let answer = cluster.http.post(&gateway.api(), "/v1/topics:push", push).await;
+    assert_eq!(answer.body["delivered"], 1, "{}", answer.body);
+
+    let growth = peak_resident_bytes(gateway.pid()) - before;
+    assert!(growth <= 64 << 20, "{} MiB", growth >> 20);
+}

@@ -52,7 +52,7 @@ impl Bench {
     async fn leave_word(&self, serial: u64, id: &str) -> (TargetStatus, Option<ConnectionId>) {
         let named = delivery(self, id, "1", Ack::Written, serial);
         let message = Arc::new(Message { keep_ms: 60_000, ..Message::clone(&named.message) });
-        let to = DetachedRecipients { connections: named.connections().to_vec(), devices: Vec::new(), may_wait: true };
+        let to = DetachedRecipients { connections: named.connections().to_vec(), devices: [].into(), may_wait: true };
         let result = self.result(Delivery { message, to: Recipients::Detached(Box::new(to)), ..named }).await;
         let Receipt { status, moved_to, .. } = result.receipts[0];
         (status, moved_to)
