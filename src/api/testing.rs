@@ -80,6 +80,7 @@ pub(super) struct TestBackend {
     /// Lines of every feed. Feeds stay open after the last line.
     pub(super) lines: Mutex<Vec<FeedItem>>,
     pub(super) ready: AtomicBool,
+    access_changes: watch::Sender<()>,
 }
 
 pub(super) struct TestView {
@@ -112,6 +113,7 @@ impl TestBackend {
             feeds: Mutex::default(),
             lines: Mutex::default(),
             ready: AtomicBool::new(true),
+            access_changes: watch::Sender::default(),
         })
     }
 
@@ -413,15 +415,13 @@ impl Backend for TestBackend {
     }
 
     fn access_changes(&self) -> watch::Receiver<()> {
-        // Tests of real processes change keys and apps during a request.
-        static SILENT: std::sync::LazyLock<watch::Sender<()>> = std::sync::LazyLock::new(Default::default);
-        SILENT.subscribe()
+        self.access_changes.subscribe()
     }
 
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
             if request.since() > 0 {
-                return self.changed(request);
+                return self.changed(request).inspect(|_| self.access_changes.send_replace(()));
             }
             if !matches!(request, DirectoryRequest::Cluster)
                 && let Some(failure) = self.told.lock().unwrap().failure.clone()

@@ -1,7 +1,11 @@
 //! Apps, as received by watches.
 
-use switchboard_directory::{Apps, Revision};
-use switchboard_runtime::lock::Lock;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use switchboard_directory::{AppChange, Apps, Revision};
+use switchboard_runtime::lock::{Lock, ReadMostly};
 use tokio::sync::watch;
 
 use switchboard_wire::watch::AppChanges;
@@ -12,6 +16,9 @@ pub struct AppReplica {
     /// Apps according to the current watch, and the revision of `shown`.
     incoming: Lock<(Apps, Revision)>,
     shown: watch::Sender<Apps>,
+    has_shown: AtomicBool,
+    /// Revision at which each app began, if this process has seen that.
+    starts: ReadMostly<BTreeMap<Arc<str>, Revision>>,
 }
 
 impl AppReplica {
@@ -23,9 +30,32 @@ impl AppReplica {
         }
         changes.into_iter().for_each(|change| apps.change(change));
         if !more {
+            // The first apps that a process gets may be of any age.
+            if self.has_shown.swap(true, Ordering::Relaxed) {
+                self.note_starts(apps);
+            }
             *shown_revision = revision;
             self.shown.send_replace(apps.clone());
         }
+    }
+
+    /// Records the start of the apps that are not among the shown ones.
+    fn note_starts(&self, apps: &Apps) {
+        let shown = self.current();
+        let mut starts = self.starts.write();
+        for change in apps.changes_since(&shown) {
+            match change {
+                AppChange::Put(app) if shown.get(&app.id).is_some_and(|former| app.continues(former)) => {}
+                AppChange::Put(app) => drop(starts.insert(Arc::clone(&app.id), app.version)),
+                AppChange::Removed(id) => drop(starts.remove(&id)),
+            }
+        }
+    }
+
+    /// Whether an app began after this revision. A view of that age shows an earlier app with its
+    /// id, or none.
+    pub fn began_after(&self, id: &str, revision: Revision) -> bool {
+        self.starts.read().get(id).is_some_and(|start| *start > revision)
     }
 
     /// Whether the cluster has or had an app.
@@ -46,7 +76,7 @@ impl AppReplica {
 
 #[cfg(test)]
 mod tests {
-    use switchboard_directory::{App, AppChange};
+    use switchboard_directory::App;
 
     use super::*;
 

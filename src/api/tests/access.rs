@@ -233,7 +233,7 @@ async fn a_key_with_patterns_reaches_only_what_they_name() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_watch_ends_soon_after_its_key() {
+async fn a_watch_ends_with_its_key() {
     let backend = TestBackend::new();
     backend.ask(DirectoryRequest::PutKey(key("reader", &[Role::Read]))).await.unwrap();
     let access = AccessPolicy { keys: KeyPolicy::Required, ..AccessPolicy::default() };

@@ -177,6 +177,9 @@ impl Deliveries {
                 Recipients::Detached(to) => {
                     pending.push(PendingDelivery::Known(Box::new(self.sockets.keep(message, to))));
                 }
+                Recipients::Broadcast(_) if self.is_of_former_app(delivery) => {
+                    pending.push(PendingDelivery::Known(Box::new(BroadcastTotals::default().into())));
+                }
                 Recipients::Broadcast(filter) => {
                     let is_for_the_same = |next: &&Delivery| {
                         let is_next =
@@ -194,6 +197,13 @@ impl Deliveries {
             Box::pin(self.enter_early(*early)).await;
         }
         PendingBatch { named, deliveries: pending, entered: Instant::now() }
+    }
+
+    /// Whether a broadcast comes from a process that still knows a removed app by the id of the
+    /// present one. Only a broadcast finds its receivers by a name.
+    fn is_of_former_app(&self, delivery: &Delivery) -> bool {
+        let app = delivery.message.topic.as_deref().and_then(scope::app_of);
+        app.is_some_and(|id| self.replica.directory().apps().began_after(id, delivery.resolved))
     }
 
     /// Waits for the revision of the sender. If the replica is late, the table may know the
@@ -380,6 +390,9 @@ impl Sockets {
                     if let Some(progress) = progress {
                         progress.settle(status);
                     }
+                } else if queue.is_fenced() {
+                    // The message stays in the outbox, and its sender waits for no lease.
+                    answers.settle(position, TargetStatus::Timeout);
                 }
             }
         });

@@ -94,3 +94,31 @@ async fn a_new_app_has_no_cached_events_and_no_idempotency_keys() {
         expect(204, call(http, &api, "DELETE /v1/apps/1", Value::Null).await);
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_that_has_missed_the_removal_reaches_no_client_of_the_new_app() {
+    let mut cluster = Cluster::found(1);
+    let link = cluster.start_node_behind_link().await;
+    cluster.start_gateway("gw-1").await;
+    cluster.start_gateway_with("gw-2", &["--directory", &link.address]).await;
+    cluster.wait_ready().await;
+    create_app(&cluster, "shop").await;
+    let _former = cluster.connect("gw-1", "alice&app=shop&topics=news").await;
+    let stale = cluster.gateway("gw-2").api();
+    let push = async |api: &str, data: &str| {
+        cluster.http.post(api, "/v1/topics/news/push?app=shop&consistency=cached", json!({ "data": data })).await
+    };
+    catch_up(&cluster).await;
+    expect(200, push(&stale, "former").await);
+
+    link.cut_off("gw-2");
+    let node = cluster.node(1).api();
+    expect(204, call(&cluster.http, &node, "DELETE /v1/apps/shop", Value::Null).await);
+    expect(201, cluster.http.post(&node, "/v1/apps", json!({ "id": "shop", "clients_without_token": true })).await);
+    cluster.user(&cluster.gateway("gw-1").api(), "nobody").await;
+    let mut next = cluster.connect("gw-1", "bob&app=shop&topics=news").await;
+
+    assert_ne!(push(&stale, "former").await.body["delivered"], 1);
+    expect(200, push(&node, "next").await);
+    assert_eq!(next.expect_push().await, "next");
+}

@@ -1,6 +1,7 @@
 //! Access to a client's outbox while messages are added.
 
 use switchboard_directory::Epoch;
+use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::{Ack, TargetStatus};
 
 use super::ConnectionContext;
@@ -31,6 +32,11 @@ impl<'a> OutboxWriter<'a> {
         Self { outbox, epoch, fenced, context, user }
     }
 
+    /// Whether nothing is written until the gateway has its lease again.
+    pub(crate) fn is_fenced(&self) -> bool {
+        self.fenced
+    }
+
     /// Makes room for this many more messages.
     pub(crate) fn reserve(&mut self, messages: usize) {
         self.outbox.reserve(messages);
@@ -39,7 +45,7 @@ impl<'a> OutboxWriter<'a> {
     /// Queues a message. Its ticket is settled when the result is known; without a ticket a queued
     /// message counts as written.
     pub(crate) fn push(&mut self, content: PushContent<'_>, ticket: Option<(Ticket, Ack)>) -> TargetStatus {
-        if self.fenced {
+        if self.fenced && !waits_for_lease(content.tail) {
             outbox::settle(ticket, TargetStatus::Fenced);
             return TargetStatus::Fenced;
         }
@@ -61,4 +67,11 @@ impl<'a> OutboxWriter<'a> {
             }
         }
     }
+}
+
+/// Whether a message waits in the outbox of a fenced connection. The sender of a broadcast can't
+/// repeat it for one client, and the client would not learn of its loss. A stored one comes from
+/// the store.
+fn waits_for_lease(tail: &PushTail) -> bool {
+    tail.is_shared() && !tail.is_volatile() && tail.link().is_none()
 }

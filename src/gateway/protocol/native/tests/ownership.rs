@@ -31,12 +31,12 @@ impl Bench {
     }
 
     /// Ends the lease by the gateway's own clock, as after a stall.
-    fn expire(&self) {
+    pub(super) fn expire(&self) {
         self.driver.peers.lease.hold(self.epoch, clock::boottime());
     }
 
     /// Extends the lease by a late renewal.
-    fn confirm(&self) {
+    pub(super) fn confirm(&self) {
         assert!(self.driver.peers.lease.extend(clock::boottime() + Duration::from_secs(3600)));
         self.driver.table().wake_all();
     }

@@ -190,8 +190,8 @@ async fn a_message_for_a_topic_reaches_its_subscribers_and_nobody_else() {
     }
     // Only one device, and without this connection.
     let filter = BroadcastFilter {
-        devices: vec!["web".into()],
-        except: vec![id.parse().unwrap()],
+        devices: ["web".into()].into(),
+        except: [id.parse().unwrap()].into(),
         ..BroadcastFilter::default()
     };
     let DeliveryResult { totals: Some(reached), .. } = bench.result(to_many(Some("b"), 2, Ack::None, filter)).await
@@ -230,7 +230,7 @@ async fn messages_of_one_batch_arrive_in_order_and_each_has_its_own_answer() {
     let (mut web, id) = bench.subscribed("alice", "web", "a,b").await;
     let (mut ios, _) = bench.subscribed("bob", "ios", "a").await;
     let (_, serial) = bench.welcomed("carol").await;
-    let only_ios = BroadcastFilter { except: vec![id.parse().unwrap()], ..BroadcastFilter::default() };
+    let only_ios = BroadcastFilter { except: [id.parse().unwrap()].into(), ..BroadcastFilter::default() };
     let together = vec![
         to_many(Some("a"), 1, Ack::Written, BroadcastFilter::default()),
         to_many(Some("a"), 2, Ack::None, BroadcastFilter::default()),
@@ -283,7 +283,7 @@ async fn a_paced_message_is_answered_at_once_and_written_at_its_rate() {
     }
     let began = tokio::time::Instant::now();
     let filter = BroadcastFilter { rate_per_s: 20, ..BroadcastFilter::default() };
-    let nobody = BroadcastFilter { devices: vec!["another".into()], ..filter.clone() };
+    let nobody = BroadcastFilter { devices: ["another".into()].into(), ..filter.clone() };
     let taken = bench.result(to_many(Some("a"), 0, Ack::None, nobody)).await;
     assert_eq!(taken, BroadcastTotals::default().into());
     let except = (1..=4).map(|serial| ConnectionId { epoch: bench.epoch, serial }).collect();
@@ -335,5 +335,23 @@ async fn a_subscription_right_behind_the_connect_request_counts() {
         client.expect("welcome").await;
         client.expect("ok").await;
         assert_eq!(bench.driver.table().subscriptions().of_connection(user + 1).len(), 1, "client {user}");
+    }
+}
+
+#[tokio::test]
+async fn a_broadcast_waits_for_a_fenced_client_and_its_sender_does_not() {
+    let policy = Policy::NewestWins { per: crate::Per::User, handover: crate::Handover::Wait };
+    let bench = Bench::start(|settings| settings.policy = policy).await;
+    let (mut alice, _) = bench.subscribed("alice", "web", "a").await;
+
+    bench.expire();
+    let paused = bench.result(to_many(Some("a"), 1, Ack::Written, BroadcastFilter::default())).await;
+    assert_eq!(paused.receipts[0].status, TargetStatus::Timeout);
+    alice.expect_silence().await;
+
+    bench.confirm();
+    bench.result(to_many(Some("a"), 2, Ack::Written, BroadcastFilter::default())).await;
+    for data in [1, 2] {
+        assert_eq!(alice.expect("push").await["data"], data);
     }
 }
