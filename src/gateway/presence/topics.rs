@@ -229,7 +229,9 @@ impl TopicWatcher {
     }
 
     fn ask(&self, presence: &Presence, epoch: Epoch, session: &Arc<Session>) -> PendingQuery {
-        let (topic, known) = (Arc::clone(&self.topic), self.known.get(&epoch).and_then(|known| known.version));
+        let topic = Arc::clone(&self.topic);
+        let known = self.known.get(&epoch).and_then(|known| known.version);
+
         if presence.lease.epoch() == Some(epoch) {
             let table = Arc::clone(&presence.table);
             return Box::pin(async move {

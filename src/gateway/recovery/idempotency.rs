@@ -53,9 +53,15 @@ impl KeyedMessagesOfApps {
 
     /// Removes a message that was not written after all. Only a topic names the app of a message.
     pub(crate) fn forget(&mut self, message: &Message, serial: Serial) {
-        match message.topic.as_deref().map(|topic| scope::app_of(topic).unwrap_or_default()) {
-            Some(app) => self.apps.get_mut(app).into_iter().for_each(|keyed| keyed.forget(&message.id, serial)),
-            None => self.apps.values_mut().for_each(|keyed| keyed.forget(&message.id, serial)),
+        let Some(topic) = &message.topic else {
+            for keyed in self.apps.values_mut() {
+                keyed.forget(&message.id, serial);
+            }
+            return;
+        };
+
+        if let Some(keyed) = self.apps.get_mut(scope::app_of(topic).unwrap_or_default()) {
+            keyed.forget(&message.id, serial);
         }
     }
 

@@ -131,7 +131,8 @@ async fn one(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal> {
 
 /// `POST /apps/{app}/batch_events`. An invalid event refuses the whole batch.
 async fn batch(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal> {
-    let (PostedBatch { batch }, app) = (parse(&request)?, &request.app);
+    let PostedBatch { batch } = parse(&request)?;
+    let app = &request.app;
     let max = app.settings.batch_events_max;
     if !(1..=max as usize).contains(&batch.len()) {
         let start = if batch.is_empty() { "Empty batch" } else { "Batch too large" };
