@@ -1,7 +1,7 @@
 //! Memory of requests that last, each with its largest fields.
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use serde_json::{Value, json};
 use switchboard_test_kit::peak_resident_bytes;
 
@@ -14,7 +14,7 @@ use crate::session_streams::process::Stream;
 /// of these requests 180 MiB, and the allocator keeps some.
 const GROWTH_BYTES_MAX: u64 = 384 << 20;
 
-/// Requests that are sent at once. Their bodies fit into the budget for bodies.
+/// Most requests that are open at once. Their bodies fit into the budget for bodies.
 const REQUESTS: usize = 60;
 
 /// Routes that wait with a body of at most 64 KiB.
@@ -65,11 +65,19 @@ async fn fill(cluster: &Cluster, http: &Http, line: &str, body: &str) {
     let api = cluster.gateway("gw-1").api();
     let headers = format!("authorization: Bearer {}\r\n", http.key().unwrap());
     let mut responses = FuturesUnordered::new();
-    for _ in 0..REQUESTS {
+    let mut first = None;
+    while first.is_none() && responses.len() < REQUESTS {
         responses.push(OpenRequest::send(&api, line, &headers, Body::Sent(body)).await.response());
+
+        // A backlog of bodies to parse would keep the gateway from its links.
+        cluster.http.get(&api, "/livez").await;
+        first = responses.next().now_or_never().flatten();
     }
 
-    let first = responses.next().await.unwrap();
+    let first = match first {
+        Some(first) => first,
+        None => responses.next().await.unwrap(),
+    };
     assert!(first.starts_with("HTTP/1.1 429"), "{line}: {first}");
 
     let other =

@@ -54,8 +54,8 @@ const BRIEF: [&str; 35] = [
 const TASKS_OF_NODES: [&str; 3] =
     ["DELETE /v1/cluster/members/{id}", "POST /v1/cluster/members/{id}/promote", "POST /v1/message-store/compact"];
 
-/// Query of a request that waits a minute for a revision.
-const FAR_REVISION: &str = "min_revision=1000000000&timeout_ms=60000";
+/// Query of a request that waits a minute for a revision, and for nothing else.
+const FAR_REVISION: &str = "min_revision=1000000000&timeout_ms=60000&consistency=cached";
 
 /// Route as the OpenAPI description has it.
 struct Operation {
