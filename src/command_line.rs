@@ -6,17 +6,20 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
+use clap::{
+    ArgMatches, Args, Command, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum,
+};
 use switchboard_api::telemetry::{self, LogFormat};
 use switchboard_runtime::net::http::Authorities;
 
 use crate::cli::{
-    ClientVerb, Exit, HealthArgs, ManArgs, OutputOptions, SHELL_VARIABLE, answer_shell, check_health, note, print_line,
-    print_manual,
+    ClientVerb, Exit, HealthArgs, ManArgs, OutputOptions, SHELL_VARIABLE, answer_shell,
+    check_health, note, print_line, print_manual,
 };
 use crate::config::{
-    ConfigError, DevArgs, DirectoryArgs, FileFlags, GatewayArgs, ROLES, SettingNames, StandaloneArgs, Variables,
-    apply_environment, apply_file, check_together, clean_arguments, file_of, own_apis, print,
+    ConfigError, DevArgs, DirectoryArgs, FileFlags, GatewayArgs, ROLES, SettingNames,
+    StandaloneArgs, Variables, apply_environment, apply_file, check_together, clean_arguments,
+    file_of, own_apis, print,
 };
 use crate::roles;
 
@@ -37,7 +40,13 @@ pub struct CommandLine {
     config: Option<PathBuf>,
 
     /// Format of log lines on stderr
-    #[arg(long, global = true, value_enum, env = "SWITCHBOARD_LOG_FORMAT", default_value = "text")]
+    #[arg(
+        long,
+        global = true,
+        value_enum,
+        env = "SWITCHBOARD_LOG_FORMAT",
+        default_value = "text"
+    )]
     log_format: LogFormatArg,
 
     /// Certificates (PEM) of authorities to trust for `https://` and `rediss://` URLs, besides
@@ -107,7 +116,11 @@ enum ConfigFormat {
 #[derive(Debug, Args)]
 struct RoleArgs {
     /// Role and its flags, as for starting it
-    #[arg(value_name = "ROLE FLAGS", trailing_var_arg = true, allow_hyphen_values = true)]
+    #[arg(
+        value_name = "ROLE FLAGS",
+        trailing_var_arg = true,
+        allow_hyphen_values = true
+    )]
     role: Vec<OsString>,
 }
 
@@ -122,13 +135,20 @@ struct Invocation {
 pub async fn run(arguments: Vec<OsString>) -> ExitCode {
     let code = run_verb(arguments.clone()).await;
     // Docker reserves the other exit codes of a health check.
-    if code != ExitCode::SUCCESS && is_health(&arguments) { ExitCode::FAILURE } else { code }
+    if code != ExitCode::SUCCESS && is_health(&arguments) {
+        ExitCode::FAILURE
+    } else {
+        code
+    }
 }
 
 /// Whether the verb is `health`, also in a command line that can't be parsed.
 fn is_health(arguments: &[OsString]) -> bool {
     let command = CommandLine::command();
-    let verb = arguments.iter().skip(1).find_map(|word| command.find_subcommand(word));
+    let verb = arguments
+        .iter()
+        .skip(1)
+        .find_map(|word| command.find_subcommand(word));
     verb.is_some_and(|verb| verb.get_name() == "health")
 }
 
@@ -136,10 +156,15 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
     let file = file_of(&arguments, &variable);
     if let Some(shell) = variable(OsStr::new(SHELL_VARIABLE)) {
         // Completion also works with a configuration that has mistakes.
-        let command = command(file.as_ref()).map_or_else(|_| CommandLine::command(), |(command, ..)| command);
+        let command =
+            command(file.as_ref()).map_or_else(|_| CommandLine::command(), |(command, ..)| command);
         return answer_shell(&command, &shell, &arguments).await.into();
     }
-    let Invocation { command_line, of_file, names } = match parse(arguments, file.as_ref()) {
+    let Invocation {
+        command_line,
+        of_file,
+        names,
+    } = match parse(arguments, file.as_ref()) {
         Ok(parsed) => parsed,
         Err(refused) => return refused,
     };
@@ -154,7 +179,11 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
             return Exit::Usage.into();
         }
     }
-    if let Some(advice) = command_line.verb.advice().filter(|_| !roles::is_dev_child()) {
+    if let Some(advice) = command_line
+        .verb
+        .advice()
+        .filter(|_| !roles::is_dev_child())
+    {
         tracing::warn!("{}", names.rename(&advice));
     }
     let done = match command_line.verb {
@@ -171,7 +200,11 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
     match done {
         Ok(()) => Exit::Done.into(),
         Err(roles::CommandError { exit, message }) => {
-            roles::CommandError { exit, message: names.rename(&message) }.report();
+            roles::CommandError {
+                exit,
+                message: names.rename(&message),
+            }
+            .report();
             exit.into()
         }
     }
@@ -180,7 +213,10 @@ async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
 /// Checks the process that the arguments name, or else the environment or the file.
 async fn health(args: &HealthArgs, file: Option<&Path>) -> Exit {
     let own = own_apis(file, &variable);
-    check_health(args, own).await.inspect_err(roles::CommandError::report).map_or(Exit::Failed, |()| Exit::Done)
+    check_health(args, own)
+        .await
+        .inspect_err(roles::CommandError::report)
+        .map_or(Exit::Failed, |()| Exit::Done)
 }
 
 impl Verb {
@@ -217,8 +253,9 @@ fn parse(arguments: Vec<OsString>, file: Option<&PathBuf>) -> Result<Invocation,
     let (command, of_file, variables) = command(file).map_err(refused)?;
     let names = SettingNames::new(&arguments, &of_file, &variables);
     let arguments = clean_arguments(&command, arguments).map_err(|error| refused(error.into()))?;
-    let parsed =
-        command.try_get_matches_from(arguments).and_then(|matches: ArgMatches| CommandLine::from_arg_matches(&matches));
+    let parsed = command
+        .try_get_matches_from(arguments)
+        .and_then(|matches: ArgMatches| CommandLine::from_arg_matches(&matches));
     let command_line = parsed.map_err(|error| {
         let kind = match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayVersion => ExitCode::from(Exit::Done),
@@ -228,14 +265,19 @@ fn parse(arguments: Vec<OsString>, file: Option<&PathBuf>) -> Result<Invocation,
         let _ = names.explain(error).print();
         kind
     })?;
-    Ok(Invocation { command_line, of_file, names })
+    Ok(Invocation {
+        command_line,
+        of_file,
+        names,
+    })
 }
 
 /// Command with the values of the file and the environment as defaults, and the settings that come
 /// from each of the two.
 fn command(file: Option<&PathBuf>) -> Result<(Command, FileFlags, Variables), roles::CommandError> {
     let (command, of_file) = match file {
-        Some(file) => apply_file(CommandLine::command(), file).map_err(|error| ConfigError(error.to_string()))?,
+        Some(file) => apply_file(CommandLine::command(), file)
+            .map_err(|error| ConfigError(error.to_string()))?,
         None => (CommandLine::command(), FileFlags::new()),
     };
     let (command, variables) = apply_environment(command, &variable);
@@ -247,8 +289,11 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), roles::CommandEr
     let (command, set, variables) = command(file)?;
     let of_file = |table: &str| set.get(table).map_or(&[][..], Vec::as_slice);
     let of_environment = |table: &str| variables.get(table).map_or(&[][..], Vec::as_slice);
-    let mut given: Vec<Vec<OsString>> =
-        set.keys().filter(|role| !role.is_empty()).map(|role| vec![role.into()]).collect();
+    let mut given: Vec<Vec<OsString>> = set
+        .keys()
+        .filter(|role| !role.is_empty())
+        .map(|role| vec![role.into()])
+        .collect();
     if !args.role.role.is_empty() {
         given = vec![args.role.role];
     } else if given.is_empty() {
@@ -258,11 +303,17 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), roles::CommandEr
     let mut tables = Vec::new();
     for role in given {
         let name = role[0].to_string_lossy().into_owned();
-        let verb = command.find_subcommand(&name).filter(|_| ROLES.contains(&&*name)).ok_or_else(|| no_role(&name))?;
-        let lenient = command
-            .clone()
-            .mut_subcommand(&name, |verb| ConfigFormatArgs::augment_args(verb.mut_args(|arg| arg.required(false))));
-        let arguments: Vec<OsString> = [OsString::from("switchboard")].into_iter().chain(role).collect();
+        let verb = command
+            .find_subcommand(&name)
+            .filter(|_| ROLES.contains(&&*name))
+            .ok_or_else(|| no_role(&name))?;
+        let lenient = command.clone().mut_subcommand(&name, |verb| {
+            ConfigFormatArgs::augment_args(verb.mut_args(|arg| arg.required(false)))
+        });
+        let arguments: Vec<OsString> = [OsString::from("switchboard")]
+            .into_iter()
+            .chain(role)
+            .collect();
         let names = SettingNames::new(&arguments, &set, &variables);
         let matches = lenient.try_get_matches_from(clean_arguments(&command, arguments)?);
         let matches = matches.map_err(|error| ConfigError(names.explain(error).to_string()))?;
@@ -276,7 +327,10 @@ fn print(args: PrintArgs, file: Option<&PathBuf>) -> Result<(), roles::CommandEr
             of_all.retain(|setting| setting.name != "config");
             tables.push((String::new(), of_all));
         }
-        tables.push((name.clone(), print::settings(verb, of_role, of_file(&name), of_environment(&name))));
+        tables.push((
+            name.clone(),
+            print::settings(verb, of_role, of_file(&name), of_environment(&name)),
+        ));
     }
     match form {
         ConfigFormat::Toml => print_line(print::toml_text(&tables).trim_end().as_bytes()),
@@ -290,24 +344,46 @@ fn no_role(name: &str) -> ConfigError {
 }
 
 /// Checks the given role, or every role that has a table in the file.
-async fn check(args: RoleArgs, of_file: &FileFlags, file: Option<&PathBuf>) -> Result<(), roles::CommandError> {
+async fn check(
+    args: RoleArgs,
+    of_file: &FileFlags,
+    file: Option<&PathBuf>,
+) -> Result<(), roles::CommandError> {
     let given: Vec<Vec<OsString>> = if args.role.is_empty() {
-        of_file.keys().filter(|role| !role.is_empty()).map(|role| vec![OsString::from(role)]).collect()
+        of_file
+            .keys()
+            .filter(|role| !role.is_empty())
+            .map(|role| vec![OsString::from(role)])
+            .collect()
     } else {
         vec![args.role]
     };
     if given.is_empty() {
-        return Err(ConfigError(String::from("nothing to check: give --config FILE, or a role and its flags")).into());
+        return Err(ConfigError(String::from(
+            "nothing to check: give --config FILE, or a role and its flags",
+        ))
+        .into());
     }
     let (mut leases, mut elections) = (Vec::new(), Vec::new());
     for role in given {
         let name = role[0].to_string_lossy().into_owned();
-        let arguments = [OsString::from("switchboard")].into_iter().chain(role).collect();
-        let Invocation { command_line, names, .. } =
-            parse(arguments, file).map_err(|_| ConfigError(format!("[{name}] can't be used; see above")))?;
+        let arguments = [OsString::from("switchboard")]
+            .into_iter()
+            .chain(role)
+            .collect();
+        let Invocation {
+            command_line,
+            names,
+            ..
+        } = parse(arguments, file)
+            .map_err(|_| ConfigError(format!("[{name}] can't be used; see above")))?;
         let named = |ConfigError(message)| ConfigError(names.rename(&message));
         command_line.authorities().map_err(named)?;
-        if let Some(advice) = command_line.verb.advice().filter(|_| !roles::is_dev_child()) {
+        if let Some(advice) = command_line
+            .verb
+            .advice()
+            .filter(|_| !roles::is_dev_child())
+        {
             eprintln!("{name}: {}", names.rename(&advice));
         }
         let shortages = match command_line.verb {
@@ -357,33 +433,77 @@ mod tests {
                     listen-peer = 'x:2'\npolicy = 'newest_wins'\nlisten-clients = 'x:3'\ndirectory = ['d:1', 'd:2']\ninsecure = true";
         let (command, set) = apply(text).unwrap();
         assert_eq!(set.keys().collect::<Vec<_>>(), ["", "gateway"]);
-        let matches = command.clone().try_get_matches_from(["switchboard", "gateway", "--id", "gw-2"]).unwrap();
+        let matches = command
+            .clone()
+            .try_get_matches_from(["switchboard", "gateway", "--id", "gw-2"])
+            .unwrap();
         let (_, gateway) = matches.subcommand().unwrap();
         assert_eq!(gateway.get_one::<String>("id").unwrap(), "gw-2");
-        assert_eq!(gateway.get_many::<String>("directory").unwrap().collect::<Vec<_>>(), ["d:1", "d:2"]);
+        assert_eq!(
+            gateway
+                .get_many::<String>("directory")
+                .unwrap()
+                .collect::<Vec<_>>(),
+            ["d:1", "d:2"]
+        );
         assert!(gateway.get_flag("insecure"));
-        assert_eq!(gateway.get_raw("policy").unwrap().collect::<Vec<_>>(), ["newest_wins"]);
-        let matches = command.try_get_matches_from(["switchboard", "gateways", "list"]).unwrap();
+        assert_eq!(
+            gateway.get_raw("policy").unwrap().collect::<Vec<_>>(),
+            ["newest_wins"]
+        );
+        let matches = command
+            .try_get_matches_from(["switchboard", "gateways", "list"])
+            .unwrap();
         let list = matches.subcommand().unwrap().1.subcommand().unwrap().1;
-        assert_eq!(list.get_many::<String>("api").unwrap().collect::<Vec<_>>(), ["http://a", "http://b"]);
+        assert_eq!(
+            list.get_many::<String>("api").unwrap().collect::<Vec<_>>(),
+            ["http://a", "http://b"]
+        );
     }
 
     /// Settings of a gateway as `config print` shows them, for these variables and arguments.
-    fn printed(variables: &[(&str, &str)], arguments: &[&str]) -> Result<Vec<print::Setting>, String> {
+    fn printed(
+        variables: &[(&str, &str)],
+        arguments: &[&str],
+    ) -> Result<Vec<print::Setting>, String> {
         let environment = |name: &OsStr| {
-            variables.iter().find(|(known, _)| OsStr::new(known) == name).map(|(_, value)| OsString::from(value))
+            variables
+                .iter()
+                .find(|(known, _)| OsStr::new(known) == name)
+                .map(|(_, value)| OsString::from(value))
         };
-        let (command, of_file) = apply("[gateway]\nlease = '7s'\nping = '20s'\nadvertise_peer = ''").unwrap();
+        let (command, of_file) =
+            apply("[gateway]\nlease = '7s'\nping = '20s'\nadvertise_peer = ''").unwrap();
         let (command, variables) = apply_environment(command, &environment);
-        let needed = ["--id=gw-1", "--directory=d:1", "--listen-clients=c:1", "--listen-api=a:1", "--listen-peer=p:1"];
-        let arguments: Vec<OsString> =
-            ["switchboard", "gateway"].iter().chain(&needed).chain(arguments).map(OsString::from).collect();
+        let needed = [
+            "--id=gw-1",
+            "--directory=d:1",
+            "--listen-clients=c:1",
+            "--listen-api=a:1",
+            "--listen-peer=p:1",
+        ];
+        let arguments: Vec<OsString> = ["switchboard", "gateway"]
+            .iter()
+            .chain(&needed)
+            .chain(arguments)
+            .map(OsString::from)
+            .collect();
         let names = SettingNames::new(&arguments, &of_file, &variables);
         let arguments = clean_arguments(&command, arguments).map_err(|error| error.0)?;
-        let matches =
-            command.clone().try_get_matches_from(arguments).map_err(|error| names.explain(error).to_string())?;
-        let (verb, of_verb) = (command.find_subcommand("gateway").unwrap(), matches.subcommand().unwrap().1);
-        Ok(print::settings(verb, of_verb, &of_file["gateway"], &variables["gateway"]))
+        let matches = command
+            .clone()
+            .try_get_matches_from(arguments)
+            .map_err(|error| names.explain(error).to_string())?;
+        let (verb, of_verb) = (
+            command.find_subcommand("gateway").unwrap(),
+            matches.subcommand().unwrap().1,
+        );
+        Ok(print::settings(
+            verb,
+            of_verb,
+            &of_file["gateway"],
+            &variables["gateway"],
+        ))
     }
 
     /// Words of a line of a shell, with single or double quotes around some.
@@ -404,15 +524,32 @@ mod tests {
     #[test]
     fn examples_in_the_help_are_valid_commands() {
         fn check(command: &Command, checked: &mut usize) {
-            let help = command.get_after_long_help().map(ToString::to_string).unwrap_or_default();
+            let help = command
+                .get_after_long_help()
+                .map(ToString::to_string)
+                .unwrap_or_default();
             for line in help.lines().filter_map(|line| line.strip_prefix("  ")) {
-                let line = line.split([';', '|', '>']).next().unwrap().split("  ").next().unwrap();
+                let line = line
+                    .split([';', '|', '>'])
+                    .next()
+                    .unwrap()
+                    .split("  ")
+                    .next()
+                    .unwrap();
                 let matches = CommandLine::command().try_get_matches_from(words(line));
-                let is_help = matches.as_ref().is_err_and(|error| error.kind() == ErrorKind::DisplayHelp);
-                assert!(matches.is_ok() || is_help || line.starts_with("source"), "{line}: {}", matches.unwrap_err());
+                let is_help = matches
+                    .as_ref()
+                    .is_err_and(|error| error.kind() == ErrorKind::DisplayHelp);
+                assert!(
+                    matches.is_ok() || is_help || line.starts_with("source"),
+                    "{line}: {}",
+                    matches.unwrap_err()
+                );
                 *checked += 1;
             }
-            command.get_subcommands().for_each(|verb| check(verb, checked));
+            command
+                .get_subcommands()
+                .for_each(|verb| check(verb, checked));
         }
         let mut checked = 0;
         check(&CommandLine::command(), &mut checked);
@@ -423,57 +560,150 @@ mod tests {
     fn variables_are_read_as_containers_pass_them() {
         let of = |variables: &[(&str, &str)], arguments: &[&str], name: &str| {
             let settings = printed(variables, arguments).unwrap();
-            let setting = settings.into_iter().find(|setting| setting.name == name).unwrap();
-            (setting.value.map(|value| value.to_string().replace('"', "")), setting.from)
+            let setting = settings
+                .into_iter()
+                .find(|setting| setting.name == name)
+                .unwrap();
+            (
+                setting
+                    .value
+                    .map(|value| value.to_string().replace('"', "")),
+                setting.from,
+            )
         };
         for (variable, value, name, meant) in [
-            ("SWITCHBOARD_ADVERTISE_PEER", "", "advertise_peer", (None, "default")),
+            (
+                "SWITCHBOARD_ADVERTISE_PEER",
+                "",
+                "advertise_peer",
+                (None, "default"),
+            ),
             ("SWITCHBOARD_LEASE", "", "lease", (Some("7s"), "file")),
-            ("SWITCHBOARD_LEASE", "\"30 s\"\n", "lease", (Some("30 s"), "environment")),
-            ("SWITCHBOARD_INSECURE", "1", "insecure", (Some("true"), "environment")),
-            ("SWITCHBOARD_INSECURE", "Off", "insecure", (Some("false"), "environment")),
-            ("SWITCHBOARD_INSECURE", " ", "insecure", (Some("false"), "default")),
-            ("SWITCHBOARD_CLIENT_TOKEN_AUDIENCE", " a, b ,", "client_token_audience", (Some("[a, b]"), "environment")),
+            (
+                "SWITCHBOARD_LEASE",
+                "\"30 s\"\n",
+                "lease",
+                (Some("30 s"), "environment"),
+            ),
+            (
+                "SWITCHBOARD_INSECURE",
+                "1",
+                "insecure",
+                (Some("true"), "environment"),
+            ),
+            (
+                "SWITCHBOARD_INSECURE",
+                "Off",
+                "insecure",
+                (Some("false"), "environment"),
+            ),
+            (
+                "SWITCHBOARD_INSECURE",
+                " ",
+                "insecure",
+                (Some("false"), "default"),
+            ),
+            (
+                "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE",
+                " a, b ,",
+                "client_token_audience",
+                (Some("[a, b]"), "environment"),
+            ),
         ] {
             let (value, from) = of(&[(variable, value)], &[], name);
             assert_eq!((value.as_deref(), from), meant, "{variable}");
         }
         let insecure = [("SWITCHBOARD_INSECURE", "1")];
-        for (flag, meant) in [("--insecure=false", "false"), ("--insecure", "true"), ("--insecure=YES", "true")] {
-            assert_eq!(of(&insecure, &[flag], "insecure"), (Some(meant.to_owned()), "flag"), "{flag}");
+        for (flag, meant) in [
+            ("--insecure=false", "false"),
+            ("--insecure", "true"),
+            ("--insecure=YES", "true"),
+        ] {
+            assert_eq!(
+                of(&insecure, &[flag], "insecure"),
+                (Some(meant.to_owned()), "flag"),
+                "{flag}"
+            );
         }
-        let quoted = ["--cluster=\"a b\"", "--trusted-proxies", "10.0.0.0/8, 192.0.2.7,"];
-        assert_eq!(of(&[], &quoted, "cluster"), (Some(String::from("a b")), "flag"));
-        assert_eq!(of(&[], &quoted, "trusted_proxies"), (Some(String::from("[10.0.0.0/8, 192.0.2.7]")), "flag"));
+        let quoted = [
+            "--cluster=\"a b\"",
+            "--trusted-proxies",
+            "10.0.0.0/8, 192.0.2.7,",
+        ];
+        assert_eq!(
+            of(&[], &quoted, "cluster"),
+            (Some(String::from("a b")), "flag")
+        );
+        assert_eq!(
+            of(&[], &quoted, "trusted_proxies"),
+            (Some(String::from("[10.0.0.0/8, 192.0.2.7]")), "flag")
+        );
     }
 
     #[test]
     fn variables_that_kubernetes_injects_for_a_service_are_none_of_ours() {
         let (_, variables) = apply_environment(CommandLine::command(), &|_| None);
-        let names: Vec<String> = variables.into_values().flatten().map(|variable| variable.name).collect();
+        let names: Vec<String> = variables
+            .into_values()
+            .flatten()
+            .map(|variable| variable.name)
+            .collect();
         assert!(names.iter().any(|name| name == "SWITCHBOARD_LISTEN_API"));
         for ours in names {
-            let is_injected =
-                ["_PORT", "_HOST", "_TCP", "_UDP", "_PROTO", "_ADDR"].iter().any(|end| ours.ends_with(end));
-            assert!(!is_injected && !ours.contains("_SERVICE_PORT_"), "{ours} may be set for a service of that name");
+            let is_injected = ["_PORT", "_HOST", "_TCP", "_UDP", "_PROTO", "_ADDR"]
+                .iter()
+                .any(|end| ours.ends_with(end));
+            assert!(
+                !is_injected && !ours.contains("_SERVICE_PORT_"),
+                "{ours} may be set for a service of that name"
+            );
         }
     }
 
     #[test]
     fn messages_name_a_setting_as_it_was_given() {
         for (variables, arguments, parts) in [
-            (&[("SWITCHBOARD_LEASE", "3")][..], &[][..], &["'SWITCHBOARD_LEASE'", "'3'", "such as 3s"][..]),
-            (&[("SWITCHBOARD_MAX", "few")], &[], &["'SWITCHBOARD_MAX'", "'few'", "a whole number, such as 3"]),
-            (&[("SWITCHBOARD_INSECURE", "maybe")], &[], &["'SWITCHBOARD_INSECURE'", "true, yes or on"]),
-            (&[("SWITCHBOARD_LEASE", "3")], &["--lease", "4"], &["'--lease <TIME>'", "'4'"]),
-            (&[], &["--advertise-peer", ""], &["--advertise-peer is empty", "--advertise-peer HOST:PORT"]),
+            (
+                &[("SWITCHBOARD_LEASE", "3")][..],
+                &[][..],
+                &["'SWITCHBOARD_LEASE'", "'3'", "such as 3s"][..],
+            ),
+            (
+                &[("SWITCHBOARD_MAX", "few")],
+                &[],
+                &["'SWITCHBOARD_MAX'", "'few'", "a whole number, such as 3"],
+            ),
+            (
+                &[("SWITCHBOARD_INSECURE", "maybe")],
+                &[],
+                &["'SWITCHBOARD_INSECURE'", "true, yes or on"],
+            ),
+            (
+                &[("SWITCHBOARD_LEASE", "3")],
+                &["--lease", "4"],
+                &["'--lease <TIME>'", "'4'"],
+            ),
+            (
+                &[],
+                &["--advertise-peer", ""],
+                &["--advertise-peer is empty", "--advertise-peer HOST:PORT"],
+            ),
         ] {
             let refused = printed(variables, arguments).unwrap_err();
-            assert!(parts.iter().all(|part| refused.contains(part)), "{parts:?}: {refused}");
+            assert!(
+                parts.iter().all(|part| refused.contains(part)),
+                "{parts:?}: {refused}"
+            );
         }
         let (command, of_file) = apply("[gateway]\nlease = '1s'\nping = '1ms'").unwrap();
-        let (_, variables) = apply_environment(command, &|name| (name == "SWITCHBOARD_PING").then(|| "2ms".into()));
-        let names = SettingNames::new(&["x", "gateway", "--max=3"].map(OsString::from), &of_file, &variables);
+        let (_, variables) = apply_environment(command, &|name| {
+            (name == "SWITCHBOARD_PING").then(|| "2ms".into())
+        });
+        let names = SettingNames::new(
+            &["x", "gateway", "--max=3"].map(OsString::from),
+            &of_file,
+            &variables,
+        );
         assert_eq!(
             names.rename("--lease and --ping, not --max=3 or --client-token-…"),
             "[gateway] lease and SWITCHBOARD_PING, not --max=3 or --client-token-…"
@@ -482,15 +712,34 @@ mod tests {
 
     #[test]
     fn help_shows_no_secret_of_the_file_or_the_environment() {
-        let (mut command, _) =
-            apply("[gateway]\nclient_token_hmac_secret_key = 'hush, this is long enough to be one'").unwrap();
-        let help = command.find_subcommand_mut("gateway").unwrap().render_long_help().to_string();
-        assert!(help.contains("--client-token-hmac-secret-key") && !help.contains("hush"), "{help}");
-        let (command, _) = apply("[gateway]\nclient_token_jwks_url = 'https://a/keys?key=hush'").unwrap();
-        let environment = |name: &OsStr| (name == "SWITCHBOARD_UPSTREAM_URL").then(|| "https://me:hu,hush@b/".into());
+        let (mut command, _) = apply(
+            "[gateway]\nclient_token_hmac_secret_key = 'hush, this is long enough to be one'",
+        )
+        .unwrap();
+        let help = command
+            .find_subcommand_mut("gateway")
+            .unwrap()
+            .render_long_help()
+            .to_string();
+        assert!(
+            help.contains("--client-token-hmac-secret-key") && !help.contains("hush"),
+            "{help}"
+        );
+        let (command, _) =
+            apply("[gateway]\nclient_token_jwks_url = 'https://a/keys?key=hush'").unwrap();
+        let environment = |name: &OsStr| {
+            (name == "SWITCHBOARD_UPSTREAM_URL").then(|| "https://me:hu,hush@b/".into())
+        };
         let (mut command, _) = apply_environment(command, &environment);
-        let help = command.find_subcommand_mut("gateway").unwrap().render_long_help().to_string();
-        assert!(help.contains("--upstream-url") && !help.contains("hush"), "{help}");
+        let help = command
+            .find_subcommand_mut("gateway")
+            .unwrap()
+            .render_long_help()
+            .to_string();
+        assert!(
+            help.contains("--upstream-url") && !help.contains("hush"),
+            "{help}"
+        );
     }
 
     #[test]

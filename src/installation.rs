@@ -42,7 +42,10 @@ pub(crate) fn keep_or_write(path: &Path, text: &str) -> io::Result<()> {
         return Ok(());
     }
     let owner = OwnerChange::plan(path);
-    DirBuilder::new().recursive(true).mode(0o700).create(folder_of(path))?;
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(folder_of(path))?;
     match draft(path, text)?.persist_noclobber(path) {
         // Another process was faster.
         Err(refused) if refused.error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
@@ -61,7 +64,11 @@ pub(crate) fn rewrite(path: &Path, text: &str) -> io::Result<()> {
     let draft = draft(&path, text)?;
     let former = path.metadata()?;
     // Only root can give a file away.
-    drop(fchown(draft.as_file(), Some(former.uid()), Some(former.gid())));
+    drop(fchown(
+        draft.as_file(),
+        Some(former.uid()),
+        Some(former.gid()),
+    ));
     draft.as_file().set_permissions(former.permissions())?;
     draft.persist(&path)?;
     Ok(())
@@ -76,5 +83,7 @@ fn draft(path: &Path, text: &str) -> io::Result<NamedTempFile> {
 }
 
 fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+    path.parent()
+        .filter(|folder| !folder.as_os_str().is_empty())
+        .unwrap_or(Path::new("."))
 }

@@ -16,7 +16,10 @@ impl Owner {
     /// Owner of a path, unless that is root.
     fn of(path: &Path) -> Option<Self> {
         let found = fs::metadata(path).ok().filter(|found| found.uid() != 0)?;
-        Some(Self { user: found.uid(), group: found.gid() })
+        Some(Self {
+            user: found.uid(),
+            group: found.gid(),
+        })
     }
 
     /// Takes all below a path. A folder comes after its contents, so the new owner can't swap them.
@@ -43,14 +46,26 @@ impl OwnerChange {
     pub(crate) fn plan(path: &Path) -> Self {
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let path = path.canonicalize().unwrap_or(path);
-        let top = path.ancestors().take_while(|place| !place.exists()).last().unwrap_or(&path);
+        let top = path
+            .ancestors()
+            .take_while(|place| !place.exists())
+            .last()
+            .unwrap_or(&path);
         let owner = Owner::of(top).or_else(|| Owner::of(top.parent()?));
-        Self { top: top.to_owned(), owner: owner.filter(|_| rustix::process::geteuid().is_root()) }
+        Self {
+            top: top.to_owned(),
+            owner: owner.filter(|_| rustix::process::geteuid().is_root()),
+        }
     }
 
     /// Prefers the owner of another path, unless that is root.
     pub(crate) fn like(self, model: &Path) -> Self {
-        Self { owner: Owner::of(model).filter(|_| rustix::process::geteuid().is_root()).or(self.owner), ..self }
+        Self {
+            owner: Owner::of(model)
+                .filter(|_| rustix::process::geteuid().is_root())
+                .or(self.owner),
+            ..self
+        }
     }
 
     /// Changes the owner of all that was written.

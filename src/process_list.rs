@@ -25,7 +25,11 @@ struct Relaunch {
 /// Replaces this process if it has a secret among its arguments. Call this before any thread
 /// starts. Returns if there is none, or if the system can't do it.
 pub fn hide_secrets(arguments: &[OsString]) {
-    if let Some(Relaunch { arguments, variables }) = relaunch(&CommandLine::command(), arguments) {
+    if let Some(Relaunch {
+        arguments,
+        variables,
+    }) = relaunch(&CommandLine::command(), arguments)
+    {
         let mut program = std::process::Command::new(OWN_PROGRAM);
         if let Some(name) = arguments.first() {
             program.arg0(name);
@@ -47,7 +51,11 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
         let value = match (variable, parts.next()) {
             (None, _) => None,
             (Some(_), Some(value)) => Some(OsString::from_vec(value.to_vec())),
-            (Some(_), None) => given.clone().next().filter(|next| !is_flag(command, next)).cloned(),
+            (Some(_), None) => given
+                .clone()
+                .next()
+                .filter(|next| !is_flag(command, next))
+                .cloned(),
         };
         match (variable, value) {
             // An empty flag is an error, and an empty variable is not.
@@ -60,15 +68,25 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
             _ => rest.push(argument.clone()),
         }
     }
-    (!variables.is_empty()).then_some(Relaunch { arguments: rest, variables })
+    (!variables.is_empty()).then_some(Relaunch {
+        arguments: rest,
+        variables,
+    })
 }
 
 /// Whether the argument after a secret flag may be a flag, so that the parser has to judge it. A
 /// random secret may begin with a hyphen, too.
 fn is_flag(command: &Command, argument: &OsStr) -> bool {
-    match argument.as_bytes().split(|byte| *byte == b'=').next().unwrap_or_default() {
+    match argument
+        .as_bytes()
+        .split(|byte| *byte == b'=')
+        .next()
+        .unwrap_or_default()
+    {
         _ if is_flag_after(command, true, argument) => true,
-        [b'-', b'-', name @ ..] => name.iter().all(|byte| byte.is_ascii_lowercase() || *byte == b'-'),
+        [b'-', b'-', name @ ..] => name
+            .iter()
+            .all(|byte| byte.is_ascii_lowercase() || *byte == b'-'),
         [b'-', rest @ ..] => rest.len() == 1 || rest.iter().all(u8::is_ascii_lowercase),
         _ => false,
     }
@@ -76,12 +94,19 @@ fn is_flag(command: &Command, argument: &OsStr) -> bool {
 
 /// Collects the flags whose values are secrets, with their variables.
 fn collect(command: &Command, secrets: &mut BTreeMap<Vec<u8>, OsString>) {
-    for argument in command.get_arguments().filter(|argument| argument.is_hide_env_values_set()) {
-        if let (Some(flag), Some(variable)) = (argument.get_long(), argument.get_env().map(OsStr::to_owned)) {
+    for argument in command
+        .get_arguments()
+        .filter(|argument| argument.is_hide_env_values_set())
+    {
+        if let (Some(flag), Some(variable)) =
+            (argument.get_long(), argument.get_env().map(OsStr::to_owned))
+        {
             secrets.insert(format!("--{flag}").into_bytes(), variable);
         }
     }
-    command.get_subcommands().for_each(|verb| collect(verb, secrets));
+    command
+        .get_subcommands()
+        .for_each(|verb| collect(verb, secrets));
 }
 
 #[cfg(test)]
@@ -90,24 +115,51 @@ mod tests {
 
     fn moved(line: &str) -> Option<(String, String)> {
         let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        let Relaunch { arguments, variables } = relaunch(&CommandLine::command(), &arguments)?;
+        let Relaunch {
+            arguments,
+            variables,
+        } = relaunch(&CommandLine::command(), &arguments)?;
         let text = |texts: Vec<OsString>| texts.join(OsStr::new(" ")).into_string().unwrap();
-        Some((text(arguments), text(variables.into_iter().flat_map(|(name, value)| [name, value]).collect())))
+        Some((
+            text(arguments),
+            text(
+                variables
+                    .into_iter()
+                    .flat_map(|(name, value)| [name, value])
+                    .collect(),
+            ),
+        ))
     }
 
     #[test]
     fn secrets_move_from_the_arguments_to_the_environment() {
         for (line, arguments, variables) in [
-            ("switchboard status --key hush", "switchboard status", "SWITCHBOARD_KEY hush"),
-            ("switchboard status --key --7fK2pQ", "switchboard status", "SWITCHBOARD_KEY --7fK2pQ"),
-            ("switchboard status --key=hu=sh -o json", "switchboard status -o json", "SWITCHBOARD_KEY hu=sh"),
+            (
+                "switchboard status --key hush",
+                "switchboard status",
+                "SWITCHBOARD_KEY hush",
+            ),
+            (
+                "switchboard status --key --7fK2pQ",
+                "switchboard status",
+                "SWITCHBOARD_KEY --7fK2pQ",
+            ),
+            (
+                "switchboard status --key=hu=sh -o json",
+                "switchboard status -o json",
+                "SWITCHBOARD_KEY hu=sh",
+            ),
             (
                 "switchboard gateway --client-token-hmac-secret-key hush --id a",
                 "switchboard gateway --id a",
                 "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_KEY hush",
             ),
         ] {
-            assert_eq!(moved(line), Some((arguments.to_owned(), variables.to_owned())), "{line}");
+            assert_eq!(
+                moved(line),
+                Some((arguments.to_owned(), variables.to_owned())),
+                "{line}"
+            );
         }
         for line in [
             "switchboard gateway --client-token-hmac-secret-key --client-token-audience=my-production-chat-app",

@@ -44,7 +44,9 @@ impl Hangup {
     /// Derives the meaning from `/proc/self/status` and from the presence of a terminal.
     fn of(status: &str, has_terminal: bool) -> Self {
         let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        let mask = mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0);
+        let mask = mask
+            .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+            .unwrap_or(0);
         // SIGHUP is signal 1, the lowest bit of the mask.
         match (mask & 1, has_terminal) {
             (1, _) => Self::Nothing,
@@ -67,9 +69,16 @@ impl Signals {
             Hangup::Nothing => None,
             meaning => Some((signal(SignalKind::hangup())?, meaning)),
         };
-        let ends = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::quit()];
+        let ends = [
+            SignalKind::terminate(),
+            SignalKind::interrupt(),
+            SignalKind::quit(),
+        ];
         let [terminate, interrupt, quit] = ends.map(signal);
-        Ok(Self { ends: [terminate?, interrupt?, quit?], hangup })
+        Ok(Self {
+            ends: [terminate?, interrupt?, quit?],
+            hangup,
+        })
     }
 
     /// Waits for the next signal that asks for the end.
@@ -128,7 +137,9 @@ mod tests {
 
     #[test]
     fn a_hangup_ends_what_was_started_in_a_terminal_and_no_service() {
-        let status = |mask: &str| format!("Name:\tswitchboard\nSigIgn:\t{mask}\nSigCgt:\t0000000000000001\n");
+        let status = |mask: &str| {
+            format!("Name:\tswitchboard\nSigIgn:\t{mask}\nSigCgt:\t0000000000000001\n")
+        };
         for (mask, has_terminal, meaning) in [
             ("0000000000001000", true, Hangup::Ends),
             ("0000000000001000", false, Hangup::Reloads),

@@ -56,18 +56,39 @@ enum ReadBehavior {
 
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
-    let limits = ["--push-bytes-max", "32KiB", "--outbox-bytes-max", OUTBOX, "--resume-window", WINDOW];
+    let limits = [
+        "--push-bytes-max",
+        "32KiB",
+        "--outbox-bytes-max",
+        OUTBOX,
+        "--resume-window",
+        WINDOW,
+    ];
     let gateway = cluster.gateway_with(1, "3s", &limits).await;
     let others = Receivers::gather(&gateway, &gateway).await;
     let mut line = |what: &str, with: &[f64], name: &str, without: &[f64]| {
-        println!("  {what}: {with:.2?}; {name}: {without:.2?}; load {}", load());
+        println!(
+            "  {what}: {with:.2?}; {name}: {without:.2?}; load {}",
+            load()
+        );
         let without = median(without).0;
-        table.line(what, "ms", Target::AtMost(without * 1.2), median(with).0, Some((name, without)));
+        table.line(
+            what,
+            "ms",
+            Target::AtMost(without * 1.2),
+            median(with).0,
+            Some((name, without)),
+        );
     };
     let mut p99s = [vec![], vec![], vec![]];
     for _ in 0..CROWDS.0 {
-        for (manners, p99s) in
-            [ReadBehavior::Absent, ReadBehavior::Stuck, ReadBehavior::Reads].into_iter().zip(&mut p99s)
+        for (manners, p99s) in [
+            ReadBehavior::Absent,
+            ReadBehavior::Stuck,
+            ReadBehavior::Reads,
+        ]
+        .into_iter()
+        .zip(&mut p99s)
         {
             let crowd = crowd(&gateway, manners).await;
             let feeding = tokio::spawn(feed(gateway.api.clone()));
@@ -77,9 +98,19 @@ pub(crate) async fn run(table: &mut Table) {
             sleep(APART).await;
         }
     }
-    let closed = gateway.metric(&cluster.http, "switchboard_gateway_slow_consumers_total").await;
-    println!("  {closed} clients closed because they did not read; p99 while they read: {:.2?}", p99s[2]);
-    line("push beside 1,000 clients that stopped reading, p99", &p99s[1], "without them", &p99s[0]);
+    let closed = gateway
+        .metric(&cluster.http, "switchboard_gateway_slow_consumers_total")
+        .await;
+    println!(
+        "  {closed} clients closed because they did not read; p99 while they read: {:.2?}",
+        p99s[2]
+    );
+    line(
+        "push beside 1,000 clients that stopped reading, p99",
+        &p99s[1],
+        "without them",
+        &p99s[0],
+    );
     let (mut p99s, mut rates) = ([vec![], vec![]], vec![]);
     for _ in 0..FLOODS.0 {
         p99s[0].push(others.p99_ms(&gateway, RATE, FLOODS.1).await);
@@ -89,15 +120,28 @@ pub(crate) async fn run(table: &mut Table) {
         rates.push((refused(&gateway, &cluster).await - before) / began.elapsed().as_secs_f64());
         drop(flood);
     }
-    line("... beside a flood of connections that send bad frames", &p99s[1], "without them", &p99s[0]);
+    line(
+        "... beside a flood of connections that send bad frames",
+        &p99s[1],
+        "without them",
+        &p99s[0],
+    );
     // The flood takes a moment to begin.
     let least = 0.9 / BAD.as_secs_f64();
-    table.line("... bad connections per second", "1/s", Target::AtLeast(least), median(&rates).0, None);
+    table.line(
+        "... bad connections per second",
+        "1/s",
+        Target::AtLeast(least),
+        median(&rates).0,
+        None,
+    );
 }
 
 /// Number of clients that were disconnected.
 async fn refused(gateway: &Process, cluster: &Cluster) -> f64 {
-    gateway.metric(&cluster.http, "switchboard_gateway_disconnects_total").await
+    gateway
+        .metric(&cluster.http, "switchboard_gateway_disconnects_total")
+        .await
 }
 
 /// Connects clients in rooms. Of the stuck clients, the gateway closes some soon and some later, as
@@ -108,17 +152,26 @@ async fn crowd(gateway: &Process, manners: ReadBehavior) -> JoinSet<()> {
         return tasks;
     }
     for n in 0..CROWD {
-        let mut stream = arrive(&gateway.clients, &format!("user=crowd-{n}&topics=room-{}", n % ROOMS)).await;
+        let mut stream = arrive(
+            &gateway.clients,
+            &format!("user=crowd-{n}&topics=room-{}", n % ROOMS),
+        )
+        .await;
         tasks.spawn(async move {
             let mut ignored = vec![0; 8 << 10];
-            while manners == ReadBehavior::Reads && matches!(stream.read(&mut ignored).await, Ok(1..)) {}
+            while manners == ReadBehavior::Reads
+                && matches!(stream.read(&mut ignored).await, Ok(1..))
+            {}
             std::future::pending::<()>().await;
         });
     }
     if manners == ReadBehavior::Stuck {
         let mut stream = floors::connect(&gateway.api).await;
         for room in 0..ROOMS {
-            while say(&mut stream, &gateway.api, room, "written").await.contains(DELIVERED) {}
+            while say(&mut stream, &gateway.api, room, "written")
+                .await
+                .contains(DELIVERED)
+            {}
             for _ in 0..room % (WAITING - 1) {
                 say(&mut stream, &gateway.api, room, "none").await;
             }
@@ -129,7 +182,10 @@ async fn crowd(gateway: &Process, manners: ReadBehavior) -> JoinSet<()> {
 
 /// Sends a message to a room, and returns the answer.
 async fn say(stream: &mut TcpStream, api: &str, room: usize, ack: &str) -> String {
-    let body = format!("{{\"data\":\"{:x>BYTES$}\",\"ack\":\"{ack}\",\"timeout_ms\":50}}", "");
+    let body = format!(
+        "{{\"data\":\"{:x>BYTES$}\",\"ack\":\"{ack}\",\"timeout_ms\":50}}",
+        ""
+    );
     post(stream, api, &format!("/v1/topics/room-{room}/push"), &body).await
 }
 
@@ -151,7 +207,9 @@ pub(crate) async fn flood(clients: &str) {
     // Such clients would run on other machines, so here they get only the CPU time that the cluster
     // leaves.
     rustix::process::nice(19).expect("a process may lower its priority");
-    let request: Arc<[u8]> = [upgrade(clients, "").as_bytes(), &[0xff; 64]].concat().into();
+    let request: Arc<[u8]> = [upgrade(clients, "").as_bytes(), &[0xff; 64]]
+        .concat()
+        .into();
     const IN_ORDER: &str = "the gateway closes such a connection cleanly";
     let (mut ticks, mut strangers) = (interval(BAD), JoinSet::new());
     loop {
@@ -168,7 +226,11 @@ pub(crate) async fn flood(clients: &str) {
             stream.write_all(&request).await.expect("the gateway reads");
             let mut rest = Vec::new();
             stream.read_to_end(&mut rest).await.expect(IN_ORDER);
-            assert!(String::from_utf8_lossy(&rest).contains("protocol_error"), "{}", String::from_utf8_lossy(&rest));
+            assert!(
+                String::from_utf8_lossy(&rest).contains("protocol_error"),
+                "{}",
+                String::from_utf8_lossy(&rest)
+            );
         });
     }
 }
@@ -176,14 +238,28 @@ pub(crate) async fn flood(clients: &str) {
 /// Connects a client, and waits for its welcome. The small receive buffer keeps unread messages out
 /// of the machine's memory.
 async fn arrive(clients: &str, query: &str) -> TcpStream {
-    let to: SocketAddr = clients.parse().expect("gateways of a benchmark have addresses");
+    let to: SocketAddr = clients
+        .parse()
+        .expect("gateways of a benchmark have addresses");
     let socket = TcpSocket::new_v4().expect("a socket can be had");
-    socket.set_recv_buffer_size(4096).expect("a socket takes the option");
+    socket
+        .set_recv_buffer_size(4096)
+        .expect("a socket takes the option");
     let mut stream = socket.connect(to).await.expect("the gateway listens");
-    stream.write_all(upgrade(clients, query).as_bytes()).await.expect("the gateway reads");
+    stream
+        .write_all(upgrade(clients, query).as_bytes())
+        .await
+        .expect("the gateway reads");
     let mut got = Vec::new();
     while !got.windows(9).any(|nine| nine == b"\"welcome\"") {
-        assert_ne!(stream.read_buf(&mut got).await.expect("the gateway answers"), 0, "the gateway hung up");
+        assert_ne!(
+            stream
+                .read_buf(&mut got)
+                .await
+                .expect("the gateway answers"),
+            0,
+            "the gateway hung up"
+        );
     }
     stream
 }

@@ -22,8 +22,12 @@ fn frames(count: u8) -> Vec<u8> {
         "{{\"type\":\"push\",\"seq\":1234,\"granted\":12345,\"id\":\"m-0123456789\",\"topic\":\"room\",\"data\":\"{:x>126}\"}}",
         ""
     );
-    let length = u16::try_from(text.len()).expect("it is short").to_be_bytes();
-    [&[0x81, 126, length[0], length[1]], text.as_bytes()].concat().repeat(count.into())
+    let length = u16::try_from(text.len())
+        .expect("it is short")
+        .to_be_bytes();
+    [&[0x81, 126, length[0], length[1]], text.as_bytes()]
+        .concat()
+        .repeat(count.into())
 }
 
 /// Accepts every client, and writes to all of them on request. Runs forever.
@@ -35,7 +39,8 @@ pub(crate) fn serve(address: &str) {
         let _ = stream.set_nodelay(true);
         while let Ok(read @ 1..) = stream.read(&mut head) {
             let Some(count) = head[..read].strip_prefix(GO).and_then(|rest| rest.first()) else {
-                let welcome = b"HTTP/1.1 101 Switching Protocols\r\n\r\n\x81\x12{\"type\":\"welcome\"}";
+                let welcome =
+                    b"HTTP/1.1 101 Switching Protocols\r\n\r\n\x81\x12{\"type\":\"welcome\"}";
                 if stream.write_all(welcome).is_ok() {
                     clients.push(stream);
                 }
@@ -52,14 +57,22 @@ pub(crate) fn serve(address: &str) {
 
 /// Measures the frames per second of CPU time, with `burst` frames in each write and a socket for
 /// each query.
-pub(crate) async fn frames_a_core(address: &str, queries: Vec<String>, burst: u8, times: usize) -> f64 {
+pub(crate) async fn frames_a_core(
+    address: &str,
+    queries: Vec<String>,
+    burst: u8,
+    times: usize,
+) -> f64 {
     let floor = floors::Program::start(&[BARE, address]);
     drop(floors::connect(address).await);
     let crowd = Crowd::gather(address, queries, Pace::AtOnce(1)).await;
     let mut control = floors::connect(address).await;
     let before = cpu_seconds(floor.id());
     for _ in 0..times {
-        control.write_all(&[GO, &[burst]].concat()).await.expect("the program reads");
+        control
+            .write_all(&[GO, &[burst]].concat())
+            .await
+            .expect("the program reads");
         control.read_u8().await.expect("the program answers");
         crowd.hear((crowd.len() * usize::from(burst)) as u64).await;
     }

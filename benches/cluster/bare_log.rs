@@ -24,7 +24,12 @@ type Proposal = (Vec<u8>, oneshot::Sender<()>);
 /// Starts the processes, and returns them with the address of the first.
 pub(crate) fn start(cluster: &Cluster) -> ([Program; 3], String) {
     let [a, b, c] = [85, 86, 87].map(|n| format!("{}:7200", cluster.host(n)));
-    let start = |addresses: &str| Program::start(&[BARE_LOG, &format!("{addresses} {}", cluster.dir().display())]);
+    let start = |addresses: &str| {
+        Program::start(&[
+            BARE_LOG,
+            &format!("{addresses} {}", cluster.dir().display()),
+        ])
+    };
     ([start(&format!("{a},{b},{c}")), start(&b), start(&c)], a)
 }
 
@@ -33,7 +38,10 @@ pub(crate) async fn serve(setup: &str) -> io::Result<()> {
     let (addresses, dir) = setup.split_once(' ').expect("the setup has two parts");
     let mut addresses = addresses.split(',');
     let own = addresses.next().expect("there is an address");
-    let (listener, file) = (TcpListener::bind(own).await?, File::create(Path::new(dir).join(own))?);
+    let (listener, file) = (
+        TcpListener::bind(own).await?,
+        File::create(Path::new(dir).join(own))?,
+    );
     let mut followers = Vec::new();
     for address in addresses {
         followers.push(connect(address).await);
@@ -71,7 +79,9 @@ async fn lead(
     while queue.recv_many(&mut waiting, usize::MAX).await > 0 {
         let length: usize = waiting.iter().map(|(commands, _)| commands.len()).sum();
         let mut entry = (length as u32).to_be_bytes().to_vec();
-        waiting.iter().for_each(|(commands, _)| entry.extend(commands));
+        waiting
+            .iter()
+            .for_each(|(commands, _)| entry.extend(commands));
         for follower in &mut followers {
             follower.write_all(&entry).await?;
         }
@@ -87,13 +97,20 @@ async fn lead(
     Ok(())
 }
 
-async fn answer(mut client: TcpStream, proposals: mpsc::UnboundedSender<Proposal>) -> io::Result<()> {
+async fn answer(
+    mut client: TcpStream,
+    proposals: mpsc::UnboundedSender<Proposal>,
+) -> io::Result<()> {
     client.set_nodelay(true)?;
     let mut read = vec![0; 256 << 10];
     loop {
-        let length @ 1.. = client.read(&mut read).await? else { return Ok(()) };
+        let length @ 1.. = client.read(&mut read).await? else {
+            return Ok(());
+        };
         let (durable, signal) = oneshot::channel();
-        proposals.send((read[..length].to_vec(), durable)).map_err(io::Error::other)?;
+        proposals
+            .send((read[..length].to_vec(), durable))
+            .map_err(io::Error::other)?;
         signal.await.map_err(io::Error::other)?;
         let commands = read[..length].split(|byte| *byte == b'*').count() - 1;
         client.write_all(&OK.repeat(commands)).await?;

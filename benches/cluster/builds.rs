@@ -22,20 +22,46 @@ pub(crate) async fn run(table: &mut Table) {
         return;
     };
     let cluster = Cluster::start().await;
-    let own = [cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await];
-    let other = [cluster.gateway_of(peer.clone(), 3, "3s", &[]).await, cluster.gateway_of(peer, 4, "3s", &[]).await];
+    let own = [
+        cluster.gateway(1, "3s").await,
+        cluster.gateway(2, "3s").await,
+    ];
+    let other = [
+        cluster.gateway_of(peer.clone(), 3, "3s", &[]).await,
+        cluster.gateway_of(peer, 4, "3s", &[]).await,
+    ];
     let builds = [&own, &other];
     let pushes = in_turns(async |build| {
         let [entrance, exit] = builds[build];
         let receivers = Receivers::gather(entrance, exit).await;
-        [receivers.cpu_us([entrance, exit], 1).await, receivers.cpu_us([entrance, exit], BATCH).await]
+        [
+            receivers.cpu_us([entrance, exit], 1).await,
+            receivers.cpu_us([entrance, exit], BATCH).await,
+        ]
     });
-    report(table, ["CPU time of a push, 1 in a request", "... 100 in a request"], &pushes.await);
-    let audiences =
-        [Audience::gather(&own[1], "room-a", LISTENERS).await, Audience::gather(&other[1], "room-b", LISTENERS).await];
-    let frames =
-        in_turns(async |build| [audiences[build].cpu_us(20, 1).await, audiences[build].cpu_us(8, BURST).await]);
-    report(table, ["CPU time of a frame to a topic, 1 message at a time", "... 50 at a time"], &frames.await);
+    report(
+        table,
+        ["CPU time of a push, 1 in a request", "... 100 in a request"],
+        &pushes.await,
+    );
+    let audiences = [
+        Audience::gather(&own[1], "room-a", LISTENERS).await,
+        Audience::gather(&other[1], "room-b", LISTENERS).await,
+    ];
+    let frames = in_turns(async |build| {
+        [
+            audiences[build].cpu_us(20, 1).await,
+            audiences[build].cpu_us(8, BURST).await,
+        ]
+    });
+    report(
+        table,
+        [
+            "CPU time of a frame to a topic, 1 message at a time",
+            "... 50 at a time",
+        ],
+        &frames.await,
+    );
 }
 
 /// Measures two things with both builds. The builds take turns, so that other load on the machine
@@ -50,7 +76,21 @@ async fn in_turns(measure: impl AsyncFn(usize) -> [f64; 2]) -> [Vec<[f64; 2]>; 2
 
 fn report(table: &mut Table, names: [&str; 2], rounds: &[Vec<[f64; 2]>; 2]) {
     for (position, name) in names.into_iter().enumerate() {
-        let of = |build: usize| median(&rounds[build].iter().map(|round| round[position]).collect::<Vec<_>>()).0;
-        table.line(name, "us", Target::None, of(0), Some(("the other build", of(1))));
+        let of = |build: usize| {
+            median(
+                &rounds[build]
+                    .iter()
+                    .map(|round| round[position])
+                    .collect::<Vec<_>>(),
+            )
+            .0
+        };
+        table.line(
+            name,
+            "us",
+            Target::None,
+            of(0),
+            Some(("the other build", of(1))),
+        );
     }
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use switchboard::client::Directory;
-use switchboard::directory::{Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Reason, Register, Revision};
+use switchboard::directory::{
+    Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Reason, Register, Revision,
+};
 use switchboard::wire::peer::{Answer, RequestBody};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -25,27 +27,52 @@ pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let mut gateways = Vec::new();
     for n in 0..GATEWAYS {
-        gateways.push(Gateway { directory: cluster.directory(&format!("gateway back-{n}")), n, attempt: 0, epoch: 0 });
+        gateways.push(Gateway {
+            directory: cluster.directory(&format!("gateway back-{n}")),
+            n,
+            attempt: 0,
+            epoch: 0,
+        });
     }
     let (mut gateways, first) = all(gateways, Vec::new()).await;
-    println!("  {CONNECTIONS} connections, {GATEWAYS} gateways: registered in {:.2} s", first.took.as_secs_f64());
+    println!(
+        "  {CONNECTIONS} connections, {GATEWAYS} gateways: registered in {:.2} s",
+        first.took.as_secs_f64()
+    );
     let (mut back, mut since) = (Vec::new(), first.granted);
     for _ in 0..RUNS {
         for gateway in &gateways {
             // Like an expiry of the leases.
-            let end = RequestBody::EndSession { epoch: gateway.epoch, reason: Reason::Expired, fenced: true };
-            gateway.directory.ask(end, PATIENCE).await.expect("the session ends");
+            let end = RequestBody::EndSession {
+                epoch: gateway.epoch,
+                reason: Reason::Expired,
+                fenced: true,
+            };
+            gateway
+                .directory
+                .ask(end, PATIENCE)
+                .await
+                .expect("the session ends");
         }
-        let stats =
-            get(&cluster.http, &format!("http://{}/v1/stats", cluster.nodes[0].api)).await.expect("an answer").1;
-        assert!(String::from_utf8_lossy(&stats).contains("\"connections\":0"), "all of them are gone");
+        let stats = get(
+            &cluster.http,
+            &format!("http://{}/v1/stats", cluster.nodes[0].api),
+        )
+        .await
+        .expect("an answer")
+        .1;
+        assert!(
+            String::from_utf8_lossy(&stats).contains("\"connections\":0"),
+            "all of them are gone"
+        );
         let (same, again) = all(gateways, since).await;
         (gateways, since) = (same, again.granted);
         back.push(again.took.as_secs_f64());
         println!("  all of them back after {:.2} s", again.took.as_secs_f64());
     }
     println!("  load {}", load());
-    let what = format!("{CONNECTIONS} connections registered again, through {GATEWAYS} new sessions");
+    let what =
+        format!("{CONNECTIONS} connections registered again, through {GATEWAYS} new sessions");
     let beside = Some(("the first time", first.took.as_secs_f64()));
     table.line(&what, "s", Target::AtMost(10.0), median(&back).0, beside);
 }
@@ -57,7 +84,10 @@ struct RegistrationResult {
     granted: Vec<Vec<Revision>>,
 }
 
-async fn all(gateways: Vec<Gateway>, since: Vec<Vec<Revision>>) -> (Vec<Gateway>, RegistrationResult) {
+async fn all(
+    gateways: Vec<Gateway>,
+    since: Vec<Vec<Revision>>,
+) -> (Vec<Gateway>, RegistrationResult) {
     let (began, mut tasks) = (Instant::now(), JoinSet::new());
     for mut gateway in gateways {
         let since = since.get(gateway.n).cloned();
@@ -93,7 +123,10 @@ impl Gateway {
             lease_ms: 60_000,
             addresses: GatewayAddresses::default(),
         };
-        let Ok(Answer::Opened { epoch, .. }) = self.directory.ask(RequestBody::OpenSession(open), PATIENCE).await
+        let Ok(Answer::Opened { epoch, .. }) = self
+            .directory
+            .ask(RequestBody::OpenSession(open), PATIENCE)
+            .await
         else {
             panic!("no session");
         };
@@ -107,15 +140,30 @@ impl Gateway {
                 && let Some((first, seq)) = firsts.next()
             {
                 let serials = first..each.min(first + BATCH);
-                let ops = serials.map(|n| again(self.n, n, since.as_ref().map(|since| since[n as usize])));
-                let batch = RequestBody::Batch(Batch { epoch, seq: Some(seq), ops: ops.collect() });
+                let ops = serials
+                    .map(|n| again(self.n, n, since.as_ref().map(|since| since[n as usize])));
+                let batch = RequestBody::Batch(Batch {
+                    epoch,
+                    seq: Some(seq),
+                    ops: ops.collect(),
+                });
                 let directory = self.directory.clone();
                 under_way.push(async move { (first, directory.ask(batch, PATIENCE).await) });
             }
-            let Some((first, answer)) = under_way.next().await else { return granted };
-            let Ok(Answer::Batch(Ok(done))) = answer else { panic!("a batch was not applied: {answer:?}") };
+            let Some((first, answer)) = under_way.next().await else {
+                return granted;
+            };
+            let Ok(Answer::Batch(Ok(done))) = answer else {
+                panic!("a batch was not applied: {answer:?}")
+            };
             for (at, outcome) in (first as usize..).zip(done.ops.iter()) {
-                let OpOutcome::Registered { granted: at_revision, .. } = outcome else { panic!("{outcome:?}") };
+                let OpOutcome::Registered {
+                    granted: at_revision,
+                    ..
+                } = outcome
+                else {
+                    panic!("{outcome:?}")
+                };
                 granted[at] = *at_revision;
             }
         }

@@ -59,20 +59,31 @@ impl Crowd {
             match pace {
                 Pace::AtOnce(most) => {
                     while n - welcome.load(Ordering::Acquire) >= most {
-                        assert!(began.elapsed() < PATIENCE, "the clients do not get their welcome");
+                        assert!(
+                            began.elapsed() < PATIENCE,
+                            "the clients do not get their welcome"
+                        );
                         sleep(Duration::from_micros(100)).await;
                     }
                 }
                 Pace::PerSecond(rate) => {
-                    tokio::time::sleep_until(began + Duration::from_secs_f64(n as f64 / rate)).await;
+                    tokio::time::sleep_until(began + Duration::from_secs_f64(n as f64 / rate))
+                        .await;
                 }
             }
-            let (clients, frames, welcome) = (clients.to_owned(), Arc::clone(&frames), Arc::clone(&welcome));
+            let (clients, frames, welcome) = (
+                clients.to_owned(),
+                Arc::clone(&frames),
+                Arc::clone(&welcome),
+            );
             let (tell, first) = (tell.clone(), first(n));
             tasks.spawn(async move {
                 let (mut stream, rest, took) = arrive(&clients, n, &query).await;
                 if let Some(first) = first {
-                    stream.write_all(&masked(first.as_bytes())).await.expect("the gateway reads");
+                    stream
+                        .write_all(&masked(first.as_bytes()))
+                        .await
+                        .expect("the gateway reads");
                 }
                 // `gather` waits for this message.
                 let _ = tell.send(took);
@@ -83,10 +94,16 @@ impl Crowd {
         drop(tell);
         let mut arrivals = Times::default();
         while arrivals.len() < all {
-            let took = timeout(PATIENCE, told.recv()).await.expect("the clients get their welcome in time");
+            let took = timeout(PATIENCE, told.recv())
+                .await
+                .expect("the clients get their welcome in time");
             arrivals.push(took.expect("no client panics"));
         }
-        Self { tasks, frames, arrivals }
+        Self {
+            tasks,
+            frames,
+            arrivals,
+        }
     }
 
     /// Waits until this number of frames has arrived since the last call. Runs are too short for
@@ -94,7 +111,11 @@ impl Crowd {
     pub(crate) async fn hear(&self, count: u64) {
         let began = Instant::now();
         while self.frames.load(Ordering::Acquire) < count {
-            assert!(began.elapsed() < PATIENCE, "{} of {count} frames came", self.frames.load(Ordering::Acquire));
+            assert!(
+                began.elapsed() < PATIENCE,
+                "{} of {count} frames came",
+                self.frames.load(Ordering::Acquire)
+            );
             sleep(Duration::from_micros(200)).await;
         }
         self.frames.fetch_sub(count, Ordering::AcqRel);
@@ -107,12 +128,24 @@ impl Crowd {
 
 /// Connects from an IP address, and under its limit, that a few thousand clients share.
 pub(crate) async fn connect_from(clients: &str, n: usize) -> TcpStream {
-    let to: SocketAddrV4 = clients.parse().expect("gateways of a benchmark have addresses of IPv4");
+    let to: SocketAddrV4 = clients
+        .parse()
+        .expect("gateways of a benchmark have addresses of IPv4");
     let [a, b, c, _] = to.ip().octets();
-    let from = Ipv4Addr::new(a, b, c, u8::try_from(100 + n / SHARE).expect("a crowd has less than 100 addresses"));
+    let from = Ipv4Addr::new(
+        a,
+        b,
+        c,
+        u8::try_from(100 + n / SHARE).expect("a crowd has less than 100 addresses"),
+    );
     let socket = TcpSocket::new_v4().expect("a socket can be had");
-    socket.bind(SocketAddrV4::new(from, 0).into()).expect("a port is free");
-    let stream = socket.connect(to.into()).await.expect("the gateway listens");
+    socket
+        .bind(SocketAddrV4::new(from, 0).into())
+        .expect("a port is free");
+    let stream = socket
+        .connect(to.into())
+        .await
+        .expect("the gateway listens");
     stream.set_nodelay(true).expect("TCP can do without delay");
     stream
 }
@@ -144,16 +177,38 @@ pub(crate) fn upgrade_to(host: &str, target: &str) -> String {
 pub(crate) async fn arrive(clients: &str, n: usize, query: &str) -> (TcpStream, Vec<u8>, Duration) {
     let began = Instant::now();
     let mut stream = connect_from(clients, n).await;
-    stream.write_all(upgrade(clients, query).as_bytes()).await.expect("the gateway reads");
+    stream
+        .write_all(upgrade(clients, query).as_bytes())
+        .await
+        .expect("the gateway reads");
     let mut got = Vec::with_capacity(512);
     loop {
-        assert_ne!(stream.read_buf(&mut got).await.expect("the gateway answers"), 0, "the gateway hung up");
-        let Some(head) = got.windows(4).position(|four| four == b"\r\n\r\n") else { continue };
-        assert!(got.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&got));
-        let Some((header, length)) = frame(&got[head + 4..]) else { continue };
+        assert_ne!(
+            stream
+                .read_buf(&mut got)
+                .await
+                .expect("the gateway answers"),
+            0,
+            "the gateway hung up"
+        );
+        let Some(head) = got.windows(4).position(|four| four == b"\r\n\r\n") else {
+            continue;
+        };
+        assert!(
+            got.starts_with(b"HTTP/1.1 101"),
+            "{}",
+            String::from_utf8_lossy(&got)
+        );
+        let Some((header, length)) = frame(&got[head + 4..]) else {
+            continue;
+        };
         let end = head + 4 + header + length;
         if got.len() >= end {
-            assert!(got[head..end].windows(9).any(|nine| nine == b"\"welcome\""), "{}", String::from_utf8_lossy(&got));
+            assert!(
+                got[head..end].windows(9).any(|nine| nine == b"\"welcome\""),
+                "{}",
+                String::from_utf8_lossy(&got)
+            );
             return (stream, got.split_off(end), began.elapsed());
         }
     }
@@ -164,7 +219,9 @@ async fn listen(mut stream: TcpStream, rest: Vec<u8>, frames: &AtomicU64) {
     let mut held = rest;
     loop {
         let (mut at, mut count, mut pinged) = (0, 0, false);
-        while let Some((header, length)) = frame(&held[at..]).filter(|(h, l)| held.len() - at >= h + l) {
+        while let Some((header, length)) =
+            frame(&held[at..]).filter(|(h, l)| held.len() - at >= h + l)
+        {
             pinged |= held[at + header..].starts_with(b"{\"type\":\"ping\"}");
             at += header + length;
             count += 1;
@@ -177,7 +234,12 @@ async fn listen(mut stream: TcpStream, rest: Vec<u8>, frames: &AtomicU64) {
         if count > 0 {
             frames.fetch_add(count, Ordering::AcqRel);
         }
-        if pinged && stream.write_all(&masked(br#"{"type":"pong"}"#)).await.is_err() {
+        if pinged
+            && stream
+                .write_all(&masked(br#"{"type":"pong"}"#))
+                .await
+                .is_err()
+        {
             return;
         }
         if stream.readable().await.is_err() {
@@ -198,8 +260,14 @@ async fn listen(mut stream: TcpStream, rest: Vec<u8>, frames: &AtomicU64) {
 pub(crate) fn frame(bytes: &[u8]) -> Option<(usize, usize)> {
     let length = *bytes.get(1)?;
     match length {
-        126 => Some((4, u16::from_be_bytes(bytes.get(2..4)?.try_into().ok()?).into())),
-        127 => Some((10, usize::try_from(u64::from_be_bytes(bytes.get(2..10)?.try_into().ok()?)).ok()?)),
+        126 => Some((
+            4,
+            u16::from_be_bytes(bytes.get(2..4)?.try_into().ok()?).into(),
+        )),
+        127 => Some((
+            10,
+            usize::try_from(u64::from_be_bytes(bytes.get(2..10)?.try_into().ok()?)).ok()?,
+        )),
         short => Some((2, short.into())),
     }
 }

@@ -33,7 +33,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let empty = largest(&cluster).await;
-    let (large, other) = (cluster.directory("gateway large"), cluster.directory("gateway other").for_leases(PATIENCE));
+    let (large, other) = (
+        cluster.directory("gateway large"),
+        cluster.directory("gateway other").for_leases(PATIENCE),
+    );
     let epoch = open_session(&large, "large", LEASE_MS).await;
     let witness = open_session(&other, "other", LEASE_MS).await;
     fill(&large, epoch).await;
@@ -43,7 +46,11 @@ pub(crate) async fn run(table: &mut Table) {
 
     let renewing = tokio::spawn(renew(other, witness));
     let began = Instant::now();
-    let end = RequestBody::EndSession { epoch, reason: Reason::Expired, fenced: true };
+    let end = RequestBody::EndSession {
+        epoch,
+        reason: Reason::Expired,
+        fenced: true,
+    };
     large.ask(end, PATIENCE).await.expect("the session ends");
     let decided = began.elapsed();
     let mut gone = JoinSet::new();
@@ -59,22 +66,45 @@ pub(crate) async fn run(table: &mut Table) {
     let everywhere = began.elapsed();
     let mut after = renewing.await.expect("no renewal panics");
     assert_eq!(changes, elections(&cluster).await, "no leader was elected");
-    println!("  decided after {:.1} ms; load {}", decided.as_secs_f64() * 1e3, load());
+    println!(
+        "  decided after {:.1} ms; load {}",
+        decided.as_secs_f64() * 1e3,
+        load()
+    );
 
     let ms = everywhere.as_secs_f64() * 1e3;
     let what = "session of 1,000,000 ended, until every node shows none of it";
-    table.line(what, "ms", Target::None, ms, Some(("decided", decided.as_secs_f64() * 1e3)));
+    table.line(
+        what,
+        "ms",
+        Target::None,
+        ms,
+        Some(("decided", decided.as_secs_f64() * 1e3)),
+    );
     for (share, name) in [(0.5, "p50"), (0.99, "p99"), (1.0, "longest")] {
         let beside = Some(("before", before.percentile_ms(share)));
-        let what = format!("... renewals of another session in the {} s after that, {name}", WATCHED.as_secs());
-        table.line(&what, "ms", Target::None, after.percentile_ms(share), beside);
+        let what = format!(
+            "... renewals of another session in the {} s after that, {name}",
+            WATCHED.as_secs()
+        );
+        table.line(
+            &what,
+            "ms",
+            Target::None,
+            after.percentile_ms(share),
+            beside,
+        );
     }
     let mut sizes = Vec::new();
     for _ in 0..COOLING.as_secs() / LOOK_EVERY.as_secs() {
         sleep(LOOK_EVERY).await;
         sizes.push(format!("{:.0}", largest(&cluster).await.resident));
     }
-    println!("  MB resident in the largest node, every {} s: {}", LOOK_EVERY.as_secs(), sizes.join(" "));
+    println!(
+        "  MB resident in the largest node, every {} s: {}",
+        LOOK_EVERY.as_secs(),
+        sizes.join(" ")
+    );
     let cooled = largest(&cluster).await;
     let anew = open_session(&large, "anew", LEASE_MS).await;
     fill(&large, anew).await;
@@ -87,7 +117,13 @@ pub(crate) async fn run(table: &mut Table) {
     ];
     for (when, size) in sizes {
         let what = format!("memory of the largest node, {when}");
-        table.line(&what, "MB", Target::None, size.resident, Some(("retained changes", size.retained)));
+        table.line(
+            &what,
+            "MB",
+            Target::None,
+            size.resident,
+            Some(("retained changes", size.retained)),
+        );
     }
 }
 
@@ -99,11 +135,20 @@ struct Size {
 
 /// Memory of the node that has the most.
 async fn largest(cluster: &Cluster) -> Size {
-    let mut largest = Size { resident: 0.0, retained: 0.0 };
+    let mut largest = Size {
+        resident: 0.0,
+        retained: 0.0,
+    };
     for node in &cluster.nodes {
-        let resident = node.metric(&cluster.http, "process_resident_memory_bytes").await / 1e6;
+        let resident = node
+            .metric(&cluster.http, "process_resident_memory_bytes")
+            .await
+            / 1e6;
         if resident > largest.resident {
-            let retained = node.metric(&cluster.http, "switchboard_watch_retained_bytes").await / 1e6;
+            let retained = node
+                .metric(&cluster.http, "switchboard_watch_retained_bytes")
+                .await
+                / 1e6;
             largest = Size { resident, retained };
         }
     }
@@ -115,14 +160,27 @@ async fn fill(directory: &Directory, epoch: Epoch) {
     let mut under_way = JoinSet::new();
     for first in (0..CONNECTIONS).step_by(BATCH as usize) {
         if under_way.len() >= IN_FLIGHT {
-            under_way.join_next().await.expect("there are some").expect("no batch panics");
+            under_way
+                .join_next()
+                .await
+                .expect("there are some")
+                .expect("no batch panics");
         }
-        let ops = (first..CONNECTIONS.min(first + BATCH)).map(|n| registration(0, n + 1)).collect();
+        let ops = (first..CONNECTIONS.min(first + BATCH))
+            .map(|n| registration(0, n + 1))
+            .collect();
         let directory = directory.clone();
         under_way.spawn(async move {
-            let batch = RequestBody::Batch(Batch { epoch, seq: None, ops });
+            let batch = RequestBody::Batch(Batch {
+                epoch,
+                seq: None,
+                ops,
+            });
             let answer = directory.ask(batch, PATIENCE).await;
-            assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "a batch was not applied: {answer:?}");
+            assert!(
+                matches!(answer, Ok(Answer::Batch(Ok(_)))),
+                "a batch was not applied: {answer:?}"
+            );
         });
     }
     under_way.join_all().await;
@@ -135,7 +193,9 @@ async fn renew(directory: Directory, epoch: Epoch) -> Times {
     while began.elapsed() < WATCHED {
         ticks.tick().await;
         let asked = Instant::now();
-        let answer = directory.ask(RequestBody::Renew { epoch, handled: 0 }, PATIENCE).await;
+        let answer = directory
+            .ask(RequestBody::Renew { epoch, handled: 0 }, PATIENCE)
+            .await;
         assert!(matches!(answer, Ok(Answer::Renewed { .. })), "{answer:?}");
         times.push(asked.elapsed());
     }
@@ -150,7 +210,9 @@ async fn count(http: &Client, api: &str) -> Option<u64> {
 async fn elections(cluster: &Cluster) -> f64 {
     let mut changes = 0.0;
     for node in &cluster.nodes {
-        changes += node.metric(&cluster.http, "switchboard_raft_leader_changes_total").await;
+        changes += node
+            .metric(&cluster.http, "switchboard_raft_leader_changes_total")
+            .await;
     }
     changes
 }

@@ -33,39 +33,94 @@ async fn median_ms(work: impl AsyncFn(usize)) -> f64 {
         times
     };
     let mut all = Times::default();
-    join_all((0..CALLERS).map(caller)).await.into_iter().for_each(|times| all.extend(times));
+    join_all((0..CALLERS).map(caller))
+        .await
+        .into_iter()
+        .for_each(|times| all.extend(times));
     all.percentile_ms(0.5)
 }
 
 async fn push(gateway: &Process, path: &str) {
-    let answer = post(&mut connect(&gateway.api).await, &gateway.api, path, r#"{"data":1}"#).await;
+    let answer = post(
+        &mut connect(&gateway.api).await,
+        &gateway.api,
+        path,
+        r#"{"data":1}"#,
+    )
+    .await;
     assert!(answer.contains(DELIVERED), "{answer}");
 }
 
 pub(crate) async fn run(table: &mut Table) {
     let (cluster, mut taps) = Taps::start(1, ROUND_TRIP / 2, &[]).await;
     taps.listen(&cluster.host(11), true);
-    let flags = ["--advertise-peer", &format!("{}:{}", cluster.host(11), tap::PORT)];
-    let (far, near) = (cluster.gateway_with(1, "3s", &flags).await, cluster.gateway(2, "3s").await);
+    let flags = [
+        "--advertise-peer",
+        &format!("{}:{}", cluster.host(11), tap::PORT),
+    ];
+    let (far, near) = (
+        cluster.gateway_with(1, "3s", &flags).await,
+        cluster.gateway(2, "3s").await,
+    );
     let mut clients = Vec::new();
     for (gateway, user) in [(&far, "far"), (&near, "near")] {
-        clients.push(Crowd::gather(&gateway.clients, vec![format!("user={user}")], Pace::AtOnce(1)).await);
+        clients.push(
+            Crowd::gather(
+                &gateway.clients,
+                vec![format!("user={user}")],
+                Pace::AtOnce(1),
+            )
+            .await,
+        );
     }
-    let mut line = |what, of_far, of_near| table.line(what, "ms", Target::None, of_far, Some(("near", of_near)));
-    let connect = async |gateway: &Process, prefix: &str| {
-        median_ms(async |n| drop(arrive(&gateway.clients, 0, &format!("user={prefix}-{n}&topics={prefix}-{n}")).await))
-            .await
+    let mut line = |what, of_far, of_near| {
+        table.line(what, "ms", Target::None, of_far, Some(("near", of_near)))
     };
-    line("gateway 100 ms away: connect with a topic, p50", connect(&far, "a").await, connect(&near, "b").await);
-    for (what, query) in
-        [("... push through it to its own client", ""), ("... the same, cached", "?consistency=cached")]
-    {
-        let of_far = median_ms(async |_| push(&far, &format!("/v1/users/far/push{query}")).await).await;
-        line(what, of_far, median_ms(async |_| push(&near, &format!("/v1/users/near/push{query}")).await).await);
+    let connect = async |gateway: &Process, prefix: &str| {
+        median_ms(async |n| {
+            drop(
+                arrive(
+                    &gateway.clients,
+                    0,
+                    &format!("user={prefix}-{n}&topics={prefix}-{n}"),
+                )
+                .await,
+            )
+        })
+        .await
+    };
+    line(
+        "gateway 100 ms away: connect with a topic, p50",
+        connect(&far, "a").await,
+        connect(&near, "b").await,
+    );
+    for (what, query) in [
+        ("... push through it to its own client", ""),
+        ("... the same, cached", "?consistency=cached"),
+    ] {
+        let of_far =
+            median_ms(async |_| push(&far, &format!("/v1/users/far/push{query}")).await).await;
+        line(
+            what,
+            of_far,
+            median_ms(async |_| push(&near, &format!("/v1/users/near/push{query}")).await).await,
+        );
     }
     let across = median_ms(async |_| push(&near, "/v1/users/far/push").await).await;
     let within = median_ms(async |_| push(&near, "/v1/users/near/push").await).await;
-    line("... push through the near gateway to that client", across, within);
-    let sessions = far.metric(&cluster.http, "switchboard_gateway_self_fenced_total").await;
-    table.line("... times that its lease ran out", "count", Target::AtMost(0.0), sessions, None);
+    line(
+        "... push through the near gateway to that client",
+        across,
+        within,
+    );
+    let sessions = far
+        .metric(&cluster.http, "switchboard_gateway_self_fenced_total")
+        .await;
+    table.line(
+        "... times that its lease ran out",
+        "count",
+        Target::AtMost(0.0),
+        sessions,
+        None,
+    );
 }

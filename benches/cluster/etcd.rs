@@ -26,34 +26,65 @@ pub(crate) struct Etcd {
 impl Etcd {
     /// Starts three members on addresses and in the folder of `beside`; `None` without `etcd`.
     pub(crate) async fn start(beside: &Cluster) -> Option<Self> {
-        let (program, hosts) = (installed_as(&["etcd"])?, [91, 92, 93].map(|n| beside.host(n)));
-        let founders = hosts.clone().map(|host| format!("{host}=http://{host}:2380")).join(",");
+        let (program, hosts) = (
+            installed_as(&["etcd"])?,
+            [91, 92, 93].map(|n| beside.host(n)),
+        );
+        let founders = hosts
+            .clone()
+            .map(|host| format!("{host}=http://{host}:2380"))
+            .join(",");
         let members = hosts.iter().map(|host| {
             let (clients, peers) = (format!("http://{host}:2379"), format!("http://{host}:2380"));
             let mut command = Command::new(&program);
-            command.args(["--name", host, "--initial-cluster", &founders, "--data-dir"]).arg(beside.dir().join(host));
-            command.args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients]);
-            command.args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers]);
+            command
+                .args(["--name", host, "--initial-cluster", &founders, "--data-dir"])
+                .arg(beside.dir().join(host));
+            command.args([
+                "--listen-client-urls",
+                &clients,
+                "--advertise-client-urls",
+                &clients,
+            ]);
+            command.args([
+                "--listen-peer-urls",
+                &peers,
+                "--initial-advertise-peer-urls",
+                &peers,
+            ]);
             Program::run(&mut command)
         });
         let members = members.collect();
         let leader = poll(PATIENCE, async || {
             for host in &hosts {
                 let metrics = get(&beside.http, &format!("http://{host}:2379/metrics")).await;
-                if metrics.is_some_and(|(_, text)| String::from_utf8_lossy(&text).contains("\netcd_server_is_leader 1"))
-                {
+                if metrics.is_some_and(|(_, text)| {
+                    String::from_utf8_lossy(&text).contains("\netcd_server_is_leader 1")
+                }) {
                     return Some(format!("{host}:2379"));
                 }
             }
             None
         });
-        Some(Self { leader: leader.await.expect("etcd has a leader"), _members: members })
+        Some(Self {
+            leader: leader.await.expect("etcd has a leader"),
+            _members: members,
+        })
     }
 
     /// Measures puts of new keys per second, with up to `batch` of them in a transaction.
-    pub(crate) async fn puts(&self, callers: usize, batch: usize, value_bytes: usize, time: Duration) -> f64 {
-        let (began, batch, value) =
-            (Instant::now(), batch.min(TRANSACTION_MAX), STANDARD.encode("x".repeat(value_bytes)));
+    pub(crate) async fn puts(
+        &self,
+        callers: usize,
+        batch: usize,
+        value_bytes: usize,
+        time: Duration,
+    ) -> f64 {
+        let (began, batch, value) = (
+            Instant::now(),
+            batch.min(TRANSACTION_MAX),
+            STANDARD.encode("x".repeat(value_bytes)),
+        );
         let put = |_| {
             let key = STANDARD.encode(format!("user:{:016x}", fastrand::u64(..)));
             format!(r#"{{"requestPut":{{"key":"{key}","value":"{value}"}}}}"#)
@@ -61,13 +92,20 @@ impl Etcd {
         let caller = async |_| {
             let (mut stream, mut done) = (connect(&self.leader).await, 0);
             while began.elapsed() < time {
-                let body = format!(r#"{{"success":[{}]}}"#, (0..batch).map(put).collect::<Vec<_>>().join(","));
+                let body = format!(
+                    r#"{{"success":[{}]}}"#,
+                    (0..batch).map(put).collect::<Vec<_>>().join(",")
+                );
                 let answer = post(&mut stream, &self.leader, "/v3/kv/txn", &body).await;
                 assert!(answer.contains("\"succeeded\":true"), "{answer}");
                 done += batch;
             }
             done
         };
-        join_all((0..callers).map(caller)).await.into_iter().sum::<usize>() as f64 / began.elapsed().as_secs_f64()
+        join_all((0..callers).map(caller))
+            .await
+            .into_iter()
+            .sum::<usize>() as f64
+            / began.elapsed().as_secs_f64()
     }
 }

@@ -25,8 +25,14 @@ pub(crate) async fn run(table: &mut Table) {
         // lease.
         epoch = open_session(&directory, &format!("gw-{run}-{epoch}"), LEASE_MS).await;
         let register = async |seq: u64| {
-            let batch = Batch { epoch, seq: Some(seq), ops: vec![registration(run as usize, seq)] };
-            directory.ask(RequestBody::Batch(batch), Duration::from_secs(10)).await
+            let batch = Batch {
+                epoch,
+                seq: Some(seq),
+                ops: vec![registration(run as usize, seq)],
+            };
+            directory
+                .ask(RequestBody::Batch(batch), Duration::from_secs(10))
+                .await
         };
         let before = register(1).await;
         assert!(matches!(before, Ok(Answer::Batch(Ok(_)))), "{before:?}");
@@ -52,5 +58,11 @@ pub(crate) async fn run(table: &mut Table) {
         Some((election, 300.0)),
     );
     let target = Target::AtMost(1000.0);
-    table.line("... p99 of 20 runs", "ms", target, times.percentile_ms(0.99), Some((election, 300.0)));
+    table.line(
+        "... p99 of 20 runs",
+        "ms",
+        target,
+        times.percentile_ms(0.99),
+        Some((election, 300.0)),
+    );
 }

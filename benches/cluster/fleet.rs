@@ -32,10 +32,20 @@ struct Usage {
 
 impl Usage {
     fn total(cluster: &Cluster, gateways: &[Process]) -> Self {
-        let bytes = std::fs::read_to_string("/sys/class/net/lo/statistics/tx_bytes").expect("there is a loopback");
+        let bytes = std::fs::read_to_string("/sys/class/net/lo/statistics/tx_bytes")
+            .expect("there is a loopback");
         let bytes = bytes.trim().parse().expect("it is a number");
-        let cpu = |processes: &[Process]| processes.iter().map(|process| thread_cpu_seconds(process.pid())).sum();
-        Self { bytes, nodes: cpu(&cluster.nodes), gateways: cpu(gateways) }
+        let cpu = |processes: &[Process]| {
+            processes
+                .iter()
+                .map(|process| thread_cpu_seconds(process.pid()))
+                .sum()
+        };
+        Self {
+            bytes,
+            nodes: cpu(&cluster.nodes),
+            gateways: cpu(gateways),
+        }
     }
 
     /// Difference to `base`, divided by `count`.
@@ -50,7 +60,11 @@ impl Usage {
 }
 
 /// Measures the usage in a second, and the registrations in a second.
-async fn phase(cluster: &Cluster, gateways: &[Process], mut caller: Option<&mut Caller>) -> (Usage, f64) {
+async fn phase(
+    cluster: &Cluster,
+    gateways: &[Process],
+    mut caller: Option<&mut Caller>,
+) -> (Usage, f64) {
     let (before, began, mut count) = (Usage::total(cluster, gateways), Instant::now(), 0.0);
     let mut pace = interval(PACE);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -61,7 +75,10 @@ async fn phase(cluster: &Cluster, gateways: &[Process], mut caller: Option<&mut 
     }
     sleep(PHASE.saturating_sub(began.elapsed())).await;
     let seconds = began.elapsed().as_secs_f64();
-    (Usage::total(cluster, gateways).above(before, seconds), count / seconds)
+    (
+        Usage::total(cluster, gateways).above(before, seconds),
+        count / seconds,
+    )
 }
 
 /// Medians of the idle nodes' share of a core in percent, and of the bytes and the microseconds of
@@ -72,7 +89,11 @@ async fn measure(cluster: &Cluster, gateways: &[Process], caller: &mut Caller) -
         let (idle, _) = phase(cluster, gateways, None).await;
         let (busy, rate) = phase(cluster, gateways, Some(caller)).await;
         let each = busy.above(idle, rate);
-        rounds.push([idle.nodes * 100.0, each.bytes, (each.nodes + each.gateways) * 1e6]);
+        rounds.push([
+            idle.nodes * 100.0,
+            each.bytes,
+            (each.nodes + each.gateways) * 1e6,
+        ]);
     }
     [0, 1, 2].map(|figure| median(&rounds.iter().map(|round| round[figure]).collect::<Vec<_>>()).0)
 }
@@ -81,23 +102,69 @@ pub(crate) async fn run(table: &mut Table) {
     let (cluster, mut bars) = (Cluster::start().await, Vec::new());
     let mut caller = Caller::new(&cluster, 0).await;
     let [idle, _, cpu] = measure(&cluster, &[], &mut caller).await;
-    table.line("no gateway: idle nodes", "% of a core", Target::None, idle, None);
-    table.line("... CPU time of a lone registration", "us", Target::None, cpu, None);
+    table.line(
+        "no gateway: idle nodes",
+        "% of a core",
+        Target::None,
+        idle,
+        None,
+    );
+    table.line(
+        "... CPU time of a lone registration",
+        "us",
+        Target::None,
+        cpu,
+        None,
+    );
     for (kind, mode) in MODES.into_iter().enumerate() {
         let (mut gateways, mut of_five) = (Vec::new(), None);
         for size in SIZES {
             while gateways.len() < size {
-                gateways.push(cluster.gateway_with(kind * 100 + gateways.len(), "3s", &["--replica", mode]).await);
+                gateways.push(
+                    cluster
+                        .gateway_with(kind * 100 + gateways.len(), "3s", &["--replica", mode])
+                        .await,
+                );
             }
             sleep(PHASE / 2).await;
             let [idle, bytes, cpu] = measure(&cluster, &gateways, &mut caller).await;
             let (five_bytes, five_cpu) = *of_five.get_or_insert((bytes, cpu));
-            let target = if kind == 0 && size == 50 { Target::RatioAtMost(1.5) } else { Target::None };
-            table.line(&format!("{size} gateways, {mode}: idle nodes"), "% of a core", Target::None, idle, None);
-            table.line("... a registration on the network", "B", target, bytes, Some(("5 gateways", five_bytes)));
-            table.line("... its CPU time in all processes", "us", target, cpu, Some(("5 gateways", five_cpu)));
-            bars.push(Bar { label: format!("{size} gateways, --replica {mode}"), value: bytes, is_own: kind == 0 });
+            let target = if kind == 0 && size == 50 {
+                Target::RatioAtMost(1.5)
+            } else {
+                Target::None
+            };
+            table.line(
+                &format!("{size} gateways, {mode}: idle nodes"),
+                "% of a core",
+                Target::None,
+                idle,
+                None,
+            );
+            table.line(
+                "... a registration on the network",
+                "B",
+                target,
+                bytes,
+                Some(("5 gateways", five_bytes)),
+            );
+            table.line(
+                "... its CPU time in all processes",
+                "us",
+                target,
+                cpu,
+                Some(("5 gateways", five_cpu)),
+            );
+            bars.push(Bar {
+                label: format!("{size} gateways, --replica {mode}"),
+                value: bytes,
+                is_own: kind == 0,
+            });
         }
     }
-    plot::draw("gateways", "Bytes on the network for one registration", &bars);
+    plot::draw(
+        "gateways",
+        "Bytes on the network for one registration",
+        &bars,
+    );
 }

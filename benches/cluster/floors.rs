@@ -42,18 +42,27 @@ pub(crate) fn durable_appends(dir: &Path, chunk_bytes: usize, time: Duration) ->
             })
         })
         .collect();
-    writers.into_iter().map(|writer| writer.join().expect("no writer panics")).fold(f64::INFINITY, f64::min)
+    writers
+        .into_iter()
+        .map(|writer| writer.join().expect("no writer panics"))
+        .fold(f64::INFINITY, f64::min)
 }
 
 /// Sends every packet back, forever.
 pub(crate) async fn echo(address: &str) {
-    let listener = TcpListener::bind(address).await.expect("the address is free");
+    let listener = TcpListener::bind(address)
+        .await
+        .expect("the address is free");
     loop {
-        let Ok((mut stream, _)) = listener.accept().await else { continue };
+        let Ok((mut stream, _)) = listener.accept().await else {
+            continue;
+        };
         let _ = stream.set_nodelay(true);
         tokio::spawn(async move {
             let mut packet = [0; PACKET];
-            while stream.read_exact(&mut packet).await.is_ok() && stream.write_all(&packet).await.is_ok() {}
+            while stream.read_exact(&mut packet).await.is_ok()
+                && stream.write_all(&packet).await.is_ok()
+            {}
         });
     }
 }
@@ -72,7 +81,12 @@ impl Program {
     /// Like [`Self::start`], as an argument of another command that keeps the process id.
     pub(crate) fn start_under(prefix: &[String], args: &[&str]) -> Self {
         let program = std::env::current_exe().expect("this program has a path");
-        Self::run(Command::new(&prefix[0]).args(&prefix[1..]).arg(program).args(args))
+        Self::run(
+            Command::new(&prefix[0])
+                .args(&prefix[1..])
+                .arg(program)
+                .args(args),
+        )
     }
 
     pub(crate) fn run(command: &mut Command) -> Self {
@@ -81,13 +95,23 @@ impl Program {
 
     /// Like [`Self::run`], but the program shares the standard error of the benchmark.
     pub(crate) fn run_with_errors(command: &mut Command) -> Self {
-        Self(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("it starts"))
+        Self(
+            command
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .spawn()
+                .expect("it starts"),
+        )
     }
 
     /// Ids of the process and of its workers.
     pub(crate) fn ids(&self) -> Vec<u32> {
-        let workers = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.id())).unwrap_or_default();
-        [self.id()].into_iter().chain(workers.split_whitespace().filter_map(|id| id.parse().ok())).collect()
+        let workers = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.id()))
+            .unwrap_or_default();
+        [self.id()]
+            .into_iter()
+            .chain(workers.split_whitespace().filter_map(|id| id.parse().ok()))
+            .collect()
     }
 
     pub(crate) fn id(&self) -> u32 {
@@ -97,7 +121,11 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        for pid in self.ids().into_iter().filter_map(|id| Pid::from_raw(id.cast_signed())) {
+        for pid in self
+            .ids()
+            .into_iter()
+            .filter_map(|id| Pid::from_raw(id.cast_signed()))
+        {
             // It may have ended by itself.
             let _ = kill_process(pid, Signal::KILL);
         }
@@ -108,12 +136,19 @@ impl Drop for Program {
 /// Interval between two turns of one caller, so that all callers together have this rate; zero
 /// without a rate.
 pub(crate) fn every(callers: usize, rate: Option<f64>) -> Duration {
-    rate.map_or(Duration::ZERO, |rate| Duration::from_secs_f64(callers as f64 / rate))
+    rate.map_or(Duration::ZERO, |rate| {
+        Duration::from_secs_f64(callers as f64 / rate)
+    })
 }
 
 /// Measures round trips of a packet to another process, at the same pace and over as many
 /// connections as the pushes.
-pub(crate) async fn ping_pong(address: &str, connections: usize, rate: Option<f64>, time: Duration) -> Times {
+pub(crate) async fn ping_pong(
+    address: &str,
+    connections: usize,
+    rate: Option<f64>,
+    time: Duration,
+) -> Times {
     let _echo = Program::start(&[ECHO, address]);
     let every = every(connections, rate);
     let callers: Vec<_> = (0..connections)
@@ -129,8 +164,14 @@ pub(crate) async fn ping_pong(address: &str, connections: usize, rate: Option<f6
                     if sent >= begin + time {
                         break;
                     }
-                    stream.write_all(&packet).await.expect("the echo server reads");
-                    stream.read_exact(&mut packet).await.expect("the echo server answers");
+                    stream
+                        .write_all(&packet)
+                        .await
+                        .expect("the echo server reads");
+                    stream
+                        .read_exact(&mut packet)
+                        .await
+                        .expect("the echo server answers");
                     times.push(sent.elapsed());
                 }
                 times

@@ -34,15 +34,42 @@ pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let (frozen, killed) = (freeze(&cluster).await, kill(&cluster).await);
     println!("  load {}", load());
-    let (late, lease) = ((LEASE + GRACE).as_secs_f64() * 1e3, LEASE.as_secs_f64() * 1e3);
+    let (late, lease) = (
+        (LEASE + GRACE).as_secs_f64() * 1e3,
+        LEASE.as_secs_f64() * 1e3,
+    );
     let beside = Some(("the lease", lease));
     for (what, mut times, targets) in [
-        ("gateway frozen", frozen, (Target::None, Target::AtMost(late))),
-        ("gateway killed", killed, (Target::AtMost(KILLED.0), Target::AtMost(KILLED.1))),
+        (
+            "gateway frozen",
+            frozen,
+            (Target::None, Target::AtMost(late)),
+        ),
+        (
+            "gateway killed",
+            killed,
+            (Target::AtMost(KILLED.0), Target::AtMost(KILLED.1)),
+        ),
     ] {
-        let (runs, median, longest) = (times.len(), times.percentile_ms(0.5), times.percentile_ms(1.0));
-        table.line(&format!("{what}, entries gone, median"), "ms", targets.0, median, beside);
-        table.line(&format!("... longest of {runs} runs"), "ms", targets.1, longest, beside);
+        let (runs, median, longest) = (
+            times.len(),
+            times.percentile_ms(0.5),
+            times.percentile_ms(1.0),
+        );
+        table.line(
+            &format!("{what}, entries gone, median"),
+            "ms",
+            targets.0,
+            median,
+            beside,
+        );
+        table.line(
+            &format!("... longest of {runs} runs"),
+            "ms",
+            targets.1,
+            longest,
+            beside,
+        );
     }
 }
 
@@ -62,7 +89,10 @@ async fn freeze(cluster: &Cluster) -> Times {
         let thawed = Instant::now();
         everywhere(cluster, &users("frozen"), true).await;
         let back = thawed.elapsed().as_millis();
-        println!("  frozen: gone everywhere after {} ms, back {back} ms after the thaw", took.as_millis());
+        println!(
+            "  frozen: gone everywhere after {} ms, back {back} ms after the thaw",
+            took.as_millis()
+        );
         times.push(took);
     }
     times
@@ -93,19 +123,27 @@ fn users(word: &str) -> Vec<String> {
 /// online, or offline.
 async fn everywhere(cluster: &Cluster, users: &[String], online: bool) {
     let ends = [&users[0], &users[users.len() - 1]];
-    let asked = cluster.nodes.iter().flat_map(|node| ends.map(|user| until(&cluster.http, node, user, online)));
+    let asked = cluster
+        .nodes
+        .iter()
+        .flat_map(|node| ends.map(|user| until(&cluster.http, node, user, online)));
     join_all(asked).await;
 }
 
 async fn until(http: &Client, node: &Process, user: &str, online: bool) {
     let give_up = Instant::now() + GIVE_UP;
     loop {
-        let body = get(http, &format!("http://{}/v1/users/{user}", node.api)).await.map(|(_, body)| body);
+        let body = get(http, &format!("http://{}/v1/users/{user}", node.api))
+            .await
+            .map(|(_, body)| body);
         let found = body.and_then(|body| serde_json::from_slice::<UserBody>(&body).ok());
         if found.is_some_and(|found| found.online == online) {
             return;
         }
-        assert!(Instant::now() < give_up, "{user} is still not online={online}");
+        assert!(
+            Instant::now() < give_up,
+            "{user} is still not online={online}"
+        );
         sleep(POLL).await;
     }
 }

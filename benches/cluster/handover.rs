@@ -19,7 +19,10 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let flags = ["--policy", "newest_wins"];
-    let gateways = [cluster.gateway_with(1, "3s", &flags).await, cluster.gateway_with(2, "3s", &flags).await];
+    let gateways = [
+        cluster.gateway_with(1, "3s", &flags).await,
+        cluster.gateway_with(2, "3s", &flags).await,
+    ];
     let (mut fresh, mut moved, mut there) = (Times::default(), Times::default(), None);
     for n in 0..WARM_UP + MOVES {
         let clients = &gateways[n % 2].clients;
@@ -37,7 +40,13 @@ pub(crate) async fn run(table: &mut Table) {
     for (share, name) in [(0.5, "median"), (0.99, "p99")] {
         let (moved, fresh) = (moved.percentile_ms(share), fresh.percentile_ms(share));
         let beside = Some(("a user who was offline", fresh));
-        table.line(&format!("takeover by another gateway, handover wait, {name}"), "ms", Target::None, moved, beside);
+        table.line(
+            &format!("takeover by another gateway, handover wait, {name}"),
+            "ms",
+            Target::None,
+            moved,
+            beside,
+        );
     }
 }
 

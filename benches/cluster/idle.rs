@@ -10,7 +10,8 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{
-    Fault, Launch, Process as Program, PusherApp, PusherSocket, RedisServer, Signal, StandIn, arguments, cpu_seconds,
+    Fault, Launch, Process as Program, PusherApp, PusherSocket, RedisServer, Signal, StandIn,
+    arguments, cpu_seconds,
 };
 use tokio::time::{Instant, sleep};
 
@@ -30,10 +31,15 @@ const CLIENTS: usize = 100;
 const RATIO_MAX: f64 = 2.0;
 
 const PATIENCE: Duration = Duration::from_secs(30);
-const APP: PusherApp = PusherApp { id: "1", key: "key", secret: "secret" };
+const APP: PusherApp = PusherApp {
+    id: "1",
+    key: "key",
+    secret: "secret",
+};
 
 /// Key set with the public key of RFC 8037, appendix A.
-const KEYS: &str = r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
+const KEYS: &str =
+    r#"{"keys":[{"kty":"OKP","crv":"Ed25519","x":"11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
 
 /// Peer that a stand-in plays.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,15 +79,32 @@ struct Site {
 type Load = [f64; 2];
 
 pub(crate) async fn run(table: &mut Table) {
-    let seconds = std::env::var(SECONDS_VARIABLE).map_or(SECONDS, |text| text.parse().expect("it is a number"));
-    let runs = Fault::ALL.map(async |fault| Site::start(Duration::from_secs(seconds)).await.suffer(fault).await);
+    let seconds = std::env::var(SECONDS_VARIABLE)
+        .map_or(SECONDS, |text| text.parse().expect("it is a number"));
+    let runs = Fault::ALL.map(async |fault| {
+        Site::start(Duration::from_secs(seconds))
+            .await
+            .suffer(fault)
+            .await
+    });
     for (fault, (healthy, loads)) in Fault::ALL.into_iter().zip(join_all(runs).await) {
         for (peer, load) in loads {
             let fault = format!("{fault:?}").to_lowercase();
-            for (n, what) in [format!("{peer} {fault}, all processes"), "... the busiest one".into()].iter().enumerate()
+            for (n, what) in [
+                format!("{peer} {fault}, all processes"),
+                "... the busiest one".into(),
+            ]
+            .iter()
+            .enumerate()
             {
                 let target = Target::AtMost(RATIO_MAX * healthy[n]);
-                table.line(what, "% of a core", target, load[n], Some(("healthy", healthy[n])));
+                table.line(
+                    what,
+                    "% of a core",
+                    target,
+                    load[n],
+                    Some(("healthy", healthy[n])),
+                );
             }
         }
     }
@@ -90,19 +113,49 @@ pub(crate) async fn run(table: &mut Table) {
 impl Site {
     async fn start(window: Duration) -> Self {
         let cluster = Cluster::start().await;
-        let stand_ins = (0..PEERS.len()).map(|n| StandIn::at(format!("{}:9000", cluster.host(50 + n)))).collect();
-        let mut site = Self { gateways: Vec::new(), bridge: None, stand_ins, cluster, window };
+        let stand_ins = (0..PEERS.len())
+            .map(|n| StandIn::at(format!("{}:9000", cluster.host(50 + n))))
+            .collect();
+        let mut site = Self {
+            gateways: Vec::new(),
+            bridge: None,
+            stand_ins,
+            cluster,
+            window,
+        };
         for (peer, _) in PEERS {
             site.heal(peer).await;
         }
-        let [upstream, keys, hook, app_hook] =
-            [Peer::Upstream, Peer::KeySet, Peer::Webhook, Peer::AppWebhook].map(|peer| site.stand_in(peer).url());
+        let [upstream, keys, hook, app_hook] = [
+            Peer::Upstream,
+            Peer::KeySet,
+            Peer::Webhook,
+            Peer::AppWebhook,
+        ]
+        .map(|peer| site.stand_in(peer).url());
         let address = site.stand_in(Peer::Gateway).address().to_owned();
         for (n, flags) in [
-            (1, &["--advertise-peer", &address, "--upstream-url", &upstream, "--upstream-events=connect"][..]),
-            (2, &["--client-token-jwks-url", &keys, "--client-token-jwks-refresh=10s"]),
+            (
+                1,
+                &[
+                    "--advertise-peer",
+                    &address,
+                    "--upstream-url",
+                    &upstream,
+                    "--upstream-events=connect",
+                ][..],
+            ),
+            (
+                2,
+                &[
+                    "--client-token-jwks-url",
+                    &keys,
+                    "--client-token-jwks-refresh=10s",
+                ],
+            ),
         ] {
-            site.gateways.push(site.cluster.gateway_with(n, "3s", flags).await);
+            site.gateways
+                .push(site.cluster.gateway_with(n, "3s", flags).await);
         }
         site.post("/v1/webhooks", json!({ "url": hook })).await;
         let mut app = APP.definition();
@@ -114,9 +167,20 @@ impl Site {
 
     async fn start_bridge(&self) -> Option<(Program, RedisServer)> {
         let redis = redis::start(&self.cluster.host(1), self.cluster.dir()).await?;
-        let (server, api) = (self.stand_in(Peer::Redis).address(), format!("--api=http://{}", self.gateways[0].api));
-        let sources = ["--stream=orders", "--channel=news", "--changes-to=changes", "--user-from=field:user"];
-        let arguments = ["bridge", "redis", "--redis", server, &api].into_iter().chain(sources).map(str::to_owned);
+        let (server, api) = (
+            self.stand_in(Peer::Redis).address(),
+            format!("--api=http://{}", self.gateways[0].api),
+        );
+        let sources = [
+            "--stream=orders",
+            "--channel=news",
+            "--changes-to=changes",
+            "--user-from=field:user",
+        ];
+        let arguments = ["bridge", "redis", "--redis", server, &api]
+            .into_iter()
+            .chain(sources)
+            .map(str::to_owned);
         let mut bridge = Program::new(Launch {
             prefix: Vec::new(),
             program: program(),
@@ -124,7 +188,10 @@ impl Site {
             environment: Vec::new(),
             log: self.cluster.dir().join("bridge.log"),
         });
-        bridge.start(PATIENCE).await.unwrap_or_else(|error| panic!("{error}"));
+        bridge
+            .start(PATIENCE)
+            .await
+            .unwrap_or_else(|error| panic!("{error}"));
         Some((bridge, redis))
     }
 
@@ -135,8 +202,20 @@ impl Site {
     async fn heal(&mut self, peer: Peer) {
         let stand_in = &mut self.stand_ins[peer as usize];
         match peer {
-            Peer::Gateway => stand_in.forward(&format!("{}:{}", self.cluster.host(11), arguments::PEER_PORT)).await,
-            Peer::Redis => stand_in.forward(&redis::address(&self.cluster.host(1))).await,
+            Peer::Gateway => {
+                stand_in
+                    .forward(&format!(
+                        "{}:{}",
+                        self.cluster.host(11),
+                        arguments::PEER_PORT
+                    ))
+                    .await
+            }
+            Peer::Redis => {
+                stand_in
+                    .forward(&redis::address(&self.cluster.host(1)))
+                    .await
+            }
             Peer::KeySet => stand_in.answer(200, KEYS).await,
             _ => stand_in.answer(200, r#"{"results":[]}"#).await,
         }
@@ -144,9 +223,17 @@ impl Site {
 
     async fn post(&self, path: &str, body: Value) -> Value {
         let url = format!("http://{}{path}", self.gateways[1].api);
-        let answer = self.cluster.http.json(Method::POST, &url, &[], Some(&body), PATIENCE).await;
+        let answer = self
+            .cluster
+            .http
+            .json(Method::POST, &url, &[], Some(&body), PATIENCE)
+            .await;
         let answer = answer.expect("the gateway answers");
-        assert!(answer.status < 300 || path.ends_with("/push"), "{path}: {}", answer.body);
+        assert!(
+            answer.status < 300 || path.ends_with("/push"),
+            "{path}: {}",
+            answer.body
+        );
         answer.body
     }
 
@@ -155,29 +242,62 @@ impl Site {
         let clients = &self.gateways[0].clients;
         let users = (0..CLIENTS).map(|n| format!("u{round}-{n}")).collect();
         let _sockets = Sockets::open(clients, users, |_| {}).await;
-        let mut of_app = PusherSocket::connect(clients, APP).await.expect("the app exists");
-        of_app.subscribe(&format!("room-{round}"), None).await.expect("the channel is public");
+        let mut of_app = PusherSocket::connect(clients, APP)
+            .await
+            .expect("the app exists");
+        of_app
+            .subscribe(&format!("room-{round}"), None)
+            .await
+            .expect("the channel is public");
         let url = self.stand_in(Peer::CustomGateway).url();
-        let open =
-            json!({ "gateway": "custom", "nonce": "n", "attempt": round + 1, "lease_ms": 60_000, "deliver_url": url });
+        let open = json!({ "gateway": "custom", "nonce": "n", "attempt": round + 1, "lease_ms": 60_000, "deliver_url": url });
         let session = self.post("/v1/sessions", open).await;
-        let path = format!("/v1/sessions/{}/batch", session["session"].as_str().expect("a session has an id"));
-        self.post(&path, json!({ "ops": [{ "op": "register", "serial": 1, "user": format!("u{round}-0") }] })).await;
-        self.post(&format!("/v1/users/u{round}-0/push"), json!({ "data": 1, "timeout_ms": 500 })).await;
+        let path = format!(
+            "/v1/sessions/{}/batch",
+            session["session"].as_str().expect("a session has an id")
+        );
+        self.post(
+            &path,
+            json!({ "ops": [{ "op": "register", "serial": 1, "user": format!("u{round}-0") }] }),
+        )
+        .await;
+        self.post(
+            &format!("/v1/users/u{round}-0/push"),
+            json!({ "data": 1, "timeout_ms": 500 }),
+        )
+        .await;
         self.load(0..0).await
     }
 
     /// Load once the cluster has settled, without the nodes at these positions.
     async fn load(&self, lost: impl IntoIterator<Item = usize>) -> Load {
         let lost: Vec<usize> = lost.into_iter().collect();
-        let nodes = self.cluster.nodes.iter().enumerate().filter(|(n, _)| !lost.contains(n)).map(|(_, node)| node);
+        let nodes = self
+            .cluster
+            .nodes
+            .iter()
+            .enumerate()
+            .filter(|(n, _)| !lost.contains(n))
+            .map(|(_, node)| node);
         let bridge = self.bridge.as_ref().and_then(|(bridge, _)| bridge.pid());
-        let pids: Vec<u32> = nodes.chain(&self.gateways).map(Process::pid).chain(bridge).collect();
+        let pids: Vec<u32> = nodes
+            .chain(&self.gateways)
+            .map(Process::pid)
+            .chain(bridge)
+            .collect();
         sleep(self.window / 3).await;
-        let (began, before) = (Instant::now(), pids.iter().map(|pid| cpu_seconds(*pid)).collect::<Vec<_>>());
+        let (began, before) = (
+            Instant::now(),
+            pids.iter().map(|pid| cpu_seconds(*pid)).collect::<Vec<_>>(),
+        );
         sleep(self.window).await;
-        let load = |(pid, before): (&u32, f64)| 100.0 * (cpu_seconds(*pid) - before) / began.elapsed().as_secs_f64();
-        pids.iter().zip(before).map(load).fold([0.0; 2], |[all, most], one| [all + one, most.max(one)])
+        let load = |(pid, before): (&u32, f64)| {
+            100.0 * (cpu_seconds(*pid) - before) / began.elapsed().as_secs_f64()
+        };
+        pids.iter()
+            .zip(before)
+            .map(load)
+            .fold([0.0; 2], |[all, most], one| [all + one, most.max(one)])
     }
 
     /// Lets one peer after the other fail, and at last the nodes, the leader first. Returns the
@@ -185,7 +305,10 @@ impl Site {
     async fn suffer(mut self, fault: Fault) -> (Load, Vec<(String, Load)>) {
         let (healthy, mut loads) = (self.measure(0).await, Vec::new());
         let has_redis = self.bridge.is_some();
-        for (round, (peer, name)) in (1..).zip(PEERS).filter(|(_, (peer, _))| has_redis || *peer != Peer::Redis) {
+        for (round, (peer, name)) in (1..)
+            .zip(PEERS)
+            .filter(|(_, (peer, _))| has_redis || *peer != Peer::Redis)
+        {
             match peer {
                 Peer::Gateway | Peer::Redis => self.stand_ins[peer as usize].fail(fault).await,
                 _ => self.stand_ins[peer as usize].fail_with(fault, 503).await,
@@ -204,7 +327,10 @@ impl Site {
                 stand_in.fail(fault).await;
             }
             self.stand_ins.push(stand_in);
-            loads.push((format!("{count} of 3 nodes"), self.load((leader..leader + count).map(|n| n % 3)).await));
+            loads.push((
+                format!("{count} of 3 nodes"),
+                self.load((leader..leader + count).map(|n| n % 3)).await,
+            ));
         }
         (healthy, loads)
     }

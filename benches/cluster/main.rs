@@ -67,9 +67,13 @@ const PARTS: [(&str, Part); 33] = [
     ("distant", |table| Box::pin(distant::run(table))),
     ("fleet", |table| Box::pin(fleet::run(table))),
     ("peers", |table| Box::pin(peers::run(table))),
-    ("instructions", |table| Box::pin(peers::instructions::run(table))),
+    ("instructions", |table| {
+        Box::pin(peers::instructions::run(table))
+    }),
     ("calls", |table| Box::pin(peers::calls::run(table))),
-    ("own-servers", |table| Box::pin(peers::own_servers::run(table))),
+    ("own-servers", |table| {
+        Box::pin(peers::own_servers::run(table))
+    }),
     ("adapters", |table| Box::pin(peers::adapters::run(table))),
     ("registrations", |table| Box::pin(registrations::run(table))),
     ("push", |table| Box::pin(push::run(table))),
@@ -100,12 +104,17 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let args: Vec<String> = std::env::args().skip(1).filter(|arg| !arg.starts_with("--")).collect();
+    let args: Vec<String> = std::env::args()
+        .skip(1)
+        .filter(|arg| !arg.starts_with("--"))
+        .collect();
     if let [word, address] = args.as_slice() {
         match word.as_str() {
             floors::ECHO => floors::echo(address).await,
             bare::BARE => bare::serve(address),
-            bare_log::BARE_LOG => bare_log::serve(address).await.expect("its files and streams work"),
+            bare_log::BARE_LOG => bare_log::serve(address)
+                .await
+                .expect("its files and streams work"),
             abuse::FLOOD => abuse::flood(address).await,
             tls::BARE => tls::serve(address).await,
             peers::bare::BARE => peers::bare::serve(address, Answer::BeforeWrite).await,
@@ -120,11 +129,18 @@ async fn main() -> ExitCode {
     }
     println!("{}\n", processes::machine());
     let mut table = Table::default();
-    for (part, run) in PARTS.into_iter().filter(|(part, _)| args.is_empty() || args.iter().any(|arg| arg == part)) {
+    for (part, run) in PARTS
+        .into_iter()
+        .filter(|(part, _)| args.is_empty() || args.iter().any(|arg| arg == part))
+    {
         println!("{part}: load {} before", processes::load());
         run(&mut table).await;
         println!();
     }
     table.print();
-    if table.has_failures() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if table.has_failures() {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    }
 }

@@ -24,17 +24,27 @@ pub(crate) struct Bar {
 
 impl Bar {
     pub(crate) fn own(label: impl Into<String>, value: f64) -> Self {
-        Self { label: label.into(), value, is_own: true }
+        Self {
+            label: label.into(),
+            value,
+            is_own: true,
+        }
     }
 
     pub(crate) fn other(label: impl Into<String>, value: f64) -> Self {
-        Self { label: label.into(), value, is_own: false }
+        Self {
+            label: label.into(),
+            value,
+            is_own: false,
+        }
     }
 }
 
 /// Draws `NAME.svg`, with the first bar at the top.
 pub(crate) fn draw(name: &str, title: &str, bars: &[Bar]) {
-    let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else { return };
+    let Some(folder) = std::env::var_os(FOLDER_VARIABLE).map(PathBuf::from) else {
+        return;
+    };
     let (file, count) = (folder.join(name).with_extension("svg"), bars.len() as u32);
     let draw = || -> Result<(), Box<dyn std::error::Error>> {
         let area = SVGBackend::new(&file, (WIDTH, 50 + BAR_HEIGHT * count)).into_drawing_area();
@@ -46,13 +56,24 @@ pub(crate) fn draw(name: &str, title: &str, bars: &[Bar]) {
             .build_cartesian_2d(-longest * 1.1..longest * 1.2, f64::from(count)..0.0)?;
         for (row, bar) in (0..).map(f64::from).zip(bars) {
             let color = if bar.is_own { OWN } else { OTHER };
-            chart.draw_series([Rectangle::new([(0.0, row + 0.15), (bar.value, row + 0.85)], color.filled())])?;
+            chart.draw_series([Rectangle::new(
+                [(0.0, row + 0.15), (bar.value, row + 0.85)],
+                color.filled(),
+            )])?;
             let text = |text: String, x: f64, side| {
-                Text::new(text, (x, row + 0.5), TextStyle::from(("sans-serif", 15)).pos(Pos::new(side, VPos::Center)))
+                Text::new(
+                    text,
+                    (x, row + 0.5),
+                    TextStyle::from(("sans-serif", 15)).pos(Pos::new(side, VPos::Center)),
+                )
             };
             chart.draw_series([
                 text(bar.label.clone(), -longest * 0.02, HPos::Right),
-                text(super::table::shown(bar.value), bar.value + longest * 0.02, HPos::Left),
+                text(
+                    super::table::shown(bar.value),
+                    bar.value + longest * 0.02,
+                    HPos::Left,
+                ),
             ])?;
         }
         Ok(area.present()?)

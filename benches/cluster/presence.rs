@@ -22,19 +22,33 @@ const PHASE: Duration = Duration::from_secs(4);
 /// Interval between unrelated subscriptions.
 const PACE: Duration = Duration::from_millis(100);
 
-const APP: PusherApp = PusherApp { id: "counted", key: "key", secret: "secret" };
+const APP: PusherApp = PusherApp {
+    id: "counted",
+    key: "key",
+    secret: "secret",
+};
 
 /// Subscribes clients of each gateway to the same topics, and waits for the answers.
 async fn gather(gateways: &[Process], topics: usize, query: &str, presence: bool) -> Vec<Crowd> {
     let (mut crowds, clients) = (Vec::new(), topics / TOPICS_OF_CLIENT);
     for gateway in gateways {
-        let queries = (0..clients).map(|n| format!("user=viewer-{n}{query}")).collect();
+        let queries = (0..clients)
+            .map(|n| format!("user=viewer-{n}{query}"))
+            .collect();
         let subscribe = |client: usize| {
-            let topics: Vec<_> = (0..TOPICS_OF_CLIENT).map(|n| format!("room-{client}-{n}")).collect();
-            Some(json!({ "type": "subscribe", "id": 1, "topics": topics, "presence": presence }).to_string())
+            let topics: Vec<_> = (0..TOPICS_OF_CLIENT)
+                .map(|n| format!("room-{client}-{n}"))
+                .collect();
+            Some(
+                json!({ "type": "subscribe", "id": 1, "topics": topics, "presence": presence })
+                    .to_string(),
+            )
         };
-        let crowd = Crowd::gather_saying(&gateway.clients, queries, Pace::AtOnce(1), subscribe).await;
-        crowd.hear((clients + topics * usize::from(presence)) as u64).await;
+        let crowd =
+            Crowd::gather_saying(&gateway.clients, queries, Pace::AtOnce(1), subscribe).await;
+        crowd
+            .hear((clients + topics * usize::from(presence)) as u64)
+            .await;
         crowds.push(crowd);
     }
     sleep(PHASE / 2).await;
@@ -48,8 +62,12 @@ async fn load(gateway: &Process, has_others: bool) -> f64 {
     while began.elapsed() < PHASE {
         if has_others {
             n += 1;
-            let subscribe = json!({ "type": "subscribe", "topics": [format!("other-{n}")] }).to_string();
-            other.write_all(&masked(subscribe.as_bytes())).await.expect("the gateway reads");
+            let subscribe =
+                json!({ "type": "subscribe", "topics": [format!("other-{n}")] }).to_string();
+            other
+                .write_all(&masked(subscribe.as_bytes()))
+                .await
+                .expect("the gateway reads");
         }
         sleep(PACE).await;
     }
@@ -58,23 +76,62 @@ async fn load(gateway: &Process, has_others: bool) -> f64 {
 
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
-    let gateways = [cluster.gateway_with(1, "3s", &["--replica", "lru:1000"]).await, cluster.gateway(2, "3s").await];
-    let (unit, idle) = ("% of a core", Some(("without topics", load(&gateways[0], false).await)));
+    let gateways = [
+        cluster
+            .gateway_with(1, "3s", &["--replica", "lru:1000"])
+            .await,
+        cluster.gateway(2, "3s").await,
+    ];
+    let (unit, idle) = (
+        "% of a core",
+        Some(("without topics", load(&gateways[0], false).await)),
+    );
     for size in SIZES {
         let _crowds = gather(&gateways, size, "", true).await;
-        let what = format!("a gateway with unchanged presence in {} topics", shown(size as f64));
-        table.line(&what, unit, Target::AtMost(2.0), load(&gateways[0], false).await, idle);
+        let what = format!(
+            "a gateway with unchanged presence in {} topics",
+            shown(size as f64)
+        );
+        table.line(
+            &what,
+            unit,
+            Target::AtMost(2.0),
+            load(&gateways[0], false).await,
+            idle,
+        );
         let beside = load(&gateways[0], true).await;
-        table.line("... beside 10 unrelated subscriptions a second", unit, Target::AtMost(2.0), beside, idle);
+        table.line(
+            "... beside 10 unrelated subscriptions a second",
+            unit,
+            Target::AtMost(2.0),
+            beside,
+            idle,
+        );
     }
-    let (mut app, url) = (APP.definition(), format!("http://{}/v1/apps", gateways[0].api));
+    let (mut app, url) = (
+        APP.definition(),
+        format!("http://{}/v1/apps", gateways[0].api),
+    );
     (app["subscription_count"], app["clients_without_token"]) = (json!(true), json!(true));
-    let created = cluster.http.json(Method::POST, &url, &[], Some(&app), PATIENCE).await.expect("the gateway answers");
+    let created = cluster
+        .http
+        .json(Method::POST, &url, &[], Some(&app), PATIENCE)
+        .await
+        .expect("the gateway answers");
     assert_eq!(created.status, 201, "{}", created.body);
     sleep(PHASE / 4).await;
     for size in SIZES {
         let _crowds = gather(&gateways, size, &format!("&app={}", APP.id), false).await;
-        let what = format!("a gateway with unchanged counts in {} channels of Pusher", shown(size as f64));
-        table.line(&what, unit, Target::None, load(&gateways[0], false).await, idle);
+        let what = format!(
+            "a gateway with unchanged counts in {} channels of Pusher",
+            shown(size as f64)
+        );
+        table.line(
+            &what,
+            unit,
+            Target::None,
+            load(&gateways[0], false).await,
+            idle,
+        );
     }
 }

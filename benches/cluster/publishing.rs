@@ -23,17 +23,34 @@ const SECRET: &str = "a secret of the benchmark that is long enough";
 const BEFORE_TIME: &str = "\"at_us\":";
 
 async fn connect(gateway: &Process, n: usize) -> Socket {
-    let words = ["token", "mint", "--secret", SECRET, "--topic=doc", "--publish=doc", &format!("--user=u-{n}")];
-    let token = Command::new(program()).args(words).output().expect("the program runs").stdout;
+    let words = [
+        "token",
+        "mint",
+        "--secret",
+        SECRET,
+        "--topic=doc",
+        "--publish=doc",
+        &format!("--user=u-{n}"),
+    ];
+    let token = Command::new(program())
+        .args(words)
+        .output()
+        .expect("the program runs")
+        .stdout;
     let path = format!("/ws?token={}", String::from_utf8_lossy(&token).trim());
-    let mut socket = Socket::open(&gateway.clients, &path, PATIENCE).await.expect("an upgrade");
+    let mut socket = Socket::open(&gateway.clients, &path, PATIENCE)
+        .await
+        .expect("an upgrade");
     assert!(socket.text().await.expect("a frame").contains("welcome"));
     socket
 }
 
 /// Publishes the messages of one client, and returns the latencies of those that it gets.
 async fn take_part(mut socket: Socket, start: Instant, is_volatile: bool) -> Times {
-    let (mut ticks, mut times) = (interval_at(start + EVERY.mul_f64(fastrand::f64()), EVERY), Times::default());
+    let (mut ticks, mut times) = (
+        interval_at(start + EVERY.mul_f64(fastrand::f64()), EVERY),
+        Times::default(),
+    );
     let (mut sent, end) = (0, start + EVERY * (MESSAGES_OF_CLIENT as u32 + 20));
     loop {
         tokio::select! {
@@ -58,7 +75,10 @@ pub(crate) async fn run(table: &mut Table) {
     let secret = cluster.dir().join("token-secret");
     std::fs::write(&secret, SECRET).expect("the folder takes a file");
     let flags = ["--client-token-hmac-secret-file", &secret.to_string_lossy()];
-    let gateways = [cluster.gateway_with(1, "3s", &flags).await, cluster.gateway_with(2, "3s", &flags).await];
+    let gateways = [
+        cluster.gateway_with(1, "3s", &flags).await,
+        cluster.gateway_with(2, "3s", &flags).await,
+    ];
     let address = format!("{}:9000", cluster.host(99));
     let _echo = Program::start(&[floors::ECHO, &address]);
     let rate = CLIENTS as f64 / EVERY.as_secs_f64();
@@ -66,9 +86,17 @@ pub(crate) async fn run(table: &mut Table) {
     for (kind, is_volatile) in [("volatile message", true), ("message", false)] {
         let sockets = join_all((0..CLIENTS).map(|n| connect(&gateways[n % 2], n))).await;
         let (start, mut all) = (Instant::now(), Times::default());
-        let parts = sockets.into_iter().map(|socket| take_part(socket, start, is_volatile));
-        join_all(parts).await.into_iter().for_each(|times| all.extend(times));
-        for (name, share, target) in [("p50", 0.5, Target::None), ("p99", 0.99, Target::AtMost(20.0))] {
+        let parts = sockets
+            .into_iter()
+            .map(|socket| take_part(socket, start, is_volatile));
+        join_all(parts)
+            .await
+            .into_iter()
+            .for_each(|times| all.extend(times));
+        for (name, share, target) in [
+            ("p50", 0.5, Target::None),
+            ("p99", 0.99, Target::AtMost(20.0)),
+        ] {
             let beside = Some(("round trip of a packet", floor.percentile_ms(share)));
             table.line(
                 &format!("{kind} of a client to 19 others, {name}"),
@@ -79,6 +107,12 @@ pub(crate) async fn run(table: &mut Table) {
             );
         }
         let lost = CLIENTS * (CLIENTS - 1) * MESSAGES_OF_CLIENT - all.len();
-        table.line("... copies that did not arrive", "count", Target::AtMost(0.0), lost as f64, None);
+        table.line(
+            "... copies that did not arrive",
+            "count",
+            Target::AtMost(0.0),
+            lost as f64,
+            None,
+        );
     }
 }

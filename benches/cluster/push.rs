@@ -55,13 +55,21 @@ impl Receivers {
     }
 
     /// Like [`Self::gather`], over TLS if there is such a client.
-    pub(crate) async fn gather_with(entrance: &Process, exit: &Process, tls: Option<&TlsClient>) -> Self {
+    pub(crate) async fn gather_with(
+        entrance: &Process,
+        exit: &Process,
+        tls: Option<&TlsClient>,
+    ) -> Self {
         Self::at((&entrance.api, &exit.clients), "", tls).await
     }
 
     /// Like [`Self::gather_with`], for any server with these addresses. Each client adds `more` to
     /// its query.
-    pub(crate) async fn at((api, clients): (&str, &str), more: &str, tls: Option<&TlsClient>) -> Self {
+    pub(crate) async fn at(
+        (api, clients): (&str, &str),
+        more: &str,
+        tls: Option<&TlsClient>,
+    ) -> Self {
         let clock = Arc::new(PushTimes {
             zero: Instant::now(),
             left: (0..NUMBERS).map(|_| AtomicU64::new(0)).collect(),
@@ -69,8 +77,13 @@ impl Receivers {
         });
         let arrivals = Arc::clone(&clock);
         let users = (0..SOCKETS).map(|n| format!("u{n}{more}")).collect();
-        let sockets = Sockets::open_with(clients, tls, users, move |text| arrivals.arrived(text)).await;
-        let receivers = Self { clock, next: Arc::default(), _sockets: sockets };
+        let sockets =
+            Sockets::open_with(clients, tls, users, move |text| arrivals.arrived(text)).await;
+        let receivers = Self {
+            clock,
+            next: Arc::default(),
+            _sockets: sockets,
+        };
         receivers.times(api, HALF_RATE, WARM_UP).await;
         receivers
     }
@@ -83,12 +96,24 @@ impl Receivers {
 
     /// Sends `rate` pushes per second, and returns the 99th percentile of their durations.
     pub(crate) async fn p99_ms(&self, entrance: &Process, rate: f64, time: Duration) -> f64 {
-        self.times(&entrance.api, rate, time).await.percentile_ms(0.99)
+        self.times(&entrance.api, rate, time)
+            .await
+            .percentile_ms(0.99)
     }
 
     /// Sends `rate` pushes per second, and returns their durations.
     pub(crate) async fn times(&self, api: &str, rate: f64, time: Duration) -> Times {
-        round(api, &self.clock, &self.next, Load { rate: Some(rate), batch: 1 }, time).await;
+        round(
+            api,
+            &self.clock,
+            &self.next,
+            Load {
+                rate: Some(rate),
+                batch: 1,
+            },
+            time,
+        )
+        .await;
         self.clock.taken()
     }
 }
@@ -110,12 +135,24 @@ struct PushTimes {
     took: Mutex<Times>,
 }
 
+#[expect(clippy::too_many_lines, reason = "its steps share their values")]
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
-    let (entrance, exit) = (cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await);
-    let Receivers { clock, next, _sockets } = Receivers::gather(&entrance, &exit).await;
-    let paced = Load { rate: Some(RATE), batch: 1 };
-    let (mut p50s, mut p99s, mut answered, mut late) = (Vec::new(), Vec::new(), Times::default(), 0);
+    let (entrance, exit) = (
+        cluster.gateway(1, "3s").await,
+        cluster.gateway(2, "3s").await,
+    );
+    let Receivers {
+        clock,
+        next,
+        _sockets,
+    } = Receivers::gather(&entrance, &exit).await;
+    let paced = Load {
+        rate: Some(RATE),
+        batch: 1,
+    };
+    let (mut p50s, mut p99s, mut answered, mut late) =
+        (Vec::new(), Vec::new(), Times::default(), 0);
     let (gateways, nodes, own) = (entrance.cpu() + exit.cpu(), cluster.cpu(), own_cpu());
     let mut total = 0;
     for _ in 0..RUNS {
@@ -129,40 +166,139 @@ pub(crate) async fn run(table: &mut Table) {
         late += sent.late;
     }
     let each = 1e6 / total as f64;
-    let cpu = [entrance.cpu() + exit.cpu() - gateways, cluster.cpu() - nodes, own_cpu() - own].map(|cpu| cpu * each);
-    println!("  {total} pushes at {RATE:.0}/s over {SOCKETS} sockets, {late} sent late; load {}", load());
+    let cpu = [
+        entrance.cpu() + exit.cpu() - gateways,
+        cluster.cpu() - nodes,
+        own_cpu() - own,
+    ]
+    .map(|cpu| cpu * each);
+    println!(
+        "  {total} pushes at {RATE:.0}/s over {SOCKETS} sockets, {late} sent late; load {}",
+        load()
+    );
     println!(
         "  CPU each: {:.0} us in two gateways, {:.0} us in three nodes, {:.0} us in the driver",
         cpu[0], cpu[1], cpu[2]
     );
-    let mut floor = floors::ping_pong(&format!("{}:9000", cluster.host(99)), CALLERS, Some(RATE), RUN / 2).await;
+    let mut floor = floors::ping_pong(
+        &format!("{}:9000", cluster.host(99)),
+        CALLERS,
+        Some(RATE),
+        RUN / 2,
+    )
+    .await;
     let floor = (floor.percentile_ms(0.5), floor.percentile_ms(0.99));
     let (p50, low, high) = median(&p50s);
     println!("  p50 {p50:.3} ms ({low:.3} to {high:.3}); p99 of each run: {p99s:.2?} ms");
     let name = "TCP there and back, same pace";
-    table.line("push to another gateway's socket, p50", "ms", Target::AtMost(1.0), p50, Some((name, floor.0)));
-    table.line("... p99", "ms", Target::AtMost(5.0), median(&p99s).0, Some((name, floor.1)));
-    table.line("... answered to the caller, p50", "ms", Target::None, answered.percentile_ms(0.5), None);
-    table.line("... answered to the caller, p99", "ms", Target::None, answered.percentile_ms(0.99), None);
+    table.line(
+        "push to another gateway's socket, p50",
+        "ms",
+        Target::AtMost(1.0),
+        p50,
+        Some((name, floor.0)),
+    );
+    table.line(
+        "... p99",
+        "ms",
+        Target::AtMost(5.0),
+        median(&p99s).0,
+        Some((name, floor.1)),
+    );
+    table.line(
+        "... answered to the caller, p50",
+        "ms",
+        Target::None,
+        answered.percentile_ms(0.5),
+        None,
+    );
+    table.line(
+        "... answered to the caller, p99",
+        "ms",
+        Target::None,
+        answered.percentile_ms(0.99),
+        None,
+    );
     let gateways = [&entrance, &exit];
     let pushes = flood(gateways, &clock, &next, 1).await;
-    let echoes = floors::ping_pong(&format!("{}:9001", cluster.host(99)), CALLERS, None, FLOOD).await.len() as f64;
-    let beside = Some(("TCP packets there and back, the same way", echoes / FLOOD.as_secs_f64()));
-    table.line("pushes by 64 callers, each after the answer to the one before", "1/s", Target::None, pushes.0, beside);
-    table.line("... per second and core of both gateways", "1/s", Target::AtLeast(15_000.0), pushes.1, None);
-    at_half(table, &entrance, &clock, &next, Load { rate: Some(HALF_RATE), batch: 1 }).await;
+    let echoes = floors::ping_pong(&format!("{}:9001", cluster.host(99)), CALLERS, None, FLOOD)
+        .await
+        .len() as f64;
+    let beside = Some((
+        "TCP packets there and back, the same way",
+        echoes / FLOOD.as_secs_f64(),
+    ));
+    table.line(
+        "pushes by 64 callers, each after the answer to the one before",
+        "1/s",
+        Target::None,
+        pushes.0,
+        beside,
+    );
+    table.line(
+        "... per second and core of both gateways",
+        "1/s",
+        Target::AtLeast(15_000.0),
+        pushes.1,
+        None,
+    );
+    at_half(
+        table,
+        &entrance,
+        &clock,
+        &next,
+        Load {
+            rate: Some(HALF_RATE),
+            batch: 1,
+        },
+    )
+    .await;
     let pushes = flood(gateways, &clock, &next, BATCH).await;
-    table.line("pushes by the same callers, 100 in a request", "1/s", Target::None, pushes.0, None);
-    table.line("... per second and core of both gateways", "1/s", Target::AtLeast(40_000.0), pushes.1, None);
-    at_half(table, &entrance, &clock, &next, Load { rate: Some(20_000.0), batch: BATCH }).await;
+    table.line(
+        "pushes by the same callers, 100 in a request",
+        "1/s",
+        Target::None,
+        pushes.0,
+        None,
+    );
+    table.line(
+        "... per second and core of both gateways",
+        "1/s",
+        Target::AtLeast(40_000.0),
+        pushes.1,
+        None,
+    );
+    at_half(
+        table,
+        &entrance,
+        &clock,
+        &next,
+        Load {
+            rate: Some(20_000.0),
+            batch: BATCH,
+        },
+    )
+    .await;
 }
 
 /// Sends pushes as fast as the answers arrive. Returns the pushes per second, and per second of CPU
 /// time of both gateways.
-async fn flood(gateways: [&Process; 2], clock: &Arc<PushTimes>, next: &Arc<AtomicU64>, batch: usize) -> (f64, f64) {
+async fn flood(
+    gateways: [&Process; 2],
+    clock: &Arc<PushTimes>,
+    next: &Arc<AtomicU64>,
+    batch: usize,
+) -> (f64, f64) {
     let cpu = || gateways.iter().map(|gateway| gateway.cpu()).sum::<f64>();
     let before = cpu();
-    round(&gateways[0].api, clock, next, Load { rate: None, batch }, FLOOD).await;
+    round(
+        &gateways[0].api,
+        clock,
+        next,
+        Load { rate: None, batch },
+        FLOOD,
+    )
+    .await;
     let (pushes, cpu) = (clock.taken().len() as f64, cpu() - before);
     let rate = pushes / FLOOD.as_secs_f64();
     println!(
@@ -173,15 +309,30 @@ async fn flood(gateways: [&Process; 2], clock: &Arc<PushTimes>, next: &Arc<Atomi
 }
 
 /// Measures pushes at half of the target rate of a core.
-async fn at_half(table: &mut Table, entrance: &Process, clock: &Arc<PushTimes>, next: &Arc<AtomicU64>, load: Load) {
+async fn at_half(
+    table: &mut Table,
+    entrance: &Process,
+    clock: &Arc<PushTimes>,
+    next: &Arc<AtomicU64>,
+    load: Load,
+) {
     let (mut p99s, mut late) = (Vec::new(), 0);
     for _ in 0..RUNS {
         late += round(&entrance.api, clock, next, load, RUN / 2).await.late;
         p99s.push(clock.taken().percentile_ms(0.99));
     }
     let rate = load.rate.unwrap_or_default();
-    println!("  {} in a request at {rate:.0}/s: p99 of each run {p99s:.2?} ms; {late} requests sent late", load.batch);
-    table.line(&format!("... at {rate:.0}/s, p99"), "ms", Target::AtMost(5.0), median(&p99s).0, None);
+    println!(
+        "  {} in a request at {rate:.0}/s: p99 of each run {p99s:.2?} ms; {late} requests sent late",
+        load.batch
+    );
+    table.line(
+        &format!("... at {rate:.0}/s, p99"),
+        "ms",
+        Target::AtMost(5.0),
+        median(&p99s).0,
+        None,
+    );
 }
 
 impl PushTimes {
@@ -192,15 +343,29 @@ impl PushTimes {
     /// Records that a frame has reached a client.
     fn arrived(&self, text: &str) {
         let now = self.now();
-        let Some(n) = text.split("\"data\":{\"n\":").nth(1) else { return };
-        let n: usize = n.split(|c: char| !c.is_ascii_digit()).next().and_then(|n| n.parse().ok()).expect("a number");
+        let Some(n) = text.split("\"data\":{\"n\":").nth(1) else {
+            return;
+        };
+        let n: usize = n
+            .split(|c: char| !c.is_ascii_digit())
+            .next()
+            .and_then(|n| n.parse().ok())
+            .expect("a number");
         let took = Duration::from_nanos(now - self.left[n].load(Ordering::Acquire));
-        self.took.lock().expect("no code panics while holding this lock").push(took);
+        self.took
+            .lock()
+            .expect("no code panics while holding this lock")
+            .push(took);
     }
 
     /// Takes the durations since the last call.
     fn taken(&self) -> Times {
-        std::mem::take(&mut *self.took.lock().expect("no code panics while holding this lock"))
+        std::mem::take(
+            &mut *self
+                .took
+                .lock()
+                .expect("no code panics while holding this lock"),
+        )
     }
 }
 
@@ -212,7 +377,13 @@ struct CallerStats {
 }
 
 /// Sends pushes through all callers for some time.
-async fn round(api: &str, clock: &Arc<PushTimes>, next: &Arc<AtomicU64>, load: Load, time: Duration) -> CallerStats {
+async fn round(
+    api: &str,
+    clock: &Arc<PushTimes>,
+    next: &Arc<AtomicU64>,
+    load: Load,
+    time: Duration,
+) -> CallerStats {
     let every = floors::every(CALLERS, load.rate.map(|rate| rate / load.batch as f64));
     let begin = Instant::now() + Duration::from_millis(50);
     let callers: Vec<_> = (0..CALLERS)
@@ -220,7 +391,10 @@ async fn round(api: &str, clock: &Arc<PushTimes>, next: &Arc<AtomicU64>, load: L
             let (clock, next, api) = (Arc::clone(clock), Arc::clone(next), api.to_owned());
             tokio::spawn(async move {
                 let mut stream = floors::connect(&api).await;
-                let (begin, mut sent) = (begin + every.mul_f64(caller as f64 / CALLERS as f64), CallerStats::default());
+                let (begin, mut sent) = (
+                    begin + every.mul_f64(caller as f64 / CALLERS as f64),
+                    CallerStats::default(),
+                );
                 for turn in 0.. {
                     let due = begin + every * turn;
                     sleep_until(due).await;
@@ -263,8 +437,14 @@ async fn push(stream: &mut TcpStream, api: &str, clock: &PushTimes, first: u64, 
     let (path, body) = match &pushes[..] {
         [(user, push)] => (format!("/v1/users/u{user}/push"), format!("{{{push}}}")),
         many => {
-            let items: Vec<_> = many.iter().map(|(user, push)| format!("{{\"user\":\"u{user}\",{push}}}")).collect();
-            (String::from("/v1/push:batch"), format!("{{\"items\":[{}]}}", items.join(",")))
+            let items: Vec<_> = many
+                .iter()
+                .map(|(user, push)| format!("{{\"user\":\"u{user}\",{push}}}"))
+                .collect();
+            (
+                String::from("/v1/push:batch"),
+                format!("{{\"items\":[{}]}}", items.join(",")),
+            )
         }
     };
     let now = clock.now();
@@ -275,7 +455,13 @@ async fn push(stream: &mut TcpStream, api: &str, clock: &PushTimes, first: u64, 
 }
 
 /// Posts pushes, and asserts that all of them are delivered.
-pub(crate) async fn deliver(stream: &mut TcpStream, api: &str, path: &str, body: &str, pushes: usize) {
+pub(crate) async fn deliver(
+    stream: &mut TcpStream,
+    api: &str,
+    path: &str,
+    body: &str,
+    pushes: usize,
+) {
     let answer = post(stream, api, path, body).await;
     assert_eq!(answer.matches(DELIVERED).count(), pushes, "{answer}");
 }
@@ -284,7 +470,10 @@ pub(crate) async fn deliver(stream: &mut TcpStream, api: &str, path: &str, body:
 pub(crate) async fn post(stream: &mut TcpStream, api: &str, path: &str, body: &str) -> String {
     let head = format!("POST {path} HTTP/1.1\r\nhost: {api}\r\ncontent-type: application/json\r\n");
     let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(request.as_bytes()).await.expect("the gateway reads");
+    stream
+        .write_all(request.as_bytes())
+        .await
+        .expect("the gateway reads");
     answer(stream).await
 }
 
@@ -292,16 +481,27 @@ pub(crate) async fn post(stream: &mut TcpStream, api: &str, path: &str, body: &s
 async fn answer(stream: &mut TcpStream) -> String {
     let mut text = Vec::with_capacity(1024);
     loop {
-        assert_ne!(stream.read_buf(&mut text).await.expect("the gateway answers"), 0, "the gateway hung up");
+        assert_ne!(
+            stream
+                .read_buf(&mut text)
+                .await
+                .expect("the gateway answers"),
+            0,
+            "the gateway hung up"
+        );
         let shown = String::from_utf8_lossy(&text);
-        let Some((head, body)) = shown.split_once("\r\n\r\n") else { continue };
-        let length = head
-            .lines()
-            .find_map(|line| line.strip_prefix("content-length: ").or(line.strip_prefix("Content-Length: ")));
+        let Some((head, body)) = shown.split_once("\r\n\r\n") else {
+            continue;
+        };
+        let length = head.lines().find_map(|line| {
+            line.strip_prefix("content-length: ")
+                .or(line.strip_prefix("Content-Length: "))
+        });
         let length = length.and_then(|length| length.parse::<usize>().ok());
-        if length
-            .map_or_else(|| body.contains("\r\n0\r\n") && body.ends_with("\r\n\r\n"), |length| body.len() >= length)
-        {
+        if length.map_or_else(
+            || body.contains("\r\n0\r\n") && body.ends_with("\r\n\r\n"),
+            |length| body.len() >= length,
+        ) {
             return shown.into_owned();
         }
     }

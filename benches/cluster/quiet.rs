@@ -15,21 +15,45 @@ use super::table::{Table, Target, Times};
 const GATEWAYS: usize = 10;
 
 const PHASE: Duration = Duration::from_secs(3);
-const REGISTRATIONS: RareWork = RareWork { phase: PHASE, every: Duration::from_millis(10) };
+const REGISTRATIONS: RareWork = RareWork {
+    phase: PHASE,
+    every: Duration::from_millis(10),
+};
 
 /// Five pushes a second through each gateway.
-const PUSHES: RareWork = RareWork { phase: PHASE, every: Duration::from_millis(200 / GATEWAYS as u64) };
+const PUSHES: RareWork = RareWork {
+    phase: PHASE,
+    every: Duration::from_millis(200 / GATEWAYS as u64),
+};
 
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let mut caller = Caller::new(&cluster, 0).await;
-    let each = REGISTRATIONS.above_idle(|| cluster.sleeps(), async |_| caller.register_exactly(1, 1).await).await;
-    table.line("sleeps of threads for a lone registration in three nodes", "count", Target::AtMost(30.0), each, None);
+    let each = REGISTRATIONS
+        .above_idle(
+            || cluster.sleeps(),
+            async |_| caller.register_exactly(1, 1).await,
+        )
+        .await;
+    table.line(
+        "sleeps of threads for a lone registration in three nodes",
+        "count",
+        Target::AtMost(30.0),
+        each,
+        None,
+    );
 
     let (mut gateways, mut clients, mut streams) = (Vec::new(), Vec::new(), Vec::new());
     for n in 0..GATEWAYS {
         gateways.push(cluster.gateway(n, "3s").await);
-        clients.push(Crowd::gather(&gateways[n].clients, vec![format!("user=user-{n}")], Pace::AtOnce(1)).await);
+        clients.push(
+            Crowd::gather(
+                &gateways[n].clients,
+                vec![format!("user=user-{n}")],
+                Pace::AtOnce(1),
+            )
+            .await,
+        );
         streams.push(connect(&gateways[n].api).await);
     }
     // Each gateway pushes to the client of the next one.
@@ -46,10 +70,30 @@ pub(crate) async fn run(table: &mut Table) {
     let mut figures = Vec::new();
     for query in ["", "?consistency=cached"] {
         let mut times = Times::default();
-        let packets = PUSHES.above_idle(|| cluster.packets(), async |turn| times.push(push(turn, query).await)).await;
+        let packets = PUSHES
+            .above_idle(
+                || cluster.packets(),
+                async |turn| times.push(push(turn, query).await),
+            )
+            .await;
         figures.push((packets, times.percentile_ms(0.5)));
     }
-    let (what, cached) = ("packets of a push, 10 gateways with 5 pushes a second each", "consistency=cached");
-    table.line(what, "count", Target::AtMost(25.0), figures[0].0, Some((cached, figures[1].0)));
-    table.line("... its response, p50", "ms", Target::None, figures[0].1, Some((cached, figures[1].1)));
+    let (what, cached) = (
+        "packets of a push, 10 gateways with 5 pushes a second each",
+        "consistency=cached",
+    );
+    table.line(
+        what,
+        "count",
+        Target::AtMost(25.0),
+        figures[0].0,
+        Some((cached, figures[1].0)),
+    );
+    table.line(
+        "... its response, p50",
+        "ms",
+        Target::None,
+        figures[0].1,
+        Some((cached, figures[1].1)),
+    );
 }

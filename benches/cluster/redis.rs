@@ -22,7 +22,13 @@ pub(crate) fn address(host: &str) -> String {
 }
 
 /// Measures `SET` commands per second, with `depth` of them in flight on each connection.
-pub(crate) async fn sets(address: &str, connections: usize, depth: usize, value_bytes: usize, time: Duration) -> f64 {
+pub(crate) async fn sets(
+    address: &str,
+    connections: usize,
+    depth: usize,
+    value_bytes: usize,
+    time: Duration,
+) -> f64 {
     let began = Instant::now();
     let callers: Vec<_> = (0..connections)
         .map(|_| {
@@ -33,8 +39,14 @@ pub(crate) async fn sets(address: &str, connections: usize, depth: usize, value_
                 let mut answers = vec![0; depth * OK.len()];
                 while began.elapsed() < time {
                     let commands: String = (0..depth).map(|_| set(value_bytes)).collect();
-                    stream.write_all(commands.as_bytes()).await.expect("Redis reads");
-                    stream.read_exact(&mut answers).await.expect("Redis answers");
+                    stream
+                        .write_all(commands.as_bytes())
+                        .await
+                        .expect("Redis reads");
+                    stream
+                        .read_exact(&mut answers)
+                        .await
+                        .expect("Redis answers");
                     assert!(answers.starts_with(OK), "Redis refuses");
                     done += depth;
                 }
@@ -54,5 +66,9 @@ pub(crate) const OK: &[u8] = b"+OK\r\n";
 
 fn set(value_bytes: usize) -> String {
     let key = format!("user:{:016x}", fastrand::u64(..));
-    format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${value_bytes}\r\n{}\r\n", key.len(), "x".repeat(value_bytes))
+    format!(
+        "*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${value_bytes}\r\n{}\r\n",
+        key.len(),
+        "x".repeat(value_bytes)
+    )
 }

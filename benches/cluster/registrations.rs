@@ -6,7 +6,9 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use switchboard::client::Directory;
-use switchboard::directory::{Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Policy, Register, Revision};
+use switchboard::directory::{
+    Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Policy, Register, Revision,
+};
 use switchboard::wire::peer::{Answer, Failure, RequestBody};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -49,8 +51,13 @@ struct LoadPattern {
 }
 
 /// Batches of some gateways.
-const BATCHED: LoadPattern =
-    LoadPattern { name: "registrations, batched", callers: GATEWAYS, ops: BATCH, in_flight: IN_FLIGHT, target: 1.0 };
+const BATCHED: LoadPattern = LoadPattern {
+    name: "registrations, batched",
+    callers: GATEWAYS,
+    ops: BATCH,
+    in_flight: IN_FLIGHT,
+    target: 1.0,
+};
 
 /// Measures the registrations per second in batches.
 pub(crate) async fn batched_rate(cluster: &Cluster) -> f64 {
@@ -68,23 +75,39 @@ pub(crate) async fn run(table: &mut Table) {
     let mut bars = Vec::new();
     for (way, label) in [(BATCHED, "batched"), (single, "one by one")] {
         let cluster = Cluster::start().await;
-        let (redis, redis_address) =
-            (redis::start(&cluster.host(99), cluster.dir()).await, redis::address(&cluster.host(99)));
+        let (redis, redis_address) = (
+            redis::start(&cluster.host(99), cluster.dir()).await,
+            redis::address(&cluster.host(99)),
+        );
         let etcd = Etcd::start(&cluster).await;
         let (_logs, bare) = bare_log::start(&cluster);
         let (mut of_redis, mut of_etcd, mut of_bare) = (Vec::new(), Vec::new(), Vec::new());
         let peers = async || {
-            let sets = |address| redis::sets(address, way.callers, way.ops * way.in_flight, op_bytes(), RUN);
+            let sets = |address| {
+                redis::sets(
+                    address,
+                    way.callers,
+                    way.ops * way.in_flight,
+                    op_bytes(),
+                    RUN,
+                )
+            };
             of_bare.push(sets(&bare).await);
             if redis.is_some() {
                 of_redis.push(sets(&redis_address).await);
             }
             if let Some(etcd) = &etcd {
-                of_etcd.push(etcd.puts(way.callers * way.in_flight, way.ops, op_bytes(), RUN).await);
+                of_etcd.push(
+                    etcd.puts(way.callers * way.in_flight, way.ops, op_bytes(), RUN)
+                        .await,
+                );
             }
         };
         let measured = measure(&way, &cluster, peers).await;
-        bars.push(Bar::own(format!("{label}: Switchboard, 3 copies"), measured.rate));
+        bars.push(Bar::own(
+            format!("{label}: Switchboard, 3 copies"),
+            measured.rate,
+        ));
         let target = Target::RatioAtLeast(way.target);
         for (name, rates, target) in [
             ("Redis, 1 copy", of_redis, target),
@@ -95,16 +118,48 @@ pub(crate) async fn run(table: &mut Table) {
                 println!("  SKIPPED {name}: it is not installed");
                 continue;
             }
-            table.line(way.name, "1/s", target, measured.rate, Some((name, median(&rates).0)));
+            table.line(
+                way.name,
+                "1/s",
+                target,
+                measured.rate,
+                Some((name, median(&rates).0)),
+            );
             bars.push(Bar::other(format!("{label}: {name}"), median(&rates).0));
         }
-        let (dir, chunk) = (cluster.dir().to_owned(), measured.ops_per_sync * op_bytes() as f64);
-        let floor = tokio::task::spawn_blocking(move || floors::durable_appends(&dir, chunk as usize, RUN / 2));
+        let (dir, chunk) = (
+            cluster.dir().to_owned(),
+            measured.ops_per_sync * op_bytes() as f64,
+        );
+        let floor = tokio::task::spawn_blocking(move || {
+            floors::durable_appends(&dir, chunk as usize, RUN / 2)
+        });
         let floor = floor.await.expect("no writer panics") * measured.ops_per_sync;
-        let floor_name = format!("append + fdatasync of {:.0} to each of 3 files", measured.ops_per_sync);
-        table.line("... the same", "1/s", Target::None, measured.rate, Some((&floor_name, floor)));
-        table.line("... answered after, p50", "ms", Target::None, measured.p50, None);
-        table.line("... answered after, p99", "ms", Target::None, measured.p99, None);
+        let floor_name = format!(
+            "append + fdatasync of {:.0} to each of 3 files",
+            measured.ops_per_sync
+        );
+        table.line(
+            "... the same",
+            "1/s",
+            Target::None,
+            measured.rate,
+            Some((&floor_name, floor)),
+        );
+        table.line(
+            "... answered after, p50",
+            "ms",
+            Target::None,
+            measured.p50,
+            None,
+        );
+        table.line(
+            "... answered after, p99",
+            "ms",
+            Target::None,
+            measured.p99,
+            None,
+        );
     }
     plot::draw("registrations", "Durable registrations a second", &bars);
 }
@@ -118,7 +173,11 @@ struct Measurement {
 }
 
 /// Measures a load pattern several times, in turns with `peers`.
-async fn measure(way: &LoadPattern, cluster: &Cluster, mut peers: impl AsyncFnMut()) -> Measurement {
+async fn measure(
+    way: &LoadPattern,
+    cluster: &Cluster,
+    mut peers: impl AsyncFnMut(),
+) -> Measurement {
     let leader = &cluster.nodes[cluster.leader().await];
     let mut callers: Vec<Caller> = Vec::new();
     for n in 0..way.callers {
@@ -126,12 +185,20 @@ async fn measure(way: &LoadPattern, cluster: &Cluster, mut peers: impl AsyncFnMu
     }
     let figures = async || {
         sleep(GAUGES).await;
-        let fsyncs = leader.metric(&cluster.http, "switchboard_raft_fsync_duration_seconds_count").await;
-        let entries = leader.metric(&cluster.http, "switchboard_raft_commit_index").await;
+        let fsyncs = leader
+            .metric(
+                &cluster.http,
+                "switchboard_raft_fsync_duration_seconds_count",
+            )
+            .await;
+        let entries = leader
+            .metric(&cluster.http, "switchboard_raft_commit_index")
+            .await;
         (fsyncs, entries)
     };
     register(way, &mut callers, Duration::from_secs(1)).await;
-    let (mut rates, mut times, mut server, mut client, mut total) = (Vec::new(), Times::default(), 0.0, 0.0, 0);
+    let (mut rates, mut times, mut server, mut client, mut total) =
+        (Vec::new(), Times::default(), 0.0, 0.0, 0);
     let before = figures().await;
     for _ in 0..RUNS {
         let (cpu, own, began) = (cluster.cpu(), own_cpu(), Instant::now());
@@ -147,7 +214,10 @@ async fn measure(way: &LoadPattern, cluster: &Cluster, mut peers: impl AsyncFnMu
     let (rate, low, high) = median(&rates);
     let (fsyncs, entries, each) = (after.0 - before.0, after.1 - before.1, 1e6 / total as f64);
     let (p50, p99) = (times.percentile_ms(0.5), times.percentile_ms(0.99));
-    println!("  {}: {rate:.0}/s ({low:.0} to {high:.0}), answered after {p50:.2} ms p50, {p99:.2} ms p99", way.name);
+    println!(
+        "  {}: {rate:.0}/s ({low:.0} to {high:.0}), answered after {p50:.2} ms p50, {p99:.2} ms p99",
+        way.name
+    );
     println!(
         "  {:.1} an entry, {:.2} entries an fsync; CPU each: {:.1} us in three nodes, {:.1} us in the driver; load {}",
         total as f64 / entries,
@@ -156,7 +226,12 @@ async fn measure(way: &LoadPattern, cluster: &Cluster, mut peers: impl AsyncFnMu
         client * each,
         load()
     );
-    Measurement { rate, p50, p99, ops_per_sync: total as f64 / fsyncs }
+    Measurement {
+        rate,
+        p50,
+        p99,
+        ops_per_sync: total as f64 / fsyncs,
+    }
 }
 
 /// Registers through all callers at once. Returns the number of grants, and the duration until each
@@ -210,10 +285,19 @@ impl Caller {
             loop {
                 sleep(pause).await;
                 // After the end of the session, the next batch fails.
-                let _ = to.ask(RequestBody::Renew { epoch, handled: 0 }, pause).await;
+                let _ = to
+                    .ask(RequestBody::Renew { epoch, handled: 0 }, pause)
+                    .await;
             }
         });
-        Self { directory, n, epoch, seq: 0, serial: 0, _renewals: renewals }
+        Self {
+            directory,
+            n,
+            epoch,
+            seq: 0,
+            serial: 0,
+            _renewals: renewals,
+        }
     }
 
     /// Registers `count` connections, one batch after the other, also across elections.
@@ -229,35 +313,58 @@ impl Caller {
     pub(crate) async fn apply(&mut self, ops: Vec<Op>) -> Revision {
         let batch = self.numbered(ops);
         let answer = self.directory.ask(batch, Duration::from_secs(60)).await;
-        let Ok(Answer::Batch(Ok(done))) = answer else { panic!("a batch was not applied: {answer:?}") };
-        assert!(!done.ops.iter().any(|outcome| matches!(outcome, OpOutcome::Refused(_))), "{done:?}");
+        let Ok(Answer::Batch(Ok(done))) = answer else {
+            panic!("a batch was not applied: {answer:?}")
+        };
+        assert!(
+            !done
+                .ops
+                .iter()
+                .any(|outcome| matches!(outcome, OpOutcome::Refused(_))),
+            "{done:?}"
+        );
         done.revision
     }
 
     fn next_batch(&mut self, ops: u64) -> Vec<Op> {
         let first = self.serial;
         self.serial += ops;
-        (first..self.serial).map(|serial| registration(self.n, serial + 1)).collect()
+        (first..self.serial)
+            .map(|serial| registration(self.n, serial + 1))
+            .collect()
     }
 
     fn numbered(&mut self, ops: Vec<Op>) -> RequestBody {
         self.seq += 1;
-        RequestBody::Batch(Batch { epoch: self.epoch, seq: Some(self.seq), ops })
+        RequestBody::Batch(Batch {
+            epoch: self.epoch,
+            seq: Some(self.seq),
+            ops,
+        })
     }
 
     /// Keeps `in_flight` batches in flight. The first attempt of each must succeed, because nothing
     /// fails here.
     async fn register(&mut self, ops: usize, in_flight: usize, time: Duration) -> (usize, Times) {
         let began = Instant::now();
-        let (mut under_way, mut granted, mut times) = (FuturesOrdered::<PendingAnswer>::new(), 0, Times::default());
+        let (mut under_way, mut granted, mut times) =
+            (FuturesOrdered::<PendingAnswer>::new(), 0, Times::default());
         loop {
             while under_way.len() < in_flight && began.elapsed() < time {
                 under_way.push_back(self.ask(ops));
             }
-            let Some((took, answer)) = under_way.next().await else { return (granted, times) };
+            let Some((took, answer)) = under_way.next().await else {
+                return (granted, times);
+            };
             times.push(took);
-            let Ok(Answer::Batch(Ok(done))) = answer else { panic!("a batch was not applied: {answer:?}") };
-            granted += done.ops.iter().filter(|outcome| matches!(outcome, OpOutcome::Registered { .. })).count();
+            let Ok(Answer::Batch(Ok(done))) = answer else {
+                panic!("a batch was not applied: {answer:?}")
+            };
+            granted += done
+                .ops
+                .iter()
+                .filter(|outcome| matches!(outcome, OpOutcome::Registered { .. }))
+                .count();
         }
     }
 
@@ -282,9 +389,23 @@ pub(crate) async fn open_session(directory: &Directory, gateway: &str, lease_ms:
     open_session_at(directory, gateway, lease_ms, GatewayAddresses::default()).await
 }
 
-async fn open_session_at(directory: &Directory, gateway: &str, lease_ms: u32, addresses: GatewayAddresses) -> Epoch {
-    let open = OpenSession { gateway: gateway.into(), nonce: "bench".into(), attempt: 1, lease_ms, addresses };
-    match directory.ask(RequestBody::OpenSession(open), Duration::from_secs(10)).await {
+async fn open_session_at(
+    directory: &Directory,
+    gateway: &str,
+    lease_ms: u32,
+    addresses: GatewayAddresses,
+) -> Epoch {
+    let open = OpenSession {
+        gateway: gateway.into(),
+        nonce: "bench".into(),
+        attempt: 1,
+        lease_ms,
+        addresses,
+    };
+    match directory
+        .ask(RequestBody::OpenSession(open), Duration::from_secs(10))
+        .await
+    {
         Ok(Answer::Opened { epoch, .. }) => epoch,
         other => panic!("no session: {other:?}"),
     }
@@ -307,5 +428,7 @@ pub(crate) fn registration(caller: usize, serial: u64) -> Op {
 
 /// Length of a registration in the log.
 fn op_bytes() -> usize {
-    postcard::to_allocvec(&registration(1, 1_000_000)).expect("it has a binary form").len()
+    postcard::to_allocvec(&registration(1, 1_000_000))
+        .expect("it has a binary form")
+        .len()
 }

@@ -30,18 +30,37 @@ impl Caller {
     async fn ask(&mut self, body: RequestBody) -> Duration {
         let asked = Instant::now();
         let sent = self.calls.send(|id| Request { id, body }).await;
-        let reply = self.calls.answer(sent, PATIENCE).await.expect("nothing fails here");
-        let Response { result: Ok(Answer::Renewed { .. } | Answer::Batch(Ok(_))), .. } = reply.response else {
+        let reply = self
+            .calls
+            .answer(sent, PATIENCE)
+            .await
+            .expect("nothing fails here");
+        let Response {
+            result: Ok(Answer::Renewed { .. } | Answer::Batch(Ok(_))),
+            ..
+        } = reply.response
+        else {
             panic!("it was not done: {reply:?}")
         };
         asked.elapsed()
     }
 
     async fn round(&mut self) {
-        let renewed = self.ask(RequestBody::Renew { epoch: self.epoch, handled: 0 }).await;
+        let renewed = self
+            .ask(RequestBody::Renew {
+                epoch: self.epoch,
+                handled: 0,
+            })
+            .await;
         self.seq += 1;
         let ops: Vec<Op> = vec![registration(self.n, self.seq)];
-        let registered = self.ask(RequestBody::Batch(Batch { epoch: self.epoch, seq: Some(self.seq), ops })).await;
+        let registered = self
+            .ask(RequestBody::Batch(Batch {
+                epoch: self.epoch,
+                seq: Some(self.seq),
+                ops,
+            }))
+            .await;
         self.times[0].push(renewed);
         self.times[1].push(registered);
     }
@@ -55,7 +74,10 @@ pub(crate) async fn run(table: &mut Table) {
     let (to, relay) = (&peers[leader], &peers[(leader + 1) % peers.len()]);
     let mut callers = Vec::new();
     for (n, name) in ["direct", "relayed"].into_iter().enumerate() {
-        let (routes, hello) = (Routes::new(CLUSTER, name), Hello::new(CLUSTER, name, Purpose::Leases));
+        let (routes, hello) = (
+            Routes::new(CLUSTER, name),
+            Hello::new(CLUSTER, name, Purpose::Leases),
+        );
         let deadline = Deadline::after(PATIENCE);
         let dialed = match n {
             0 => routes.dial(to, &hello, deadline).await,
@@ -63,7 +85,13 @@ pub(crate) async fn run(table: &mut Table) {
         };
         let calls = RequestLink::over(dialed.expect("the leader answers"), to);
         let epoch = open_session(&cluster.directory(name), name, LEASE_MS).await;
-        callers.push(Caller { calls, epoch, n, seq: 0, times: Default::default() });
+        callers.push(Caller {
+            calls,
+            epoch,
+            n,
+            seq: 0,
+            times: Default::default(),
+        });
     }
     for _ in 0..ROUNDS {
         for caller in &mut callers {
@@ -72,9 +100,16 @@ pub(crate) async fn run(table: &mut Table) {
     }
     for (at, what) in ["renewal", "registration"].into_iter().enumerate() {
         for (share, name) in [(0.5, "p50"), (0.99, "p99")] {
-            let [direct, relayed] = [0, 1].map(|caller: usize| callers[caller].times[at].percentile_ms(share));
-            println!("  {what}, {name}: {direct:.2} ms directly, {relayed:.2} ms through another node");
-            let target = if share == 0.5 { Target::AtMost(2.0 * direct) } else { Target::None };
+            let [direct, relayed] =
+                [0, 1].map(|caller: usize| callers[caller].times[at].percentile_ms(share));
+            println!(
+                "  {what}, {name}: {direct:.2} ms directly, {relayed:.2} ms through another node"
+            );
+            let target = if share == 0.5 {
+                Target::AtMost(2.0 * direct)
+            } else {
+                Target::None
+            };
             table.line(
                 &format!("{what} through another node, {name}"),
                 "ms",

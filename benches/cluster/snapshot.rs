@@ -55,14 +55,27 @@ pub(crate) async fn run(table: &mut Table) {
         beside.extend(probe(&directory, epoch, &mut serial, snapshots).await);
     }
     let longest = |times: &mut Times| times.percentile_ms(1.0);
-    table.line("snapshot of 1,000,000 connections written", "ms", Target::AtMost(1000.0), longest(&mut taken), None);
-    for (what, mut quiet, mut beside) in
-        [("renewals", quiet.renewals, beside.renewals), ("registrations", quiet.registrations, beside.registrations)]
-    {
+    table.line(
+        "snapshot of 1,000,000 connections written",
+        "ms",
+        Target::AtMost(1000.0),
+        longest(&mut taken),
+        None,
+    );
+    for (what, mut quiet, mut beside) in [
+        ("renewals", quiet.renewals, beside.renewals),
+        ("registrations", quiet.registrations, beside.registrations),
+    ] {
         for (name, share) in [("p50", 0.5), ("p99", 0.99), ("longest", 1.0)] {
             let what = format!("... {what} meanwhile, {name} of {}", beside.len());
             let without = quiet.percentile_ms(share);
-            table.line(&what, "ms", Target::None, beside.percentile_ms(share), Some(("without a snapshot", without)));
+            table.line(
+                &what,
+                "ms",
+                Target::None,
+                beside.percentile_ms(share),
+                Some(("without a snapshot", without)),
+            );
         }
     }
     let away = (cluster.leader().await + 1) % cluster.nodes.len();
@@ -73,7 +86,13 @@ pub(crate) async fn run(table: &mut Table) {
     cluster.restart(away).await;
     let ready = began.elapsed().as_secs_f64();
     println!("  a node with {CONNECTIONS} connections in its snapshot is ready after {ready:.2} s");
-    table.line("restart to ready with them", "s", Target::AtMost(5.0), ready, None);
+    table.line(
+        "restart to ready with them",
+        "s",
+        Target::AtMost(5.0),
+        ready,
+        None,
+    );
 }
 
 /// Registers all connections.
@@ -81,18 +100,36 @@ async fn fill(directory: &Directory) {
     let epoch = open_session(directory, "full", LEASE_MS).await;
     let began = Instant::now();
     for first in (0..CONNECTIONS).step_by(BATCH as usize) {
-        let ops = (first..first + BATCH).map(|serial| registration(0, serial + 1)).collect();
-        let batch = RequestBody::Batch(Batch { epoch, seq: None, ops });
+        let ops = (first..first + BATCH)
+            .map(|serial| registration(0, serial + 1))
+            .collect();
+        let batch = RequestBody::Batch(Batch {
+            epoch,
+            seq: None,
+            ops,
+        });
         let answer = directory.ask(batch, ASK_TIMEOUT).await;
-        assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "a batch was not applied: {answer:?}");
+        assert!(
+            matches!(answer, Ok(Answer::Batch(Ok(_)))),
+            "a batch was not applied: {answer:?}"
+        );
     }
-    println!("  registered {CONNECTIONS} connections in {:.1} s", began.elapsed().as_secs_f64());
+    println!(
+        "  registered {CONNECTIONS} connections in {:.1} s",
+        began.elapsed().as_secs_f64()
+    );
 }
 
 async fn snapshot(cluster: &Cluster, api: &str) {
     let url = format!("http://{api}/v1/cluster/snapshot");
-    let answer = cluster.http.json(Method::POST, &url, &[], None, ASK_TIMEOUT).await;
-    assert!(answer.is_ok_and(|answer| answer.status < 300), "no snapshot at {url}");
+    let answer = cluster
+        .http
+        .json(Method::POST, &url, &[], None, ASK_TIMEOUT)
+        .await;
+    assert!(
+        answer.is_ok_and(|answer| answer.status < 300),
+        "no snapshot at {url}"
+    );
 }
 
 /// Durations until the answers.
@@ -111,20 +148,35 @@ impl ProbeTimes {
 
 /// Renews and registers while `work` runs, and for at least [`LOOK`]. Both repeat as soon as they
 /// are answered.
-async fn probe(directory: &Directory, epoch: Epoch, serial: &mut u64, work: impl Future<Output = ()>) -> ProbeTimes {
+async fn probe(
+    directory: &Directory,
+    epoch: Epoch,
+    serial: &mut u64,
+    work: impl Future<Output = ()>,
+) -> ProbeTimes {
     let stop = Arc::new(AtomicBool::new(false));
-    let renewals = ask_again(directory, &stop, move |_| RequestBody::Renew { epoch, handled: 0 });
+    let renewals = ask_again(directory, &stop, move |_| RequestBody::Renew {
+        epoch,
+        handled: 0,
+    });
     let first = *serial;
     let registrations = ask_again(directory, &stop, move |n| {
         let ops = vec![registration(1, first + n + 1)];
-        RequestBody::Batch(Batch { epoch, seq: None, ops })
+        RequestBody::Batch(Batch {
+            epoch,
+            seq: None,
+            ops,
+        })
     });
     tokio::join!(work, sleep(LOOK));
     stop.store(true, Relaxed);
     let renewals = renewals.await.expect("no probe panics");
     let registrations = registrations.await.expect("no probe panics");
     *serial += registrations.len() as u64;
-    ProbeTimes { renewals, registrations }
+    ProbeTimes {
+        renewals,
+        registrations,
+    }
 }
 
 fn ask_again(
@@ -137,8 +189,13 @@ fn ask_again(
         let mut times = Times::default();
         while !stop.load(Relaxed) {
             let began = Instant::now();
-            let answer = directory.ask(request(times.len() as u64), ASK_TIMEOUT).await;
-            assert!(matches!(answer, Ok(Answer::Renewed { .. } | Answer::Batch(Ok(_)))), "{answer:?}");
+            let answer = directory
+                .ask(request(times.len() as u64), ASK_TIMEOUT)
+                .await;
+            assert!(
+                matches!(answer, Ok(Answer::Renewed { .. } | Answer::Batch(Ok(_)))),
+                "{answer:?}"
+            );
             times.push(began.elapsed());
         }
         times

@@ -37,21 +37,39 @@ impl Sockets {
     }
 
     /// Like [`Self::open`], over TLS if there is such a client.
-    pub(crate) async fn open_with<F>(clients: &str, tls: Option<&TlsClient>, users: Vec<String>, heard: F) -> Self
+    pub(crate) async fn open_with<F>(
+        clients: &str,
+        tls: Option<&TlsClient>,
+        users: Vec<String>,
+        heard: F,
+    ) -> Self
     where
         F: Fn(&str) + Clone + Send + 'static,
     {
-        let (mut tasks, welcome, all) = (JoinSet::new(), Arc::new(AtomicUsize::new(0)), users.len());
+        let (mut tasks, welcome, all) =
+            (JoinSet::new(), Arc::new(AtomicUsize::new(0)), users.len());
         let give_up = Instant::now() + WELCOME;
         for (n, user) in users.into_iter().enumerate() {
             while n - welcome.load(Ordering::Acquire) >= ARRIVING {
-                assert!(Instant::now() < give_up, "the clients do not get their welcome");
+                assert!(
+                    Instant::now() < give_up,
+                    "the clients do not get their welcome"
+                );
                 sleep(Duration::from_millis(1)).await;
             }
-            tasks.spawn(listen(clients.to_owned(), tls.cloned(), user, Arc::clone(&welcome), heard.clone()));
+            tasks.spawn(listen(
+                clients.to_owned(),
+                tls.cloned(),
+                user,
+                Arc::clone(&welcome),
+                heard.clone(),
+            ));
         }
         while welcome.load(Ordering::Acquire) < all {
-            assert!(Instant::now() < give_up, "the clients do not get their welcome");
+            assert!(
+                Instant::now() < give_up,
+                "the clients do not get their welcome"
+            );
             sleep(Duration::from_millis(1)).await;
         }
         Self { _tasks: tasks }
@@ -69,9 +87,25 @@ async fn listen<F: Fn(&str)>(
     match tls {
         Some(tls) => {
             let stream = tls.handshake(stream, SERVER).await.expect("a handshake");
-            hear(Socket::upgrade(stream, &clients, &path, &[]).await.expect("an upgrade"), &welcome, heard).await;
+            hear(
+                Socket::upgrade(stream, &clients, &path, &[])
+                    .await
+                    .expect("an upgrade"),
+                &welcome,
+                heard,
+            )
+            .await;
         }
-        None => hear(Socket::open_on(stream, &clients, &path, &[]).await.expect("an upgrade"), &welcome, heard).await,
+        None => {
+            hear(
+                Socket::open_on(stream, &clients, &path, &[])
+                    .await
+                    .expect("an upgrade"),
+                &welcome,
+                heard,
+            )
+            .await
+        }
     }
 }
 

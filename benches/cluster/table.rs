@@ -26,7 +26,14 @@ pub(crate) enum Target {
 impl Table {
     /// Adds a line. `beside` is the name of the floor or peer and its value, in the unit of
     /// `measured`.
-    pub(crate) fn line(&mut self, what: &str, unit: &str, target: Target, measured: f64, beside: Option<(&str, f64)>) {
+    pub(crate) fn line(
+        &mut self,
+        what: &str,
+        unit: &str,
+        target: Target,
+        measured: f64,
+        beside: Option<(&str, f64)>,
+    ) {
         let times = beside.map_or(f64::NAN, |(_, value)| measured / value);
         let met = |met: bool| if met { "" } else { " MISSED" };
         let (target, verdict) = match target {
@@ -39,11 +46,21 @@ impl Table {
         let (floor, ratio) = beside.map_or_else(Default::default, |(name, value)| {
             (format!("{name}: {}", shown(value)), format!("{times:.2}"))
         });
-        self.0.push([format!("{what}, {unit}"), target, format!("{}{verdict}", shown(measured)), floor, ratio]);
+        self.0.push([
+            format!("{what}, {unit}"),
+            target,
+            format!("{}{verdict}", shown(measured)),
+            floor,
+            ratio,
+        ]);
     }
 
     /// Runs a measurement. If it panics, the table gets a line that says so, and the run goes on.
-    pub(crate) async fn attempt<T>(&mut self, what: &str, measurement: impl Future<Output = T>) -> Option<T> {
+    pub(crate) async fn attempt<T>(
+        &mut self,
+        what: &str,
+        measurement: impl Future<Output = T>,
+    ) -> Option<T> {
         let result = AssertUnwindSafe(measurement).catch_unwind().await.ok();
         if result.is_none() {
             println!("  {what}: {FAILED}");
@@ -57,7 +74,14 @@ impl Table {
     }
 
     pub(crate) fn print(&self) {
-        let head = ["what", "target", "measured", "floor or peer, same run", "ratio"].map(str::to_owned);
+        let head = [
+            "what",
+            "target",
+            "measured",
+            "floor or peer, same run",
+            "ratio",
+        ]
+        .map(str::to_owned);
         let rule = ["---", "--:", "--:", "---", "--:"].map(str::to_owned);
         for line in [&head, &rule].into_iter().chain(&self.0) {
             println!("| {} |", line.join(" | "));
@@ -107,7 +131,9 @@ impl Times {
     pub(crate) fn percentile_ms(&mut self, share: f64) -> f64 {
         self.0.sort_unstable();
         let rank = (share * self.0.len() as f64).ceil() as usize;
-        self.0.get(rank.clamp(1, self.0.len().max(1)) - 1).map_or(f64::NAN, |time| time.as_secs_f64() * 1e3)
+        self.0
+            .get(rank.clamp(1, self.0.len().max(1)) - 1)
+            .map_or(f64::NAN, |time| time.as_secs_f64() * 1e3)
     }
 }
 
@@ -115,5 +141,9 @@ impl Times {
 pub(crate) fn median(values: &[f64]) -> (f64, f64, f64) {
     let mut sorted = values.to_vec();
     sorted.sort_unstable_by(f64::total_cmp);
-    (sorted[sorted.len() / 2], sorted[0], sorted[sorted.len() - 1])
+    (
+        sorted[sorted.len() / 2],
+        sorted[0],
+        sorted[sorted.len() - 1],
+    )
 }

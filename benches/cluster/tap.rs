@@ -31,25 +31,49 @@ pub(crate) struct Taps {
 
 impl Taps {
     /// Starts a cluster with a tap before each node, for the gateway with this number.
-    pub(crate) async fn start(gateway: usize, delay: Duration, environment: &[(&str, &str)]) -> (Cluster, Self) {
+    pub(crate) async fn start(
+        gateway: usize,
+        delay: Duration,
+        environment: &[(&str, &str)],
+    ) -> (Cluster, Self) {
         let gateway = format!("gateway gw-{gateway}").into();
-        let mut taps = Self { gateway, delay, received: Arc::default(), listeners: JoinSet::new() };
-        let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-        let cluster = Cluster::start_behind(PORT, |host| taps.listen(host, false), |_| environment).await;
+        let mut taps = Self {
+            gateway,
+            delay,
+            received: Arc::default(),
+            listeners: JoinSet::new(),
+        };
+        let environment = environment
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .collect();
+        let cluster =
+            Cluster::start_behind(PORT, |host| taps.listen(host, false), |_| environment).await;
         (cluster, taps)
     }
 
     /// Puts a tap before the process at `host`. `is_gateway` says that it is the tapped gateway.
     pub(crate) fn listen(&mut self, host: &str, is_gateway: bool) {
         let listener = std::net::TcpListener::bind((host, PORT)).expect("the address is free");
-        listener.set_nonblocking(true).expect("a socket can do without blocking");
+        listener
+            .set_nonblocking(true)
+            .expect("a socket can do without blocking");
         let listener = TcpListener::from_std(listener).expect("a runtime runs");
         let (to, delay) = (format!("{host}:{PEER_PORT}"), self.delay);
-        let (gateway, received) = ((!is_gateway).then(|| Arc::clone(&self.gateway)), Arc::clone(&self.received));
+        let (gateway, received) = (
+            (!is_gateway).then(|| Arc::clone(&self.gateway)),
+            Arc::clone(&self.received),
+        );
         self.listeners.spawn(async move {
             let mut streams = JoinSet::new();
             while let Ok((caller, _)) = listener.accept().await {
-                streams.spawn(pass_on(caller, to.clone(), gateway.clone(), delay, Arc::clone(&received)));
+                streams.spawn(pass_on(
+                    caller,
+                    to.clone(),
+                    gateway.clone(),
+                    delay,
+                    Arc::clone(&received),
+                ));
             }
         });
     }
@@ -69,14 +93,18 @@ async fn pass_on(
     received: Arc<AtomicU64>,
 ) -> std::io::Result<()> {
     let (mut server, mut head) = (TcpStream::connect(to).await?, vec![0; PREAMBLE.len()]);
-    [&caller, &server].into_iter().try_for_each(|stream| stream.set_nodelay(true))?;
+    [&caller, &server]
+        .into_iter()
+        .try_for_each(|stream| stream.set_nodelay(true))?;
     caller.read_exact(&mut head).await?;
     let mut is_tapped = false;
     if head == PREAMBLE {
         let length = caller.read_u32().await?;
         let mut hello = vec![0; length as usize];
         caller.read_exact(&mut hello).await?;
-        is_tapped = gateway.is_none_or(|name| framed::decode(&hello).is_ok_and(|hello: Hello| hello.from == *name));
+        is_tapped = gateway.is_none_or(|name| {
+            framed::decode(&hello).is_ok_and(|hello: Hello| hello.from == *name)
+        });
         head.extend([&length.to_be_bytes()[..], &hello].concat());
     }
     if !is_tapped {

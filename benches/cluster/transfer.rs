@@ -60,8 +60,14 @@ pub(crate) async fn run(table: &mut Table) {
         cluster.nodes[leader].kill();
         cluster.restart(leader).await;
     }
-    println!("  transfers {transfers:?}; stops {stops:?}; load {}", load());
-    let quiet = Some(("longest of a second without a transfer", quiet.as_secs_f64() * 1000.0));
+    println!(
+        "  transfers {transfers:?}; stops {stops:?}; load {}",
+        load()
+    );
+    let quiet = Some((
+        "longest of a second without a transfer",
+        quiet.as_secs_f64() * 1000.0,
+    ));
     let target = Target::AtMost(50.0);
     table.line(
         "leadership transferred, longest time without an answer, p50",
@@ -70,7 +76,13 @@ pub(crate) async fn run(table: &mut Table) {
         transfers.percentile_ms(0.5),
         quiet,
     );
-    table.line("... longest of 20", "ms", Target::None, transfers.percentile_ms(1.0), quiet);
+    table.line(
+        "... longest of 20",
+        "ms",
+        Target::None,
+        transfers.percentile_ms(1.0),
+        quiet,
+    );
     table.line(
         "leader stopped (SIGTERM), longest time without an answer, p50",
         "ms",
@@ -78,15 +90,30 @@ pub(crate) async fn run(table: &mut Table) {
         stops.percentile_ms(0.5),
         quiet,
     );
-    table.line("... longest of 10", "ms", Target::None, stops.percentile_ms(1.0), quiet);
+    table.line(
+        "... longest of 10",
+        "ms",
+        Target::None,
+        stops.percentile_ms(1.0),
+        quiet,
+    );
 }
 
 async fn register(directory: Directory, epoch: u64, caller: usize, answered: AnswerTimes) {
     for seq in 1.. {
-        let batch = Batch { epoch, seq: Some(seq), ops: vec![registration(caller, seq)] };
-        let answer = directory.ask(RequestBody::Batch(batch), Duration::from_secs(10)).await;
+        let batch = Batch {
+            epoch,
+            seq: Some(seq),
+            ops: vec![registration(caller, seq)],
+        };
+        let answer = directory
+            .ask(RequestBody::Batch(batch), Duration::from_secs(10))
+            .await;
         assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "{answer:?}");
-        answered.lock().expect("no code panics while holding this lock").push(Instant::now());
+        answered
+            .lock()
+            .expect("no code panics while holding this lock")
+            .push(Instant::now());
     }
 }
 
@@ -94,13 +121,19 @@ async fn transfer(cluster: &Cluster, to: u64) {
     let body = serde_json::to_value(TransferLeaderBody { to }).expect("it has a JSON form");
     let url = format!("http://{}/v1/cluster/transfer-leader", cluster.nodes[0].api);
     let within = Duration::from_secs(10);
-    let answer = cluster.http.json(Method::POST, &url, &[], Some(&body), within).await.expect("an answer");
+    let answer = cluster
+        .http
+        .json(Method::POST, &url, &[], Some(&body), within)
+        .await
+        .expect("an answer");
     assert!(answer.status < 300, "{}", answer.body);
 }
 
 /// Longest time between two answers, starting with the last answer before `began`.
 fn longest(answered: &AnswerTimes, began: Instant) -> Duration {
-    let mut answered = answered.lock().expect("no code panics while holding this lock");
+    let mut answered = answered
+        .lock()
+        .expect("no code panics while holding this lock");
     let from = answered.iter().rposition(|at| *at < began).unwrap_or(0);
     let gaps = answered[from..].windows(2).map(|pair| pair[1] - pair[0]);
     let open = answered.last().map_or(LOOK, Instant::elapsed);

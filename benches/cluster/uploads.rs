@@ -23,7 +23,10 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
-    let (gateway, address) = (cluster.gateway(1, "3s").await, format!("{}:8000", cluster.host(90)));
+    let (gateway, address) = (
+        cluster.gateway(1, "3s").await,
+        format!("{}:8000", cluster.host(90)),
+    );
     let bare = Program::start(&[BARE, &address]);
     drop(connect(&address).await);
     let mut ways = Vec::new();
@@ -34,7 +37,11 @@ pub(crate) async fn run(table: &mut Table) {
     ] {
         let mut sockets = Vec::new();
         for n in 0..CLIENTS {
-            sockets.push(arrive(address, 0, &format!("user=u{}-{n}{query}", ways.len())).await.0);
+            sockets.push(
+                arrive(address, 0, &format!("user=u{}-{n}{query}", ways.len()))
+                    .await
+                    .0,
+            );
         }
         ways.push((pid, sockets, Vec::new()));
     }
@@ -43,9 +50,18 @@ pub(crate) async fn run(table: &mut Table) {
             rounds.push(cpu_us(*pid, sockets).await);
         }
     }
-    for (way, name) in [(1, "a bare server with a buffer of 256 B"), (2, "the same with 128 KiB")] {
+    for (way, name) in [
+        (1, "a bare server with a buffer of 256 B"),
+        (2, "the same with 128 KiB"),
+    ] {
         let beside = Some((name, median(&ways[way].2).0));
-        table.line("CPU time to read a frame of 32 KiB", "us", Target::None, median(&ways[0].2).0, beside);
+        table.line(
+            "CPU time to read a frame of 32 KiB",
+            "us",
+            Target::None,
+            median(&ways[0].2).0,
+            beside,
+        );
     }
 }
 

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use switchboard::directory::{
-    Applied, Batch, Command, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession, Policy, Reason, Register,
+    Applied, Batch, Command, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession, Policy,
+    Reason, Register,
 };
 
 /// Registrations per entry: the number that a gateway gathers in a few milliseconds under load.
@@ -25,11 +26,17 @@ const BATCH: u64 = 64;
 const MASS_DEATH: &str = "mass-death";
 
 fn main() {
-    let count = std::env::args().filter_map(|arg| arg.parse().ok()).next().unwrap_or(1_000_000);
+    let count = std::env::args()
+        .filter_map(|arg| arg.parse().ok())
+        .next()
+        .unwrap_or(1_000_000);
     if std::env::args().any(|arg| arg == MASS_DEATH) {
         return mass_death(count);
     }
-    println!("{count} connections, {BATCH} per entry, 4 gateways; a user is {} bytes", user(0).len());
+    println!(
+        "{count} connections, {BATCH} per entry, 4 gateways; a user is {} bytes",
+        user(0).len()
+    );
     let mut run = Run::begin();
     run.fill(count, 1..5);
     run.memory("resident memory per connection");
@@ -43,8 +50,13 @@ fn main() {
     run.hot_user(count / 10);
     drop(run);
     let program = std::env::current_exe().expect("it is running");
-    let done = process::Command::new(program).args([MASS_DEATH, &count.to_string()]).status();
-    assert!(done.is_ok_and(|status| status.success()), "the part {MASS_DEATH} failed");
+    let done = process::Command::new(program)
+        .args([MASS_DEATH, &count.to_string()])
+        .status();
+    assert!(
+        done.is_ok_and(|status| status.success()),
+        "the part {MASS_DEATH} failed"
+    );
     floor(count);
     redis::compare(count);
 }
@@ -60,8 +72,12 @@ struct Run {
 
 impl Run {
     fn begin() -> Self {
-        let mut run =
-            Self { directory: Directory::new(), random: 7, last_serials: [1 << 40; 6], before: resident_bytes() };
+        let mut run = Self {
+            directory: Directory::new(),
+            random: 7,
+            last_serials: [1 << 40; 6],
+            before: resident_bytes(),
+        };
         for gateway in 0..5 {
             run.apply(open(gateway));
         }
@@ -69,7 +85,13 @@ impl Run {
     }
 
     fn apply(&mut self, command: Command) -> Applied {
-        self.directory.apply(self.directory.revision() + 1, &Entry { at_ms: 0, commands: vec![command] })
+        self.directory.apply(
+            self.directory.revision() + 1,
+            &Entry {
+                at_ms: 0,
+                commands: vec![command],
+            },
+        )
     }
 
     fn fill(&mut self, count: u64, sessions: Range<Epoch>) {
@@ -78,8 +100,14 @@ impl Run {
         let (mut spent, mut slowest) = (Duration::ZERO, Duration::ZERO);
         for first in (0..count).step_by(BATCH as usize) {
             let epoch = sessions.start + (first / BATCH) % (sessions.end - sessions.start);
-            let ops = (first..(first + BATCH).min(count)).map(|n| register(n, &user(n))).collect();
-            let command = Command::Batch(Batch { epoch, seq: None, ops });
+            let ops = (first..(first + BATCH).min(count))
+                .map(|n| register(n, &user(n)))
+                .collect();
+            let command = Command::Batch(Batch {
+                epoch,
+                seq: None,
+                ops,
+            });
             let start = Instant::now();
             black_box(self.apply(command));
             spent += start.elapsed();
@@ -95,16 +123,26 @@ impl Run {
         let count = self.directory.stats().connections;
         let bytes = resident_bytes().saturating_sub(self.before);
         let beyond = (bytes / count) as i64 - user(0).len() as i64;
-        println!("{what:>52} {:>10} B, {beyond} B beyond the user", bytes / count);
+        println!(
+            "{what:>52} {:>10} B, {beyond} B beyond the user",
+            bytes / count
+        );
         let estimate = self.directory.state_bytes();
         let percent = estimate as f64 * 100.0 / bytes as f64;
-        println!("{:>52} {:>10} B, {percent:.0} % of it", "... as state_bytes() estimates it", estimate / count);
+        println!(
+            "{:>52} {:>10} B, {percent:.0} % of it",
+            "... as state_bytes() estimates it",
+            estimate / count
+        );
     }
 
     fn look_up(&mut self, count: u64) {
         let users: Vec<String> = (0..100_000).map(|_| user(self.random() % count)).collect();
         let start = Instant::now();
-        let found: usize = users.iter().map(|user| self.directory.connections_of(user).len()).sum();
+        let found: usize = users
+            .iter()
+            .map(|user| self.directory.connections_of(user).len())
+            .sum();
         row("look up a user", start.elapsed(), 100_000);
         assert_eq!(found, users.len());
         let start = Instant::now();
@@ -125,14 +163,23 @@ impl Run {
                     Some((n, id))
                 })
                 .collect();
-            let Some(epoch) = found.first().map(|(_, id)| id.epoch) else { continue };
+            let Some(epoch) = found.first().map(|(_, id)| id.epoch) else {
+                continue;
+            };
             for (n, id) in found.into_iter().filter(|(_, id)| id.epoch == epoch) {
-                ops.push(Op::Unregister { serial: id.serial, reason: Reason::Closed });
+                ops.push(Op::Unregister {
+                    serial: id.serial,
+                    reason: Reason::Closed,
+                });
                 ops.push(register(self.next_serial(epoch), &user(n)));
             }
             done += ops.len() as u64;
             let start = Instant::now();
-            black_box(self.apply(Command::Batch(Batch { epoch, seq: None, ops })));
+            black_box(self.apply(Command::Batch(Batch {
+                epoch,
+                seq: None,
+                ops,
+            })));
             spent += start.elapsed();
         }
         row(what, spent, done);
@@ -145,7 +192,11 @@ impl Run {
         let before = resident_bytes();
         self.churn("... right after a clone", count, 100_000);
         let bytes = resident_bytes().saturating_sub(before);
-        println!("{:>52} {:>10} MB", "copied for 100,000 changes", bytes / 1_000_000);
+        println!(
+            "{:>52} {:>10} MB",
+            "copied for 100,000 changes",
+            bytes / 1_000_000
+        );
         let start = Instant::now();
         drop(frozen);
         println!("{:>52} {:>10.1?}", "dropping the clone", start.elapsed());
@@ -170,10 +221,17 @@ impl Run {
         let start = Instant::now();
         let frozen = self.directory.clone();
         let cloned = start.elapsed();
-        let writer = std::thread::spawn(move || frozen.write_to(&mut std::io::sink()).expect("a sink takes all bytes"));
+        let writer = std::thread::spawn(move || {
+            frozen
+                .write_to(&mut std::io::sink())
+                .expect("a sink takes all bytes")
+        });
         let (beside, entries) = self.slowest_entry(|| !writer.is_finished());
         writer.join().expect("the writer does not panic");
-        println!("{:>52} {:>10.1?}", "slowest entry of one registration", quiet);
+        println!(
+            "{:>52} {:>10.1?}",
+            "slowest entry of one registration", quiet
+        );
         let what = format!("... of {entries} while a snapshot is written");
         println!("{what:>52} {:>10.1?}", beside.max(cloned));
     }
@@ -181,13 +239,22 @@ impl Run {
     /// Applies entries of one registration while `go_on` returns true. Returns the longest time and
     /// the number of entries.
     fn slowest_entry(&mut self, mut go_on: impl FnMut() -> bool) -> (Duration, usize) {
-        let epoch = self.directory.connections_of(&user(1)).first().map(|live| live.id.epoch).expect("it is connected");
+        let epoch = self
+            .directory
+            .connections_of(&user(1))
+            .first()
+            .map(|live| live.id.epoch)
+            .expect("it is connected");
         let (mut slowest, mut entries) = (Duration::ZERO, 0);
         while go_on() {
             let serial = self.next_serial(epoch);
             let ops = vec![register(serial, &format!("late-{serial}"))];
             let start = Instant::now();
-            black_box(self.apply(Command::Batch(Batch { epoch, seq: None, ops })));
+            black_box(self.apply(Command::Batch(Batch {
+                epoch,
+                seq: None,
+                ops,
+            })));
             slowest = slowest.max(start.elapsed());
             entries += 1;
         }
@@ -197,8 +264,15 @@ impl Run {
     fn snapshot(&mut self) {
         let mut bytes = Vec::new();
         let start = Instant::now();
-        self.directory.write_to(&mut bytes).expect("a Vec takes all bytes");
-        println!("{:>52} {:>10.1?} {:>6} MB", "write a snapshot", start.elapsed(), bytes.len() / 1_000_000);
+        self.directory
+            .write_to(&mut bytes)
+            .expect("a Vec takes all bytes");
+        println!(
+            "{:>52} {:>10.1?} {:>6} MB",
+            "write a snapshot",
+            start.elapsed(),
+            bytes.len() / 1_000_000
+        );
         let start = Instant::now();
         let read = Directory::read_from(&mut bytes.as_slice()).expect("it was just written");
         println!("{:>52} {:>10.1?}", "read it", start.elapsed());
@@ -211,25 +285,52 @@ impl Run {
     fn hot_user(&mut self, count: u64) {
         let mut spent = Duration::ZERO;
         for first in (0..count).step_by(BATCH as usize) {
-            let ops = (first..first + BATCH).map(|n| register(n, "anonymous")).collect();
+            let ops = (first..first + BATCH)
+                .map(|n| register(n, "anonymous"))
+                .collect();
             let start = Instant::now();
-            black_box(self.apply(Command::Batch(Batch { epoch: 5, seq: None, ops })));
+            black_box(self.apply(Command::Batch(Batch {
+                epoch: 5,
+                seq: None,
+                ops,
+            })));
             spent += start.elapsed();
         }
         row("register under one name", spent, count);
         let start = Instant::now();
         let frozen = self.directory.clone();
-        let ops = (0..BATCH).map(|n| Op::Unregister { serial: n * (count / BATCH), reason: Reason::Closed }).collect();
-        black_box(self.apply(Command::Batch(Batch { epoch: 5, seq: None, ops })));
-        row("unregister under one name, after a clone", start.elapsed(), BATCH);
+        let ops = (0..BATCH)
+            .map(|n| Op::Unregister {
+                serial: n * (count / BATCH),
+                reason: Reason::Closed,
+            })
+            .collect();
+        black_box(self.apply(Command::Batch(Batch {
+            epoch: 5,
+            seq: None,
+            ops,
+        })));
+        row(
+            "unregister under one name, after a clone",
+            start.elapsed(),
+            BATCH,
+        );
         drop(frozen);
     }
 
     fn end(&mut self, count: u64) {
         for epoch in 1..=4 {
             let start = Instant::now();
-            let applied = self.apply(Command::EndSession { epoch, reason: Reason::Died, fenced: true });
-            println!("{:>52} {:>10.1?}", format!("end a session of about {}", count / 4), start.elapsed());
+            let applied = self.apply(Command::EndSession {
+                epoch,
+                reason: Reason::Died,
+                fenced: true,
+            });
+            println!(
+                "{:>52} {:>10.1?}",
+                format!("end a session of about {}", count / 4),
+                start.elapsed()
+            );
             if epoch == 4 {
                 let start = Instant::now();
                 let closed = applied.ends[0].frozen.closed_by(epoch, None).count() as u64;
@@ -256,7 +357,10 @@ impl Run {
     }
 
     fn held(&self, epoch: Epoch) -> Option<u64> {
-        self.directory.ended_sessions().find(|ended| ended.epoch == epoch).map(|ended| ended.held)
+        self.directory
+            .ended_sessions()
+            .find(|ended| ended.epoch == epoch)
+            .map(|ended| ended.held)
     }
 
     fn next_serial(&mut self, epoch: Epoch) -> u64 {
@@ -280,8 +384,16 @@ fn mass_death(count: u64) {
     run.fill(count, 1..2);
     let with = resident_bytes();
     let start = Instant::now();
-    run.apply(Command::EndSession { epoch: 1, reason: Reason::Died, fenced: true });
-    println!("{:>52} {:>10.1?}", format!("end a session of {count}"), start.elapsed());
+    run.apply(Command::EndSession {
+        epoch: 1,
+        reason: Reason::Died,
+        fenced: true,
+    });
+    println!(
+        "{:>52} {:>10.1?}",
+        format!("end a session of {count}"),
+        start.elapsed()
+    );
     run.reclaim();
     let reclaimed = resident_bytes();
     run.fill(count, 2..3);
@@ -296,7 +408,9 @@ fn floor(count: u64) {
     let mut map: HashMap<Arc<str>, u64> = HashMap::new();
     let mut spent = Duration::ZERO;
     for first in (0..count).step_by(BATCH as usize) {
-        let users: Vec<Arc<str>> = (first..(first + BATCH).min(count)).map(|n| user(n).into()).collect();
+        let users: Vec<Arc<str>> = (first..(first + BATCH).min(count))
+            .map(|n| user(n).into())
+            .collect();
         let start = Instant::now();
         for (n, user) in users.into_iter().enumerate() {
             map.insert(user, n as u64);
@@ -307,7 +421,10 @@ fn floor(count: u64) {
 }
 
 fn row(what: &str, spent: Duration, count: u64) {
-    println!("{what:>52} {:>10.0} ns each", spent.as_nanos() as f64 / count as f64);
+    println!(
+        "{what:>52} {:>10.0} ns each",
+        spent.as_nanos() as f64 / count as f64
+    );
 }
 
 fn user(n: u64) -> String {
@@ -347,5 +464,10 @@ fn register(serial: u64, user: &str) -> Op {
 /// Resident memory of this process; 0 if the system does not report it.
 fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    statm.split(' ').nth(1).and_then(|pages| pages.parse::<u64>().ok()).unwrap_or(0) * 4096
+    statm
+        .split(' ')
+        .nth(1)
+        .and_then(|pages| pages.parse::<u64>().ok())
+        .unwrap_or(0)
+        * 4096
 }

@@ -31,12 +31,16 @@ impl Client {
         let (server, path) = (server.to_owned(), format!("/ws?user={user}"));
         let mut task = JoinSet::new();
         task.spawn(async move {
-            let socket = Socket::open(&server, &path, patience()).await.expect("an upgrade");
+            let socket = Socket::open(&server, &path, patience())
+                .await
+                .expect("an upgrade");
             follow(socket, &changes).await;
             changes.send_replace(State::Closed);
         });
         let client = Self { state, _task: task };
-        client.wait(|state| state != State::Connecting, "an answer").await;
+        client
+            .wait(|state| state != State::Connecting, "an answer")
+            .await;
         client
     }
 
@@ -52,13 +56,17 @@ impl Client {
 
     /// Waits until the client has this number of messages.
     pub(crate) async fn has(&self, messages: usize) {
-        self.wait(|state| state == State::Served(messages), "all messages").await;
+        self.wait(|state| state == State::Served(messages), "all messages")
+            .await;
     }
 
     async fn wait(&self, is_reached: impl Fn(State) -> bool, what: &str) {
         let (mut state, limit): (_, Duration) = (self.state.clone(), patience());
         let reached = timeout(limit, state.wait_for(|state| is_reached(*state))).await;
-        assert!(matches!(reached, Ok(Ok(_))), "a client waited {limit:?} for {what}");
+        assert!(
+            matches!(reached, Ok(Ok(_))),
+            "a client waited {limit:?} for {what}"
+        );
     }
 }
 

@@ -39,7 +39,9 @@ impl Fleet {
     pub(crate) async fn start(system: System, servers: usize, scale: &Scale) -> Self {
         match system {
             System::Switchboard => Self::Switchboard(SwitchboardFleet::start(servers).await),
-            _ => Self::Redis(RedisFleet::start(system == System::CarefulRedis, servers, 0, scale).await),
+            _ => Self::Redis(
+                RedisFleet::start(system == System::CarefulRedis, servers, 0, scale).await,
+            ),
         }
     }
 

@@ -23,9 +23,18 @@ const CLEANED: Duration = Duration::from_millis(100);
 pub(crate) async fn run_logins(systems: &[System], scale: &Scale, table: &mut Table) {
     let mut counts = Vec::new();
     for system in systems {
-        counts.push((*system, served_twice(&Fleet::start(*system, 2, scale).await, scale).await as f64));
+        counts.push((
+            *system,
+            served_twice(&Fleet::start(*system, 2, scale).await, scale).await as f64,
+        ));
     }
-    table.faults(&format!("users with two owners after {} simultaneous logins", scale.users), &counts);
+    table.faults(
+        &format!(
+            "users with two owners after {} simultaneous logins",
+            scale.users
+        ),
+        &counts,
+    );
 }
 
 pub(crate) async fn run_moves(systems: &[System], scale: &Scale, table: &mut Table) {
@@ -33,10 +42,16 @@ pub(crate) async fn run_moves(systems: &[System], scale: &Scale, table: &mut Tab
     for system in systems {
         let fleet = Fleet::start(*system, 2, scale).await;
         let moves = stream::iter(0..scale.users).map(|n| is_lost(&fleet, format!("moves-{n}")));
-        let lost = moves.buffer_unordered(MOVING).filter(|is_lost| std::future::ready(*is_lost)).count();
+        let lost = moves
+            .buffer_unordered(MOVING)
+            .filter(|is_lost| std::future::ready(*is_lost))
+            .count();
         counts.push((*system, lost.await as f64));
     }
-    table.faults(&format!("live users lost by a late delete, of {}", scale.users), &counts);
+    table.faults(
+        &format!("live users lost by a late delete, of {}", scale.users),
+        &counts,
+    );
 }
 
 /// Number of users whom both servers still serve after simultaneous logins.
@@ -44,11 +59,22 @@ async fn served_twice(fleet: &Fleet, scale: &Scale) -> usize {
     let mut logins = Vec::new();
     for n in 0..scale.users {
         let user = format!("twice-{n}");
-        let both = tokio::join!(Client::open(fleet.clients(0), &user), Client::open(fleet.clients(1), &user));
-        assert!(both.0.is_served() || both.1.is_served(), "{user} is served nowhere");
+        let both = tokio::join!(
+            Client::open(fleet.clients(0), &user),
+            Client::open(fleet.clients(1), &user)
+        );
+        assert!(
+            both.0.is_served() || both.1.is_served(),
+            "{user} is served nowhere"
+        );
         logins.push(both);
     }
-    let count = || logins.iter().filter(|(one, other)| one.is_served() && other.is_served()).count();
+    let count = || {
+        logins
+            .iter()
+            .filter(|(one, other)| one.is_served() && other.is_served())
+            .count()
+    };
     // Without a result, some users remain with two owners.
     let _ = poll(SETTLED, async || (count() == 0).then_some(())).await;
     count()

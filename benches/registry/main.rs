@@ -52,18 +52,35 @@ async fn main() -> ExitCode {
     let has = |flag: &str| args.iter().any(|arg| arg == flag);
     // Only `cargo bench` passes this flag.
     let is_benchmark = has("--bench");
-    let names: Vec<&str> = args.iter().map(String::as_str).filter(|arg| !arg.starts_with("--")).collect();
-    if let Some(unknown) = names.iter().find(|name| is_benchmark && !PARTS.contains(name)) {
+    let names: Vec<&str> = args
+        .iter()
+        .map(String::as_str)
+        .filter(|arg| !arg.starts_with("--"))
+        .collect();
+    if let Some(unknown) = names
+        .iter()
+        .find(|name| is_benchmark && !PARTS.contains(name))
+    {
         eprintln!("there is no part {unknown:?}; there are {PARTS:?}");
         return ExitCode::from(2);
     }
     // In test programs, `--ignored` selects tests that run on request only. Here are none.
-    let parts = PARTS.into_iter().filter(|part| !has("--ignored") && (names.is_empty() || names.contains(part)));
+    let parts = PARTS
+        .into_iter()
+        .filter(|part| !has("--ignored") && (names.is_empty() || names.contains(part)));
     if has("--list") {
         parts.for_each(|part| println!("{part}: benchmark"));
         return ExitCode::SUCCESS;
     }
-    measure(parts.collect(), if is_benchmark && !has("--quick") { Scale::full() } else { Scale::quick() }).await
+    measure(
+        parts.collect(),
+        if is_benchmark && !has("--quick") {
+            Scale::full()
+        } else {
+            Scale::quick()
+        },
+    )
+    .await
 }
 
 async fn measure(parts: Vec<&str>, scale: Scale) -> ExitCode {
@@ -87,5 +104,9 @@ async fn measure(parts: Vec<&str>, scale: Scale) -> ExitCode {
         }
     }
     println!("\n{table}");
-    if table.has_missed() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
+    if table.has_missed() {
+        ExitCode::FAILURE
+    } else {
+        ExitCode::SUCCESS
+    }
 }

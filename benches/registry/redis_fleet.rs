@@ -5,7 +5,9 @@ use redis::cmd;
 use switchboard_test_kit::{Loopback, Process, RedisServer, Signal, cpu_seconds, poll};
 use tempfile::TempDir;
 
-use super::redis_registry::{ALL_SERVERS, Message, channel, connect, handled_key, publish, user_key};
+use super::redis_registry::{
+    ALL_SERVERS, Message, channel, connect, handled_key, publish, user_key,
+};
 use super::scale::Scale;
 use super::upkeep::Cpu;
 use super::{role, server};
@@ -28,14 +30,29 @@ struct Server {
 
 impl RedisFleet {
     /// Starts Redis and the servers, each with a number of entries without a socket.
-    pub(crate) async fn start(is_careful: bool, servers: usize, entries: usize, scale: &Scale) -> Self {
+    pub(crate) async fn start(
+        is_careful: bool,
+        servers: usize,
+        entries: usize,
+        scale: &Scale,
+    ) -> Self {
         let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory for the logs");
         let network = Loopback::reserve().expect("a free network");
         let address = format!("{}:6390", network.ip(1));
-        let redis = Box::new(RedisServer::start(dir.path(), Some(&address), "").await.expect("Redis is installed"));
+        let redis = Box::new(
+            RedisServer::start(dir.path(), Some(&address), "")
+                .await
+                .expect("Redis is installed"),
+        );
         let url = format!("redis://{address}");
         let connection = connect(&url).await.expect("Redis answers");
-        let mut fleet = Self { servers: Vec::new(), redis, connection, network, dir };
+        let mut fleet = Self {
+            servers: Vec::new(),
+            redis,
+            connection,
+            network,
+            dir,
+        };
         for n in 0..servers {
             let settings = server::Settings {
                 name: name(n),
@@ -59,11 +76,16 @@ impl RedisFleet {
     }
 
     pub(super) fn signal(&self, server: usize, signal: Signal) {
-        self.servers[server].process.signal(signal).expect("the process is there");
+        self.servers[server]
+            .process
+            .signal(signal)
+            .expect("the process is there");
     }
 
     pub(super) async fn names(&self, user: &str, server: usize) -> bool {
-        self.owner(user).await.is_some_and(|owner| owner == name(server))
+        self.owner(user)
+            .await
+            .is_some_and(|owner| owner == name(server))
     }
 
     /// Sends a message to the server of the user.
@@ -79,32 +101,58 @@ impl RedisFleet {
 
     pub(super) async fn handled(&self, server: usize) -> u64 {
         let key = handled_key(&name(server));
-        cmd("DEL").arg(&key).exec_async(&mut self.connection.clone()).await.expect("Redis answers");
+        cmd("DEL")
+            .arg(&key)
+            .exec_async(&mut self.connection.clone())
+            .await
+            .expect("Redis answers");
         // Follows all earlier messages on the way to the server.
         self.publish(&channel(&name(server)), &Message::Count).await;
         let reported = poll(patience(), async || {
-            cmd("GET").arg(&key).query_async(&mut self.connection.clone()).await.expect("Redis answers")
+            cmd("GET")
+                .arg(&key)
+                .query_async(&mut self.connection.clone())
+                .await
+                .expect("Redis answers")
         });
         reported.await.expect("the server answers")
     }
 
     /// CPU time of Redis and of the servers since their start, in seconds.
     pub(super) fn cpu(&self) -> Cpu {
-        let servers = self.servers.iter().filter_map(|server| server.process.pid()).map(cpu_seconds).sum();
-        Cpu { registry: cpu_seconds(self.redis.process.pid().expect("Redis runs")), servers }
+        let servers = self
+            .servers
+            .iter()
+            .filter_map(|server| server.process.pid())
+            .map(cpu_seconds)
+            .sum();
+        Cpu {
+            registry: cpu_seconds(self.redis.process.pid().expect("Redis runs")),
+            servers,
+        }
     }
 
     async fn owner(&self, user: &str) -> Option<String> {
-        cmd("GET").arg(user_key(user)).query_async(&mut self.connection.clone()).await.expect("Redis answers")
+        cmd("GET")
+            .arg(user_key(user))
+            .query_async(&mut self.connection.clone())
+            .await
+            .expect("Redis answers")
     }
 
     async fn publish(&self, channel: &str, message: &Message) {
-        publish(channel, message).exec_async(&mut self.connection.clone()).await.expect("Redis answers");
+        publish(channel, message)
+            .exec_async(&mut self.connection.clone())
+            .await
+            .expect("Redis answers");
     }
 }
 
 fn push(user: &str) -> Message {
-    Message::Push { user: user.to_owned(), text: "hello".to_owned() }
+    Message::Push {
+        user: user.to_owned(),
+        text: "hello".to_owned(),
+    }
 }
 
 fn name(server: usize) -> String {

@@ -44,8 +44,12 @@ pub(crate) enum Message {
 
 /// Connects to Redis.
 pub(crate) async fn connect(url: &str) -> RedisResult<MultiplexedConnection> {
-    let config = AsyncConnectionConfig::new().set_response_timeout(Some(ANSWER)).set_connection_timeout(Some(ANSWER));
-    Client::open(url)?.get_multiplexed_async_connection_with_config(&config).await
+    let config = AsyncConnectionConfig::new()
+        .set_response_timeout(Some(ANSWER))
+        .set_connection_timeout(Some(ANSWER));
+    Client::open(url)?
+        .get_multiplexed_async_connection_with_config(&config)
+        .await
 }
 
 /// Key whose value is the server of the user.
@@ -66,7 +70,9 @@ pub(crate) fn channel(server: &str) -> String {
 /// Publishes a message to a channel.
 pub(crate) fn publish(channel: &str, message: &Message) -> Cmd {
     let mut publish = cmd("PUBLISH");
-    publish.arg(channel).arg(serde_json::to_string(message).expect("texts only"));
+    publish
+        .arg(channel)
+        .arg(serde_json::to_string(message).expect("texts only"));
     publish
 }
 
@@ -81,15 +87,27 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// Connects the server of this name.
-    pub(crate) async fn open(url: &str, server: &str, ttl_s: u64, is_careful: bool) -> RedisResult<Self> {
+    pub(crate) async fn open(
+        url: &str,
+        server: &str,
+        ttl_s: u64,
+        is_careful: bool,
+    ) -> RedisResult<Self> {
         let careful = is_careful.then(|| (Script::new(DELETE_OWN), Script::new(RENEW_OWN)));
-        Ok(Self { connection: connect(url).await?, server: server.to_owned(), ttl_s, careful })
+        Ok(Self {
+            connection: connect(url).await?,
+            server: server.to_owned(),
+            ttl_s,
+            careful,
+        })
     }
 
     /// Subscribes to the messages for this server.
     pub(crate) async fn subscribe(&self, url: &str) -> RedisResult<PubSub> {
         let mut messages = Client::open(url)?.get_async_pubsub().await?;
-        messages.subscribe(&[channel(&self.server), ALL_SERVERS.to_owned()]).await?;
+        messages
+            .subscribe(&[channel(&self.server), ALL_SERVERS.to_owned()])
+            .await?;
         Ok(messages)
     }
 
@@ -97,15 +115,25 @@ impl Registry {
     pub(crate) async fn login(&self, user: &str) -> RedisResult<()> {
         let mut connection = self.connection.clone();
         let previous: Option<String> = if self.careful.is_some() {
-            self.set(user).arg("GET").query_async(&mut connection).await?
+            self.set(user)
+                .arg("GET")
+                .query_async(&mut connection)
+                .await?
         } else {
-            let previous = cmd("GET").arg(user_key(user)).query_async(&mut connection).await?;
+            let previous = cmd("GET")
+                .arg(user_key(user))
+                .query_async(&mut connection)
+                .await?;
             self.set(user).exec_async(&mut connection).await?;
             previous
         };
         if let Some(previous) = previous.filter(|previous| *previous != self.server) {
-            let close = Message::Close { user: user.to_owned() };
-            publish(&channel(&previous), &close).exec_async(&mut connection).await?;
+            let close = Message::Close {
+                user: user.to_owned(),
+            };
+            publish(&channel(&previous), &close)
+                .exec_async(&mut connection)
+                .await?;
         }
         Ok(())
     }
@@ -114,8 +142,19 @@ impl Registry {
     pub(crate) async fn logout(&self, user: &str) -> RedisResult<()> {
         let mut connection = self.connection.clone();
         match &self.careful {
-            Some((delete, _)) => delete.key(user_key(user)).arg(&self.server).invoke_async(&mut connection).await,
-            None => cmd("DEL").arg(user_key(user)).exec_async(&mut connection).await,
+            Some((delete, _)) => {
+                delete
+                    .key(user_key(user))
+                    .arg(&self.server)
+                    .invoke_async(&mut connection)
+                    .await
+            }
+            None => {
+                cmd("DEL")
+                    .arg(user_key(user))
+                    .exec_async(&mut connection)
+                    .await
+            }
         }
     }
 
@@ -126,8 +165,16 @@ impl Registry {
             if let Some((_, renew)) = &self.careful {
                 let keys: Vec<String> = batch.iter().map(|user| user_key(user)).collect();
                 let mut renewal = renew.key(keys);
-                let positions = renewal.arg(&self.server).arg(self.ttl_s).invoke_async::<Vec<usize>>(&mut connection);
-                lost.extend(positions.await?.into_iter().map(|position| batch[position - 1].clone()));
+                let positions = renewal
+                    .arg(&self.server)
+                    .arg(self.ttl_s)
+                    .invoke_async::<Vec<usize>>(&mut connection);
+                lost.extend(
+                    positions
+                        .await?
+                        .into_iter()
+                        .map(|position| batch[position - 1].clone()),
+                );
             } else {
                 let mut renewals = pipe();
                 for user in batch {
@@ -142,12 +189,19 @@ impl Registry {
     /// Reports the number of pushes that this server has handled.
     pub(crate) async fn report(&self, handled: u64) -> RedisResult<()> {
         let mut connection = self.connection.clone();
-        cmd("SET").arg(handled_key(&self.server)).arg(handled).exec_async(&mut connection).await
+        cmd("SET")
+            .arg(handled_key(&self.server))
+            .arg(handled)
+            .exec_async(&mut connection)
+            .await
     }
 
     fn set(&self, user: &str) -> Cmd {
         let mut set = cmd("SET");
-        set.arg(user_key(user)).arg(&self.server).arg("EX").arg(self.ttl_s);
+        set.arg(user_key(user))
+            .arg(&self.server)
+            .arg("EX")
+            .arg(self.ttl_s);
         set
     }
 }

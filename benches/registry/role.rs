@@ -18,6 +18,9 @@ pub(crate) async fn start(role: &str, settings: &impl Serialize, log: PathBuf) -
         environment: Vec::new(),
         log,
     });
-    let ready = process.start(patience()).await.unwrap_or_else(|error| panic!("{error}"));
+    let ready = process
+        .start(patience())
+        .await
+        .unwrap_or_else(|error| panic!("{error}"));
     (process, ready)
 }

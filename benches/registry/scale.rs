@@ -52,6 +52,10 @@ impl Scale {
 
 impl Display for Scale {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write!(f, "Redis entries live for {} s and are renewed every {:?}", self.ttl_s, self.renew_every)
+        write!(
+            f,
+            "Redis entries live for {} s and are renewed every {:?}",
+            self.ttl_s, self.renew_every
+        )
     }
 }

@@ -53,17 +53,38 @@ struct Connection {
 
 /// Serves until the benchmark kills the process. Prints its address when it listens.
 pub(crate) async fn run(settings: &str) {
-    let Settings { name, ip, redis, is_careful, ttl_s, renew_every, entries } =
-        serde_json::from_str(settings).expect("settings of the benchmark");
-    let registry = Registry::open(&redis, &name, ttl_s, is_careful).await.expect("Redis answers");
+    let Settings {
+        name,
+        ip,
+        redis,
+        is_careful,
+        ttl_s,
+        renew_every,
+        entries,
+    } = serde_json::from_str(settings).expect("settings of the benchmark");
+    let registry = Registry::open(&redis, &name, ttl_s, is_careful)
+        .await
+        .expect("Redis answers");
     let messages = registry.subscribe(&redis).await.expect("Redis answers");
     let entries: Vec<String> = (0..entries).map(|n| format!("{name}-{n}")).collect();
     registry.renew(&entries).await.expect("Redis answers");
     let listener = TcpListener::bind((ip, 0)).await.expect("a free port");
-    println!("{}", json!({ "clients": listener.local_addr().expect("it listens") }));
+    println!(
+        "{}",
+        json!({ "clients": listener.local_addr().expect("it listens") })
+    );
     let (connections, opened, handled) = Default::default();
-    let server = Arc::new(Server { registry, connections, opened, handled });
-    tokio::join!(server.renew(entries, renew_every), server.listen(messages), accept(&server, listener));
+    let server = Arc::new(Server {
+        registry,
+        connections,
+        opened,
+        handled,
+    });
+    tokio::join!(
+        server.renew(entries, renew_every),
+        server.listen(messages),
+        accept(&server, listener)
+    );
 }
 
 async fn accept(server: &Arc<Server>, listener: TcpListener) {
@@ -83,14 +104,20 @@ impl Server {
         let mut user = String::new();
         #[expect(clippy::result_large_err, reason = "the library determines the type")]
         let upgrade = |request: &Request, response: Response| {
-            let query = request.uri().query().and_then(|query| query.strip_prefix("user="));
+            let query = request
+                .uri()
+                .query()
+                .and_then(|query| query.strip_prefix("user="));
             user = query.unwrap_or_default().to_owned();
             Ok(response)
         };
-        let Ok(mut socket) = tokio_tungstenite::accept_hdr_async(stream, upgrade).await else { return };
+        let Ok(mut socket) = tokio_tungstenite::accept_hdr_async(stream, upgrade).await else {
+            return;
+        };
         let (outbox, mut messages) = mpsc::channel(OUTBOX);
         let serial = self.opened.fetch_add(1, Ordering::Relaxed);
-        self.connections().insert(user.clone(), Connection { serial, outbox });
+        self.connections()
+            .insert(user.clone(), Connection { serial, outbox });
         self.registry.login(&user).await.expect("Redis answers");
         let mut next = Some(json!({ "type": "welcome" }).to_string());
         // Without a next message, the user has another connection.
@@ -112,7 +139,9 @@ impl Server {
     /// Removes a closed connection. Returns whether the user has no newer one here.
     fn remove(&self, user: &str, serial: u64) -> bool {
         let mut connections = self.connections();
-        let has_newer = connections.get(user).is_some_and(|connection| connection.serial != serial);
+        let has_newer = connections
+            .get(user)
+            .is_some_and(|connection| connection.serial != serial);
         if !has_newer {
             connections.remove(user);
         }
@@ -136,14 +165,18 @@ impl Server {
     async fn listen(&self, mut messages: PubSub) {
         let mut messages = messages.on_message();
         while let Some(message) = messages.next().await {
-            match serde_json::from_slice(message.get_payload_bytes()).expect("a message of the benchmark") {
+            match serde_json::from_slice(message.get_payload_bytes())
+                .expect("a message of the benchmark")
+            {
                 // The task of the socket sees the end of its outbox.
                 Message::Close { user } => drop(self.connections().remove(&user)),
                 Message::Push { user, text } => {
                     self.handled.fetch_add(1, Ordering::Relaxed);
                     if let Some(connection) = self.connections().get(&user) {
                         // A client that reads too slowly loses the message.
-                        let _ = connection.outbox.try_send(json!({ "type": "push", "data": text }).to_string());
+                        let _ = connection
+                            .outbox
+                            .try_send(json!({ "type": "push", "data": text }).to_string());
                     }
                 }
                 Message::Count => {
@@ -155,7 +188,9 @@ impl Server {
     }
 
     fn connections(&self) -> MutexGuard<'_, HashMap<String, Connection>> {
-        self.connections.lock().expect("no task panics with the lock")
+        self.connections
+            .lock()
+            .expect("no task panics with the lock")
     }
 }
 

@@ -31,11 +31,25 @@ pub(crate) struct Settings {
 /// Keeps the connections registered until the benchmark kills the process. Prints a line when all
 /// are registered.
 pub(crate) async fn run(settings: &str) {
-    let Settings { name, api, connections } = serde_json::from_str(settings).expect("settings of the benchmark");
+    let Settings {
+        name,
+        api,
+        connections,
+    } = serde_json::from_str(settings).expect("settings of the benchmark");
     let http = Client::default();
-    let session = send(&http, Method::POST, &format!("{api}/v1/sessions"), &json!({ "gateway": name })).await;
-    let url = format!("{api}/v1/sessions/{}", session["session"].as_str().expect("a session"));
-    let renew_every = Duration::from_millis(session["renew_every_ms"].as_u64().expect("an interval"));
+    let session = send(
+        &http,
+        Method::POST,
+        &format!("{api}/v1/sessions"),
+        &json!({ "gateway": name }),
+    )
+    .await;
+    let url = format!(
+        "{api}/v1/sessions/{}",
+        session["session"].as_str().expect("a session")
+    );
+    let renew_every =
+        Duration::from_millis(session["renew_every_ms"].as_u64().expect("an interval"));
     let renew = async {
         loop {
             sleep(renew_every).await;
@@ -47,9 +61,20 @@ pub(crate) async fn run(settings: &str) {
         for (batch, seq) in serials.chunks(BATCH).zip(1..) {
             let register = |serial| json!({ "op": "register", "serial": serial, "user": format!("{name}-{serial}") });
             let ops: Vec<Value> = batch.iter().map(register).collect();
-            let done = send(&http, Method::POST, &format!("{url}/batch"), &json!({ "seq": seq, "ops": ops })).await;
-            let results = done["results"].as_array().expect("a result for each operation");
-            assert!(results.iter().all(|result| result["ok"] == true), "{name}: not all are registered");
+            let done = send(
+                &http,
+                Method::POST,
+                &format!("{url}/batch"),
+                &json!({ "seq": seq, "ops": ops }),
+            )
+            .await;
+            let results = done["results"]
+                .as_array()
+                .expect("a result for each operation");
+            assert!(
+                results.iter().all(|result| result["ok"] == true),
+                "{name}: not all are registered"
+            );
         }
         println!("{}", json!({ "connections": connections }));
         pending::<()>().await;
@@ -58,7 +83,15 @@ pub(crate) async fn run(settings: &str) {
 }
 
 async fn send(http: &Client, method: Method, url: &str, body: &Value) -> Value {
-    let answer = http.json(method, url, &[], Some(body), ANSWER).await.expect("a node answers");
-    assert!((200..300).contains(&answer.status), "{url}: {} {}", answer.status, answer.body);
+    let answer = http
+        .json(method, url, &[], Some(body), ANSWER)
+        .await
+        .expect("a node answers");
+    assert!(
+        (200..300).contains(&answer.status),
+        "{url}: {} {}",
+        answer.status,
+        answer.body
+    );
     answer.body
 }

@@ -21,7 +21,9 @@ const POLL: Duration = Duration::from_millis(5);
 pub(crate) async fn run(systems: &[System], scale: &Scale, table: &mut Table) {
     let (mut killed, mut frozen) = (Vec::new(), Vec::new());
     // The registries in Redis wait for most of the time, so they are measured at once.
-    for group in systems.chunk_by(|one, other| *one != System::Switchboard && *other != System::Switchboard) {
+    for group in
+        systems.chunk_by(|one, other| *one != System::Switchboard && *other != System::Switchboard)
+    {
         let measured = join_all(group.iter().map(async |system| {
             let fleet = Fleet::start(*system, 2 * scale.silenced, scale).await;
             (*system, silence(&fleet, scale).await)
@@ -39,14 +41,31 @@ pub(crate) async fn run(systems: &[System], scale: &Scale, table: &mut Table) {
 /// from all look-ups of its users.
 async fn silence(fleet: &Fleet, scale: &Scale) -> Vec<Duration> {
     let silenced = (0..2 * scale.silenced).map(async |server| {
-        let users: Vec<String> = (0..CLIENTS).map(|n| format!("silent-{server}-{n}")).collect();
-        let clients = join_all(users.iter().map(|user| Client::open(fleet.clients(server), user))).await;
-        assert!(clients.iter().all(Client::is_served), "server {server} refuses clients");
+        let users: Vec<String> = (0..CLIENTS)
+            .map(|n| format!("silent-{server}-{n}"))
+            .collect();
+        let clients = join_all(
+            users
+                .iter()
+                .map(|user| Client::open(fleet.clients(server), user)),
+        )
+        .await;
+        assert!(
+            clients.iter().all(Client::is_served),
+            "server {server} refuses clients"
+        );
         // At any point between two renewals.
         let share = (server % scale.silenced) as f64 / scale.silenced as f64;
         sleep(scale.renew_every.mul_f64(share)).await;
         let began = Instant::now();
-        fleet.signal(server, if server < scale.silenced { Signal::KILL } else { Signal::STOP });
+        fleet.signal(
+            server,
+            if server < scale.silenced {
+                Signal::KILL
+            } else {
+                Signal::STOP
+            },
+        );
         let gone = async {
             for user in &users {
                 while fleet.names(user, server).await {
@@ -55,7 +74,10 @@ async fn silence(fleet: &Fleet, scale: &Scale) -> Vec<Duration> {
             }
         };
         let limit = Duration::from_secs(scale.ttl_s) + patience();
-        assert!(timeout(limit, gone).await.is_ok(), "after {limit:?}, look-ups still name server {server}");
+        assert!(
+            timeout(limit, gone).await.is_ok(),
+            "after {limit:?}, look-ups still name server {server}"
+        );
         began.elapsed()
     });
     join_all(silenced).await

@@ -18,7 +18,12 @@ pub(crate) struct Table {
 impl Table {
     /// Adds a line. Systems without a figure get a dash.
     pub(crate) fn line(&mut self, what: &str, figures: &[(System, String)]) {
-        let cell = |column| figures.iter().find(|(system, _)| *system == column).map(|(_, figure)| figure.clone());
+        let cell = |column| {
+            figures
+                .iter()
+                .find(|(system, _)| *system == column)
+                .map(|(_, figure)| figure.clone())
+        };
         let cells = COLUMNS.map(|column| cell(column).unwrap_or_else(|| "–".to_owned()));
         println!("  {what}: {}", cells.join(", "));
         self.lines.push((what.to_owned(), cells));
@@ -31,7 +36,10 @@ impl Table {
             self.has_missed |= is_missed;
             // Whole counts need no decimals.
             let digits = if count.fract() == 0.0 { 0 } else { 2 };
-            (*system, format!("{count:.digits$}{}", if is_missed { " MISSED" } else { "" }))
+            (
+                *system,
+                format!("{count:.digits$}{}", if is_missed { " MISSED" } else { "" }),
+            )
         };
         let figures: Vec<_> = counts.iter().map(figure).collect();
         self.line(what, &figures);
@@ -45,17 +53,30 @@ impl Table {
 
 impl Display for Table {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        writeln!(f, "| | {} |", COLUMNS.map(|column| column.to_string()).join(" | "))?;
+        writeln!(
+            f,
+            "| | {} |",
+            COLUMNS.map(|column| column.to_string()).join(" | ")
+        )?;
         writeln!(f, "|---|{}", "--:|".repeat(COLUMNS.len()))?;
-        self.lines.iter().try_for_each(|(what, cells)| writeln!(f, "| {what} | {} |", cells.join(" | ")))
+        self.lines
+            .iter()
+            .try_for_each(|(what, cells)| writeln!(f, "| {what} | {} |", cells.join(" | ")))
     }
 }
 
 /// Median with the shortest and the longest time.
 pub(crate) fn spread(mut times: Vec<Duration>) -> String {
     times.sort_unstable();
-    let [first, .., last] = times.as_slice() else { return times.first().copied().map(shown).unwrap_or_default() };
-    format!("{} ({} to {})", shown(times[times.len() / 2]), shown(*first), shown(*last))
+    let [first, .., last] = times.as_slice() else {
+        return times.first().copied().map(shown).unwrap_or_default();
+    };
+    format!(
+        "{} ({} to {})",
+        shown(times[times.len() / 2]),
+        shown(*first),
+        shown(*last)
+    )
 }
 
 fn shown(time: Duration) -> String {

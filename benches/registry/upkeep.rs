@@ -32,11 +32,20 @@ pub(crate) async fn run(systems: &[System], scale: &Scale, table: &mut Table) {
             System::Switchboard => sessions(scale).await,
             _ => entries(*system == System::CarefulRedis, scale).await,
         };
-        println!("  {system}: {:.1} % in the registry, {:.1} % in the servers", percent.registry, percent.servers);
-        figures.push((*system, format!("{:.1} %", percent.registry + percent.servers)));
+        println!(
+            "  {system}: {:.1} % in the registry, {:.1} % in the servers",
+            percent.registry, percent.servers
+        );
+        figures.push((
+            *system,
+            format!("{:.1} %", percent.registry + percent.servers),
+        ));
     }
     let thousands = scale.connections / 1_000;
-    table.line(&format!("CPU to keep {thousands},000 connections registered, of one core"), &figures);
+    table.line(
+        &format!("CPU to keep {thousands},000 connections registered, of one core"),
+        &figures,
+    );
 }
 
 /// Measures Redis and the servers, which hold entries without sockets.
@@ -58,11 +67,30 @@ async fn sessions(scale: &Scale) -> Cpu {
         let log = cluster.dir().join(format!("{}.log", settings.name));
         servers.push(role::start(session::ROLE, &settings, log).await.0);
     }
-    let of_servers = || servers.iter().filter_map(|server| server.pid()).map(cpu_seconds).sum();
-    let percent = cpu_percent(scale.window, || Cpu { registry: cluster.cpu(), servers: of_servers() }).await;
-    let stats = get(&cluster.http, &format!("http://{}/v1/stats", cluster.nodes[0].api)).await.expect("an answer").1;
+    let of_servers = || {
+        servers
+            .iter()
+            .filter_map(|server| server.pid())
+            .map(cpu_seconds)
+            .sum()
+    };
+    let percent = cpu_percent(scale.window, || Cpu {
+        registry: cluster.cpu(),
+        servers: of_servers(),
+    })
+    .await;
+    let stats = get(
+        &cluster.http,
+        &format!("http://{}/v1/stats", cluster.nodes[0].api),
+    )
+    .await
+    .expect("an answer")
+    .1;
     let stats: Value = serde_json::from_slice(&stats).expect("JSON");
-    assert_eq!(stats["connections"], scale.connections, "all connections are still registered");
+    assert_eq!(
+        stats["connections"], scale.connections,
+        "all connections are still registered"
+    );
     percent
 }
 
@@ -72,5 +100,8 @@ async fn cpu_percent(window: Duration, cpu: impl Fn() -> Cpu) -> Cpu {
     sleep(window).await;
     let after = cpu();
     let percent = |before: f64, after: f64| (after - before) / window.as_secs_f64() * 100.0;
-    Cpu { registry: percent(before.registry, after.registry), servers: percent(before.servers, after.servers) }
+    Cpu {
+        registry: percent(before.registry, after.registry),
+        servers: percent(before.servers, after.servers),
+    }
 }

@@ -67,13 +67,22 @@ impl Age {
         };
         let (mut rng, (least, most)) = (Rng::with_seed(seed), REVISIONS_BELOW);
         let revision = border - rng.u64(least..most.min(border));
-        Some(Past { border, term: border - 2, revision, serial: border - rng.u64(2..=SERIALS_BELOW_MAX) })
+        Some(Past {
+            border,
+            term: border - 2,
+            revision,
+            serial: border - rng.u64(2..=SERIALS_BELOW_MAX),
+        })
     }
 }
 
 impl fmt::Display for Age {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.to_possible_value().expect("every age has a name").get_name())
+        f.write_str(
+            self.to_possible_value()
+                .expect("every age has a name")
+                .get_name(),
+        )
     }
 }
 
@@ -84,13 +93,25 @@ mod tests {
     #[test]
     fn consecutive_seeds_begin_just_below_every_border() {
         for first in 0..200 {
-            let pasts: Vec<Past> = (first..first + 5).filter_map(|seed| Age::of_seed(seed).past(seed)).collect();
+            let pasts: Vec<Past> = (first..first + 5)
+                .filter_map(|seed| Age::of_seed(seed).past(seed))
+                .collect();
             let mut borders: Vec<u64> = pasts.iter().map(|past| past.border).collect();
             borders.sort_unstable();
             assert_eq!(borders, [1 << 7, 1 << 14, 1 << 32, 1 << 53]);
-            for Past { border, term, revision, serial } in pasts {
-                let is_just_below = |number: &u64| (border.saturating_sub(400).max(1)..border - 1).contains(number);
-                assert!([term, revision, serial].iter().all(is_just_below), "{term} {revision} {serial}");
+            for Past {
+                border,
+                term,
+                revision,
+                serial,
+            } in pasts
+            {
+                let is_just_below =
+                    |number: &u64| (border.saturating_sub(400).max(1)..border - 1).contains(number);
+                assert!(
+                    [term, revision, serial].iter().all(is_just_below),
+                    "{term} {revision} {serial}"
+                );
             }
         }
     }

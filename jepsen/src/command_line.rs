@@ -130,29 +130,56 @@ struct Test {
 }
 
 fn workload(name: &str) -> Result<Workload, String> {
-    let known = || WORKLOADS.iter().map(|workload| workload.name).collect::<Vec<_>>().join(", ");
+    let known = || {
+        WORKLOADS
+            .iter()
+            .map(|workload| workload.name)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     let found = WORKLOADS.iter().find(|workload| workload.name == name);
-    found.copied().ok_or_else(|| format!("no workload has this name; there are: {}", known()))
+    found
+        .copied()
+        .ok_or_else(|| format!("no workload has this name; there are: {}", known()))
 }
 
 fn workloads(names: &str) -> Result<Vec<Workload>, HarnessError> {
     if names == "all" {
-        return Ok(WORKLOADS.iter().copied().filter(Workload::takes_faults).collect());
+        return Ok(WORKLOADS
+            .iter()
+            .copied()
+            .filter(Workload::takes_faults)
+            .collect());
     }
     let found = names.split(',').map(|name| workload(name.trim()));
-    found.collect::<Result<_, _>>().map_err(|why| HarnessError(format!("--workload: {why}")))
+    found
+        .collect::<Result<_, _>>()
+        .map_err(|why| HarnessError(format!("--workload: {why}")))
 }
 
 fn faults(arguments: &Test, store: Option<Engine>) -> Result<Vec<Fault>, HarnessError> {
     if arguments.nemesis == "all" {
         return Ok(nemesis::all(arguments.previous.is_some(), store).collect());
     }
-    let known = || FAULTS.iter().map(|fault| fault.name).collect::<Vec<_>>().join(", ");
+    let known = || {
+        FAULTS
+            .iter()
+            .map(|fault| fault.name)
+            .collect::<Vec<_>>()
+            .join(", ")
+    };
     let names = arguments.nemesis.split(',').map(str::trim);
-    let found = names.filter(|name| !name.is_empty() && *name != "none").map(|name| {
-        let fault = FAULTS.iter().find(|fault| fault.name == name).copied();
-        fault.ok_or_else(|| HarnessError(format!("--nemesis: no fault is called {name}; there are: {}", known())))
-    });
+    let found = names
+        .filter(|name| !name.is_empty() && *name != "none")
+        .map(|name| {
+            let fault = FAULTS.iter().find(|fault| fault.name == name).copied();
+            fault.ok_or_else(|| {
+                HarnessError(format!(
+                    "--nemesis: no fault is called {name}; there are: {}",
+                    known()
+                ))
+            })
+        });
     found.collect()
 }
 
@@ -173,7 +200,9 @@ pub fn run() -> ExitCode {
         Verb::Simulate(arguments) => return simulation::run(&arguments),
         Verb::Mutants { list: true, .. } => return exit(mutants::list().map(|()| 0)),
         Verb::Mutants { only, .. } => return exit(try_mutants(&only)),
-        Verb::Serve(arguments) => runtime().and_then(|runtime| Err(runtime.block_on(server::run(arguments)).into())),
+        Verb::Serve(arguments) => {
+            runtime().and_then(|runtime| Err(runtime.block_on(server::run(arguments)).into()))
+        }
         Verb::List => {
             list();
             return ExitCode::SUCCESS;
@@ -186,7 +215,9 @@ fn exit(done: Result<u8, HarnessError>) -> ExitCode {
     match done {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
-            eprintln!("jepsen: the harness failed, which says nothing about what is tested: {error}");
+            eprintln!(
+                "jepsen: the harness failed, which says nothing about what is tested: {error}"
+            );
             ExitCode::from(FAILED)
         }
     }
@@ -200,10 +231,18 @@ fn test_all(arguments: &Test) -> Result<Verdict, HarnessError> {
         workloads.retain(|workload| workload.name != "streams");
     }
     if arguments.store.is_some() && workloads.len() > 1 {
-        return Err(HarnessError("--store is the folder of one run, and several workloads are asked for".to_owned()));
+        return Err(HarnessError(
+            "--store is the folder of one run, and several workloads are asked for".to_owned(),
+        ));
     }
-    if let Some(workload) = workloads.iter().find(|workload| !workload.takes_faults() && !faults.is_empty()) {
-        return Err(HarnessError(format!("{} has its own stages, and takes no --nemesis", workload.name)));
+    if let Some(workload) = workloads
+        .iter()
+        .find(|workload| !workload.takes_faults() && !faults.is_empty())
+    {
+        return Err(HarnessError(format!(
+            "{} has its own stages, and takes no --nemesis",
+            workload.name
+        )));
     }
     let binary = match &arguments.binary {
         Some(binary) => binary.clone(),
@@ -226,22 +265,43 @@ fn test(arguments: &Test, workload: Workload, binary: PathBuf) -> Result<Results
         lease: arguments.lease,
         network: arguments.network.unwrap_or_else(Network::best),
         // Earlier releases have faults with large terms.
-        age: arguments.age.unwrap_or(if arguments.previous.is_some() { Age::New } else { Age::of_seed(seed) }),
+        age: arguments.age.unwrap_or(if arguments.previous.is_some() {
+            Age::New
+        } else {
+            Age::of_seed(seed)
+        }),
         seed,
         short: arguments.short,
         ..Plan::of(binary)
     };
     (workload.plan)(&mut plan);
-    plan.servers = arguments.servers.unwrap_or(if arguments.previous.is_some() { 0 } else { plan.servers });
-    let shrinking = if arguments.previous.is_some() { Shrinking::Usual } else { Shrinking::Drawn };
+    plan.servers = arguments
+        .servers
+        .unwrap_or(if arguments.previous.is_some() {
+            0
+        } else {
+            plan.servers
+        });
+    let shrinking = if arguments.previous.is_some() {
+        Shrinking::Usual
+    } else {
+        Shrinking::Drawn
+    };
     plan.limits = Limits::draw(seed, arguments.limits.unwrap_or(shrinking), plan.tolerance);
     if let Some(age) = arguments.age.filter(|age| *age != plan.age) {
-        return Err(HarnessError(format!("{} can't start at --age {age}", workload.name)));
+        return Err(HarnessError(format!(
+            "{} can't start at --age {age}",
+            workload.name
+        )));
     }
     let faults = faults(arguments, plan.store)?;
     nemesis::prepare(&mut plan, &faults)?;
-    let folder = arguments.store.clone().unwrap_or_else(|| default_folder(workload.name, &arguments.nemesis));
-    std::fs::create_dir_all(&folder).map_err(|error| HarnessError(format!("{}: {error}", folder.display())))?;
+    let folder = arguments
+        .store
+        .clone()
+        .unwrap_or_else(|| default_folder(workload.name, &arguments.nemesis));
+    std::fs::create_dir_all(&folder)
+        .map_err(|error| HarnessError(format!("{}: {error}", folder.display())))?;
     let settings = Settings {
         workload,
         faults,
@@ -252,8 +312,15 @@ fn test(arguments: &Test, workload: Workload, binary: PathBuf) -> Result<Results
         folder,
         keep_data: arguments.keep_data,
     };
-    let under = workload.takes_faults().then(|| format!(" under {} for {:?}", arguments.nemesis, settings.time));
-    println!("{}{}, seed {seed}, age {}", workload.name, under.unwrap_or_default(), settings.plan.age);
+    let under = workload
+        .takes_faults()
+        .then(|| format!(" under {} for {:?}", arguments.nemesis, settings.time));
+    println!(
+        "{}{}, seed {seed}, age {}",
+        workload.name,
+        under.unwrap_or_default(),
+        settings.plan.age
+    );
     println!("{}", settings.plan.limits);
     let results = runtime()?.block_on(run::run(&settings))?;
     tell(&results, &settings.folder)?;
@@ -293,13 +360,23 @@ fn table(folders: &[PathBuf]) -> Result<u8, HarnessError> {
 /// Prints the verdict, and updates the index page if the folder belongs to the default store.
 fn tell(results: &Results, folder: &Path) -> Result<(), HarnessError> {
     for checked in &results.checked {
-        println!("{:?}  {}: {}", checked.verdict, checked.checker, checked.summary);
+        println!(
+            "{:?}  {}: {}",
+            checked.verdict, checked.checker, checked.summary
+        );
         for anomaly in checked.anomalies.iter().take(5) {
             println!("    {}: {}", anomaly.name, anomaly.what);
         }
     }
-    println!("{:?}; the report is {}", results.verdict, folder.join("index.html").display());
-    match folder.parent().filter(|parent| parent.file_name() == Path::new(STORE).file_name()) {
+    println!(
+        "{:?}; the report is {}",
+        results.verdict,
+        folder.join("index.html").display()
+    );
+    match folder
+        .parent()
+        .filter(|parent| parent.file_name() == Path::new(STORE).file_name())
+    {
         Some(store) => runs::write_index(store),
         None => Ok(()),
     }
@@ -308,7 +385,12 @@ fn tell(results: &Results, folder: &Path) -> Result<(), HarnessError> {
 fn list() {
     println!("workloads");
     for workload in WORKLOADS {
-        println!("  {:<18} {} ({})", workload.name, workload.about, workload.proves.join(", "));
+        println!(
+            "  {:<18} {} ({})",
+            workload.name,
+            workload.about,
+            workload.proves.join(", ")
+        );
     }
     println!("faults");
     for fault in FAULTS {
@@ -317,7 +399,10 @@ fn list() {
 }
 
 fn default_folder(workload: &str, nemesis: &str) -> PathBuf {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now = SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_secs();
     let name = format!("{workload}-{}-{now}", nemesis.replace(',', "+"));
     Path::new(STORE).join(name)
 }
@@ -331,17 +416,31 @@ fn built() -> Result<PathBuf, HarnessError> {
         let mut build = Command::new(cargo);
         // Building both packages together gives them the same features, so cargo builds them only
         // once.
-        build.args(["build", "--quiet", "--locked", "--package", "jepsen", "--package", "switchboard", "--bins"]);
+        build.args([
+            "build",
+            "--quiet",
+            "--locked",
+            "--package",
+            "jepsen",
+            "--package",
+            "switchboard",
+            "--bins",
+        ]);
         if !cfg!(debug_assertions) {
             build.arg("--release");
         }
-        let status = build.status().map_err(|error| HarnessError(format!("cargo: {error}")))?;
+        let status = build
+            .status()
+            .map_err(|error| HarnessError(format!("cargo: {error}")))?;
         if !status.success() {
             return Err(HarnessError("cargo could not build the program".to_owned()));
         }
     }
     if !binary.exists() {
-        return Err(HarnessError(format!("{} is missing; build it, or pass --binary", binary.display())));
+        return Err(HarnessError(format!(
+            "{} is missing; build it, or pass --binary",
+            binary.display()
+        )));
     }
     Ok(binary)
 }
@@ -354,14 +453,30 @@ mod tests {
     fn the_readme_tells_of_every_workload_and_every_fault() {
         let readme = std::fs::read_to_string(mutants::root().join("jepsen/README.md")).unwrap();
         let tables = readme.split("\n## ");
-        let table = |title: &str| tables.clone().find(|part| part.starts_with(title)).unwrap().to_owned();
+        let table = |title: &str| {
+            tables
+                .clone()
+                .find(|part| part.starts_with(title))
+                .unwrap()
+                .to_owned()
+        };
         let (workloads, faults) = (table("Workloads"), table("Faults"));
         for Workload { name, .. } in WORKLOADS {
-            let named = [format!("| {name} |"), format!("| {name},"), format!(", {name} |")];
-            assert!(named.iter().any(|named| workloads.contains(named)), "jepsen/README.md: no workload {name}");
+            let named = [
+                format!("| {name} |"),
+                format!("| {name},"),
+                format!(", {name} |"),
+            ];
+            assert!(
+                named.iter().any(|named| workloads.contains(named)),
+                "jepsen/README.md: no workload {name}"
+            );
         }
         for Fault { name, .. } in FAULTS {
-            assert!(faults.contains(&format!("`{name}`")), "jepsen/README.md: no fault {name}");
+            assert!(
+                faults.contains(&format!("`{name}`")),
+                "jepsen/README.md: no fault {name}"
+            );
         }
     }
 }

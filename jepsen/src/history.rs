@@ -115,7 +115,9 @@ impl<'a> Operation<'a> {
 
     /// Result of a successful operation.
     pub fn result(&self) -> Option<&'a Value> {
-        self.ended.filter(|ended| ended.kind == Kind::Ok).map(|ended| &ended.value)
+        self.ended
+            .filter(|ended| ended.kind == Kind::Ok)
+            .map(|ended| &ended.value)
     }
 
     /// Start of the operation, in nanoseconds since the start of the run.
@@ -125,7 +127,9 @@ impl<'a> Operation<'a> {
 
     /// Time of a known outcome; `None` for an unknown one.
     pub fn known(&self) -> Option<u64> {
-        self.ended.filter(|ended| ended.kind != Kind::Info).map(|ended| ended.time)
+        self.ended
+            .filter(|ended| ended.kind != Kind::Info)
+            .map(|ended| ended.time)
     }
 }
 
@@ -153,7 +157,10 @@ impl History {
         for event in self.events.iter().filter(|event| of(event.process)) {
             if event.kind == Kind::Invoke {
                 open.insert(event.process, operations.len());
-                operations.push(Operation { invoked: event, ended: None });
+                operations.push(Operation {
+                    invoked: event,
+                    ended: None,
+                });
             } else if let Some(nth) = open.remove(&event.process) {
                 operations[nth].ended = Some(event);
             }
@@ -163,13 +170,18 @@ impl History {
 
     /// Operations with this name.
     pub fn of(&self, f: &str) -> Vec<Operation<'_>> {
-        self.operations().into_iter().filter(|operation| operation.f() == f).collect()
+        self.operations()
+            .into_iter()
+            .filter(|operation| operation.f() == f)
+            .collect()
     }
 
     /// Values that [`Recorder::note`] recorded under this name, except those of another type.
     pub fn notes<T: DeserializeOwned>(&self, f: &str) -> impl Iterator<Item = T> {
-        let notes =
-            self.events.iter().filter(move |event| event.f == f && matches!(event.process, Process::Nemesis(_)));
+        let notes = self
+            .events
+            .iter()
+            .filter(move |event| event.f == f && matches!(event.process, Process::Nemesis(_)));
         notes.filter_map(|event| T::deserialize(&event.value).ok())
     }
 
@@ -191,7 +203,10 @@ impl History {
         let mut events = Vec::new();
         for (nth, line) in BufReader::new(File::open(file)?).lines().enumerate() {
             let event = serde_json::from_str(&line?).map_err(|error| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("{}, line {}: {error}", file.display(), nth + 1))
+                io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("{}, line {}: {error}", file.display(), nth + 1),
+                )
             })?;
             events.push(event);
         }
@@ -209,14 +224,21 @@ pub struct Recorder {
 
 impl Default for Recorder {
     fn default() -> Self {
-        Self { began: Instant::now(), events: Arc::default(), processes: Arc::default() }
+        Self {
+            began: Instant::now(),
+            events: Arc::default(),
+            processes: Arc::default(),
+        }
     }
 }
 
 impl Recorder {
     /// Creates a client with its own process number.
     pub fn client(&self) -> Client {
-        Client { recorder: self.clone(), process: self.next_process() }
+        Client {
+            recorder: self.clone(),
+            process: self.next_process(),
+        }
     }
 
     fn next_process(&self) -> u32 {
@@ -230,7 +252,14 @@ impl Recorder {
 
     /// Records the start of a fault, or its end with another `kind`.
     pub fn fault(&self, kind: Kind, f: &str, value: Value) {
-        self.record(Process::Nemesis(Nemesis::Nemesis), kind, f, None, value, None);
+        self.record(
+            Process::Nemesis(Nemesis::Nemesis),
+            kind,
+            f,
+            None,
+            value,
+            None,
+        );
     }
 
     /// Records a fact about the run, between two faults.
@@ -240,7 +269,9 @@ impl Recorder {
 
     /// Copy of the history so far.
     pub fn history(&self) -> History {
-        History { events: self.lock().clone() }
+        History {
+            events: self.lock().clone(),
+        }
     }
 
     /// Copies of the events from this index on.
@@ -248,11 +279,28 @@ impl Recorder {
         self.lock()[index..].to_vec()
     }
 
-    fn record(&self, process: Process, kind: Kind, f: &str, key: Option<&str>, value: Value, error: Option<String>) {
+    fn record(
+        &self,
+        process: Process,
+        kind: Kind,
+        f: &str,
+        key: Option<&str>,
+        value: Value,
+        error: Option<String>,
+    ) {
         let mut events = self.lock();
         // The time is read under the lock, so that times never decrease along the history.
         let (index, time) = (events.len(), self.now());
-        events.push(Event { index, time, process, kind, f: f.to_owned(), key: key.map(str::to_owned), value, error });
+        events.push(Event {
+            index,
+            time,
+            process,
+            kind,
+            f: f.to_owned(),
+            key: key.map(str::to_owned),
+            value,
+            error,
+        });
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Event>> {
@@ -278,7 +326,8 @@ impl Client {
         doing: impl Future<Output = Outcome>,
     ) -> Outcome {
         let process = Process::Client(self.process);
-        self.recorder.record(process, Kind::Invoke, f, Some(key), value.clone(), None);
+        self.recorder
+            .record(process, Kind::Invoke, f, Some(key), value.clone(), None);
         let outcome = tokio::time::timeout(within, doing)
             .await
             .unwrap_or_else(|_| Outcome::Info(format!("no answer within {within:?}")));
@@ -287,7 +336,8 @@ impl Client {
             Outcome::Fail(why) => (Kind::Fail, value, Some(why)),
             Outcome::Info(why) => (Kind::Info, value, Some(why)),
         };
-        self.recorder.record(process, kind, f, Some(key), value, error);
+        self.recorder
+            .record(process, kind, f, Some(key), value, error);
         if kind == Kind::Info {
             self.process = self.recorder.next_process();
         }
@@ -297,8 +347,10 @@ impl Client {
     /// Records an event that the client received without an operation of its own.
     pub fn observe(&self, f: &str, key: &str, value: Value) {
         let process = Process::Client(self.process);
-        self.recorder.record(process, Kind::Invoke, f, Some(key), Value::Null, None);
-        self.recorder.record(process, Kind::Ok, f, Some(key), value, None);
+        self.recorder
+            .record(process, Kind::Invoke, f, Some(key), Value::Null, None);
+        self.recorder
+            .record(process, Kind::Ok, f, Some(key), value, None);
     }
 
     /// Nanoseconds since the start of the run.
@@ -318,9 +370,19 @@ mod tests {
         let recorder = Recorder::default();
         let mut client = recorder.client();
         let second = Duration::from_secs(1);
-        client.perform(("read", "a"), json!(1), second, async { Outcome::Ok(json!(2)) }).await;
-        client.perform(("read", "a"), json!(1), second, async { Outcome::Fail("refused".into()) }).await;
-        client.perform(("read", "a"), json!(1), second, std::future::pending()).await;
+        client
+            .perform(("read", "a"), json!(1), second, async {
+                Outcome::Ok(json!(2))
+            })
+            .await;
+        client
+            .perform(("read", "a"), json!(1), second, async {
+                Outcome::Fail("refused".into())
+            })
+            .await;
+        client
+            .perform(("read", "a"), json!(1), second, std::future::pending())
+            .await;
         client.observe("frame", "a", json!("hello"));
         recorder.fault(Kind::Invoke, "kill", json!(["node-1"]));
         let history = recorder.history();
@@ -329,19 +391,29 @@ mod tests {
         assert_eq!(kinds, [Kind::Ok, Kind::Fail, Kind::Info, Kind::Ok]);
         assert_eq!(operations[0].result(), Some(&json!(2)));
         assert_eq!(operations[2].known(), None, "nobody knows when it happens");
-        assert_ne!(operations[2].invoked.process, operations[3].invoked.process, "the old one may still be at work");
+        assert_ne!(
+            operations[2].invoked.process, operations[3].invoked.process,
+            "the old one may still be at work"
+        );
         assert_eq!(history.faults().len(), 1);
     }
 
     #[test]
     fn a_history_is_read_as_it_was_written() {
         let recorder = Recorder::default();
-        recorder.client().observe("event", "7", json!({ "revision": 7 }));
+        recorder
+            .client()
+            .observe("event", "7", json!({ "revision": 7 }));
         recorder.fault(Kind::Info, "heal", Value::Null);
         let file = tempfile::NamedTempFile::new().unwrap();
         recorder.history().write(file.path()).unwrap();
         assert_eq!(History::read(file.path()).unwrap(), recorder.history());
         std::fs::write(file.path(), "{}\n").unwrap();
-        assert!(History::read(file.path()).unwrap_err().to_string().contains("line 1"));
+        assert!(
+            History::read(file.path())
+                .unwrap_err()
+                .to_string()
+                .contains("line 1")
+        );
     }
 }

@@ -61,7 +61,11 @@ const LIMITS: [Row; 31] = [
     ("waiting_repetitions", 0..=1, Tolerance::Visible),
     ("--resume-messages-max", 8..=64, Tolerance::Visible),
     ("--resume-bytes-max", 1024..=2048, Tolerance::Visible),
-    ("--resume-bytes-in-all-max", 16_384..=65_536, Tolerance::Visible),
+    (
+        "--resume-bytes-in-all-max",
+        16_384..=65_536,
+        Tolerance::Visible,
+    ),
     ("--outbox-messages-max", 4..=16, Tolerance::Visible),
     ("--replica", 1..=4, Tolerance::Visible),
     ("--resume-window", 300..=2000, Tolerance::Visible),
@@ -84,7 +88,8 @@ impl Limits {
         let mut rng = Rng::with_seed(seed ^ u64::from_be_bytes(*b"shrunken"));
         let drawn = LIMITS.into_iter().filter_map(|(name, tiny, needs)| {
             let (is_drawn, value) = (rng.bool(), rng.usize(tiny));
-            let is_shrunk = shrinking == Shrinking::Tiny || (shrinking == Shrinking::Drawn && is_drawn);
+            let is_shrunk =
+                shrinking == Shrinking::Tiny || (shrinking == Shrinking::Drawn && is_drawn);
             (is_shrunk && needs <= tolerance).then_some((name, value))
         });
         Self(drawn.collect())
@@ -92,13 +97,19 @@ impl Limits {
 
     /// Value of a limit, if it is shrunk.
     pub fn get(&self, name: &str) -> Option<usize> {
-        self.0.iter().find(|(of, _)| *of == name).map(|(_, value)| *value)
+        self.0
+            .iter()
+            .find(|(of, _)| *of == name)
+            .map(|(_, value)| *value)
     }
 
     /// Limits without a flag, in the notation of the program.
     pub fn variable(&self) -> String {
         let limits = self.0.iter().filter(|(name, _)| is_of_program(name));
-        limits.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
+        limits
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Flags of a gateway. Only those with `may_be_partial` get a partial replica, so that a run
@@ -116,14 +127,26 @@ impl Limits {
 
 impl fmt::Display for Limits {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all: Vec<String> = self.0.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        if all.is_empty() { f.write_str("usual limits") } else { write!(f, "limits {}", all.join(" ")) }
+        let all: Vec<String> = self
+            .0
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        if all.is_empty() {
+            f.write_str("usual limits")
+        } else {
+            write!(f, "limits {}", all.join(" "))
+        }
     }
 }
 
 impl fmt::Display for Shrinking {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.to_possible_value().expect("every value has a name").get_name())
+        f.write_str(
+            self.to_possible_value()
+                .expect("every value has a name")
+                .get_name(),
+        )
     }
 }
 
@@ -137,7 +160,10 @@ mod tests {
 
     /// Names of the limits that the sources in a folder declare.
     fn declared(folder: &Path, names: &mut BTreeSet<String>) {
-        for path in std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        for path in std::fs::read_dir(folder)
+            .unwrap()
+            .map(|entry| entry.unwrap().path())
+        {
             if path.is_dir() {
                 declared(&path, names);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
@@ -153,21 +179,42 @@ mod tests {
         let mut names = BTreeSet::new();
         declared(&root().join("src"), &mut names);
         let drawn = LIMITS.map(|(name, ..)| name.to_owned());
-        assert_eq!(names, drawn.iter().filter(|name| is_of_program(name)).cloned().collect());
+        assert_eq!(
+            names,
+            drawn
+                .iter()
+                .filter(|name| is_of_program(name))
+                .cloned()
+                .collect()
+        );
         let page = std::fs::read_to_string(root().join("docs/internals/bounds.md")).unwrap();
         for name in drawn {
-            assert!(page.contains(&format!("`{name}`")), "docs/internals/bounds.md lacks {name}");
+            assert!(
+                page.contains(&format!("`{name}`")),
+                "docs/internals/bounds.md lacks {name}"
+            );
         }
     }
 
     #[test]
     fn seeds_shrink_each_limit_and_leave_it_alone() {
-        let drawn: Vec<Limits> = (0..20).map(|seed| Limits::draw(seed, Shrinking::Drawn, Tolerance::Visible)).collect();
+        let drawn: Vec<Limits> = (0..20)
+            .map(|seed| Limits::draw(seed, Shrinking::Drawn, Tolerance::Visible))
+            .collect();
         for (name, ..) in LIMITS {
-            let shrunk = drawn.iter().filter(|limits| limits.get(name).is_some()).count();
+            let shrunk = drawn
+                .iter()
+                .filter(|limits| limits.get(name).is_some())
+                .count();
             assert!((1..drawn.len()).contains(&shrunk), "{name}");
         }
-        assert_eq!(Limits::draw(1, Shrinking::Tiny, Tolerance::Hidden).gateway_flags(true), [""; 0]);
-        assert_eq!(Limits::draw(1, Shrinking::Tiny, Tolerance::Nothing), Limits::default());
+        assert_eq!(
+            Limits::draw(1, Shrinking::Tiny, Tolerance::Hidden).gateway_flags(true),
+            [""; 0]
+        );
+        assert_eq!(
+            Limits::draw(1, Shrinking::Tiny, Tolerance::Nothing),
+            Limits::default()
+        );
     }
 }

@@ -37,9 +37,23 @@ pub(crate) struct Resident {
 }
 
 impl Resident {
-    pub(crate) fn new(user: String, server: &str, senders: &[(String, String)], recorder: &Recorder, rng: Rng) -> Self {
+    pub(crate) fn new(
+        user: String,
+        server: &str,
+        senders: &[(String, String)],
+        recorder: &Recorder,
+        rng: Rng,
+    ) -> Self {
         let (server, senders, client) = (server.to_owned(), senders.to_vec(), recorder.client());
-        Self { user, server, senders, client, sent: 0, missing: BTreeSet::new(), rng }
+        Self {
+            user,
+            server,
+            senders,
+            client,
+            sent: 0,
+            missing: BTreeSet::new(),
+            rng,
+        }
     }
 
     /// Keeps a socket and pushes to it until `stop`, and then waits for the last notice.
@@ -53,8 +67,14 @@ impl Resident {
     /// Lives through one socket. Returns `None` if the socket ends before the run.
     async fn stay(&mut self, stop: &watch::Receiver<bool>) -> Option<()> {
         let user = self.user.clone();
-        let socket = &mut open(&self.server, &format!("user={user}&device=d&topics={user}-a,{user}-b")).await?;
-        self.listen(socket, WELCOME, |_, frame| frame["type"] == "welcome").await?.as_object()?;
+        let socket = &mut open(
+            &self.server,
+            &format!("user={user}&device=d&topics={user}-a,{user}-b"),
+        )
+        .await?;
+        self.listen(socket, WELCOME, |_, frame| frame["type"] == "welcome")
+            .await?
+            .as_object()?;
         while !*stop.borrow() {
             let is_promised = self.push().await;
             let pause = Duration::from_millis(self.rng.u64(20..400));
@@ -64,7 +84,10 @@ impl Resident {
             }
         }
         if !self.missing.is_empty() {
-            self.listen(socket, NOTICE_WITHIN, |resident, _| resident.missing.is_empty()).await?;
+            self.listen(socket, NOTICE_WITHIN, |resident, _| {
+                resident.missing.is_empty()
+            })
+            .await?;
         }
         self.client.observe("stayed", &user, json!({}));
         Some(())
@@ -72,7 +95,10 @@ impl Resident {
 
     /// Pushes the next number, and returns whether its answer leaves no doubt.
     async fn push(&mut self) -> bool {
-        let (user, (sender, api)) = (&self.user, &self.senders[self.rng.usize(..self.senders.len())]);
+        let (user, (sender, api)) = (
+            &self.user,
+            &self.senders[self.rng.usize(..self.senders.len())],
+        );
         self.sent += 1;
         self.missing.insert(self.sent);
         let mut body = json!({ "event": user, "data": self.sent, "timeout_ms": 1_000 });
@@ -85,23 +111,38 @@ impl Resident {
             _ => format!("/v1/users/{user}/push"),
         };
         let pushing = async {
-            let Ok(stream) = net::connect(api).await else { return Outcome::Fail(String::from("no connection")) };
+            let Ok(stream) = net::connect(api).await else {
+                return Outcome::Fail(String::from("no connection"));
+            };
             match post(stream, &path, &body).await {
                 Some(answer) => Outcome::Ok(json!({ "answer": answer })),
                 None => Outcome::Info(String::from("the connection broke")),
             }
         };
         let asked = json!({ "n": self.sent, "sender": sender, "path": path });
-        let outcome = self.client.perform(("notify", user), asked, PUSH_WITHIN, pushing).await;
+        let outcome = self
+            .client
+            .perform(("notify", user), asked, PUSH_WITHIN, pushing)
+            .await;
         matches!(outcome, Outcome::Ok(result) if is_settled(&result["answer"]))
     }
 
     /// Has the server renew its session, which shows that the connection has lasted.
     async fn confirm(&mut self, socket: &mut Socket) -> Option<()> {
         let id = self.sent;
-        socket.send(Message::text(json!({ "type": "subscribe", "id": id }).to_string())).await.ok()?;
-        if self.listen(socket, WELCOME, |_, frame| frame["re"] == id).await?["type"] == "ok" {
-            self.client.observe("lasted", &self.user, json!({ "n": id }));
+        socket
+            .send(Message::text(
+                json!({ "type": "subscribe", "id": id }).to_string(),
+            ))
+            .await
+            .ok()?;
+        if self
+            .listen(socket, WELCOME, |_, frame| frame["re"] == id)
+            .await?["type"]
+            == "ok"
+        {
+            self.client
+                .observe("lasted", &self.user, json!({ "n": id }));
         }
         Some(())
     }
@@ -116,11 +157,17 @@ impl Resident {
     ) -> Option<Value> {
         let until = Instant::now() + within;
         while let Ok(message) = timeout_at(until, socket.next()).await {
-            let frame: Value = serde_json::from_slice(&message?.ok()?.into_data()).unwrap_or_default();
+            let frame: Value =
+                serde_json::from_slice(&message?.ok()?.into_data()).unwrap_or_default();
             match frame["type"].as_str() {
                 Some("push") => {
-                    self.missing.remove(&frame["data"].as_u64().unwrap_or_default());
-                    self.client.observe("arrival", &self.user, json!({ "n": frame["data"], "for": frame["event"] }));
+                    self.missing
+                        .remove(&frame["data"].as_u64().unwrap_or_default());
+                    self.client.observe(
+                        "arrival",
+                        &self.user,
+                        json!({ "n": frame["data"], "for": frame["event"] }),
+                    );
                 }
                 Some("welcome" | "rebound" | "missed") => {
                     self.missing.clear();

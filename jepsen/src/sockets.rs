@@ -26,7 +26,10 @@ pub(crate) async fn upgrade(address: &str, path: &str) -> Option<Socket> {
     let opening = async {
         let stream = net::connect(address).await.ok()?;
         let url = format!("ws://{address}{path}");
-        tokio_tungstenite::client_async(url, stream).await.ok().map(|(socket, _)| socket)
+        tokio_tungstenite::client_async(url, stream)
+            .await
+            .ok()
+            .map(|(socket, _)| socket)
     };
     timeout(UPGRADE_WITHIN, opening).await.ok().flatten()
 }
@@ -43,7 +46,10 @@ pub(crate) async fn get(stream: net::Stream, path: &str) -> Option<Value> {
 
 async fn exchange(mut stream: net::Stream, method: &str, path: &str, body: &str) -> Option<Value> {
     let head = "host: switchboard\r\nconnection: close\r\ncontent-type: application/json";
-    let request = format!("{method} {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let request = format!(
+        "{method} {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    );
     stream.write_all(request.as_bytes()).await.ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.ok()?;

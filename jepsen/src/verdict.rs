@@ -64,8 +64,17 @@ pub const ANOMALIES_MAX: usize = 50;
 
 impl CheckResult {
     /// Creates a result, which is invalid if there are anomalies and valid otherwise.
-    pub fn new(checker: &str, invariants: &[&str], summary: String, anomalies: Vec<Anomaly>) -> Self {
-        let verdict = if anomalies.is_empty() { Verdict::Valid } else { Verdict::Invalid };
+    pub fn new(
+        checker: &str,
+        invariants: &[&str],
+        summary: String,
+        anomalies: Vec<Anomaly>,
+    ) -> Self {
+        let verdict = if anomalies.is_empty() {
+            Verdict::Valid
+        } else {
+            Verdict::Invalid
+        };
         let mut checked = Self {
             checker: checker.to_owned(),
             invariants: invariants.iter().map(|i| (*i).to_owned()).collect(),
@@ -75,7 +84,9 @@ impl CheckResult {
             anomalies,
             lacks_operations: false,
         };
-        checked.figures.insert("anomalies".to_owned(), checked.anomalies.len().into());
+        checked
+            .figures
+            .insert("anomalies".to_owned(), checked.anomalies.len().into());
         checked.anomalies.truncate(ANOMALIES_MAX);
         checked
     }

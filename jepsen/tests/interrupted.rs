@@ -35,12 +35,32 @@ impl Run {
     fn start(binary: &Path, network: &str, faults: &str) -> Self {
         let store = tempfile::tempdir().unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_jepsen"));
-        command.args(["test", "--workload", "register", "--time", "600", "--seed", "7"]);
-        command.args(["--network", network, "--nemesis", faults]).arg("--binary").arg(binary);
-        command.arg("--store").arg(store.path()).stdout(Stdio::piped()).kill_on_drop(true);
+        command.args([
+            "test",
+            "--workload",
+            "register",
+            "--time",
+            "600",
+            "--seed",
+            "7",
+        ]);
+        command
+            .args(["--network", network, "--nemesis", faults])
+            .arg("--binary")
+            .arg(binary);
+        command
+            .arg("--store")
+            .arg(store.path())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
         let mut child = command.spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        Self { pid: child.id().unwrap(), child, lines, store }
+        Self {
+            pid: child.id().unwrap(),
+            child,
+            lines,
+            store,
+        }
     }
 
     /// Waits until the output names this fault.
@@ -53,16 +73,26 @@ impl Run {
             }
             panic!("the run finished before it reported {fault}");
         };
-        tokio::time::timeout(patience(), told).await.unwrap_or_else(|_| panic!("the run does not report {fault}"));
+        tokio::time::timeout(patience(), told)
+            .await
+            .unwrap_or_else(|_| panic!("the run does not report {fault}"));
     }
 
     fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_raw(i32::try_from(self.pid).unwrap()).unwrap(), signal).unwrap();
+        kill_process(
+            Pid::from_raw(i32::try_from(self.pid).unwrap()).unwrap(),
+            signal,
+        )
+        .unwrap();
     }
 
     /// Waits for the end of the run, and returns its exit code.
     async fn exit_code(&mut self) -> Option<i32> {
-        tokio::time::timeout(patience(), self.child.wait()).await.expect("it ends in time").unwrap().code()
+        tokio::time::timeout(patience(), self.child.wait())
+            .await
+            .expect("it ends in time")
+            .unwrap()
+            .code()
     }
 
     fn results(&self) -> Value {
@@ -72,8 +102,17 @@ impl Run {
     /// Remains of the run: processes, namespaces, links, mounts, loop devices and folders.
     fn left(&self) -> Vec<String> {
         let owner = format!("JEPSEN_OWNER={}\0", self.pid);
-        let (network, folder) = (format!("sbj{}.", self.pid), format!("switchboard-jepsen-{}.", self.pid));
-        let listed = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+        let (network, folder) = (
+            format!("sbj{}.", self.pid),
+            format!("switchboard-jepsen-{}.", self.pid),
+        );
+        let listed = |path: &Path| {
+            fs::read_dir(path)
+                .into_iter()
+                .flatten()
+                .flatten()
+                .map(|entry| entry.path())
+        };
         let mut left = Vec::new();
         for process in listed(Path::new("/proc")) {
             let environment = fs::read(process.join("environ")).unwrap_or_default();
@@ -81,11 +120,23 @@ impl Run {
                 left.push(process.display().to_string());
             }
         }
-        let folders = ["/run/netns".into(), "/sys/class/net".into(), std::env::temp_dir()];
-        let found = folders.iter().flat_map(|path: &PathBuf| listed(path)).map(|path| path.display().to_string());
+        let folders = [
+            "/run/netns".into(),
+            "/sys/class/net".into(),
+            std::env::temp_dir(),
+        ];
+        let found = folders
+            .iter()
+            .flat_map(|path: &PathBuf| listed(path))
+            .map(|path| path.display().to_string());
         left.extend(found.filter(|path| path.contains(&network) || path.contains(&folder)));
         let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
-        left.extend(mounts.lines().filter(|line| line.contains(&folder)).map(str::to_owned));
+        left.extend(
+            mounts
+                .lines()
+                .filter(|line| line.contains(&folder))
+                .map(str::to_owned),
+        );
         for device in listed(Path::new("/sys/block")) {
             let file = fs::read_to_string(device.join("loop/backing_file")).unwrap_or_default();
             left.extend(file.contains(&folder).then(|| device.display().to_string()));
@@ -106,10 +157,18 @@ impl Run {
         let results = self.results();
         assert_eq!(results["verdict"], "unknown", "{results}");
         let said = results["checked"].as_array().unwrap().iter();
-        assert!(said.clone().any(|checked| checked["summary"].as_str().unwrap().contains("interrupted")), "{results}");
+        assert!(
+            said.clone()
+                .any(|checked| checked["summary"].as_str().unwrap().contains("interrupted")),
+            "{results}"
+        );
         let history = fs::read_to_string(self.store.path().join("history.jsonl")).unwrap();
-        let events = history.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
-        let value = events.filter(|event| event["f"] == "interrupted").map(|event| event["value"].clone());
+        let events = history
+            .lines()
+            .map(|line| serde_json::from_str::<Value>(line).unwrap());
+        let value = events
+            .filter(|event| event["f"] == "interrupted")
+            .map(|event| event["value"].clone());
         assert_eq!(value.collect::<Vec<_>>(), [json!(signal)]);
     }
 }
@@ -142,8 +201,17 @@ async fn namespaces_and_frozen_disks_go_away_when_a_run_is_told_to_stop() {
     let mut run = Run::start(&binary, "namespaces", "disk-freeze,delay");
     run.reports("disk-freeze").await;
     let left = run.left();
-    for part in ["/run/netns/sbj", "/sys/class/net/sbj", "/mounted ext4", "/sys/block/loop", "/proc/"] {
-        assert!(left.iter().any(|line| line.contains(part)), "{part} is missing in {left:#?}");
+    for part in [
+        "/run/netns/sbj",
+        "/sys/class/net/sbj",
+        "/mounted ext4",
+        "/sys/block/loop",
+        "/proc/",
+    ] {
+        assert!(
+            left.iter().any(|line| line.contains(part)),
+            "{part} is missing in {left:#?}"
+        );
     }
     run.signal(Signal::TERM);
     assert_eq!(run.exit_code().await, Some(2));

@@ -8,10 +8,24 @@ use switchboard_test_support::effort;
 /// Runs `jepsen simulate` with these arguments. Returns whether the run found nothing, and its
 /// output.
 fn simulate(arguments: &[&str]) -> (bool, String) {
-    let run = Command::new(env!("CARGO_BIN_EXE_jepsen")).arg("simulate").args(arguments).output();
-    let Output { status, stdout, stderr } = run.expect("the program can be run");
-    let text = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
-    assert!(matches!(status.code(), Some(0 | 1)), "the simulation itself failed: {text}");
+    let run = Command::new(env!("CARGO_BIN_EXE_jepsen"))
+        .arg("simulate")
+        .args(arguments)
+        .output();
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = run.expect("the program can be run");
+    let text = format!(
+        "{}{}",
+        String::from_utf8_lossy(&stdout),
+        String::from_utf8_lossy(&stderr)
+    );
+    assert!(
+        matches!(status.code(), Some(0 | 1)),
+        "the simulation itself failed: {text}"
+    );
     (status.success(), text)
 }
 
@@ -27,12 +41,30 @@ fn simulation_of_some_seeds_finds_nothing() {
     assert!(valid, "{text}");
     assert!(text.contains(&format!("{seeds} seeds valid")), "{text}");
     assert!(text.contains("pushes after confirmations"), "{text}");
-    assert!(text.contains("pushes to disconnected clients") && text.contains("resumes"), "{text}");
-    for outcome in ["calls answered", "calls not carried out", "calls ended with their receiver"] {
-        assert!(text.contains(outcome) && !text.contains(&format!("{outcome} 0,")), "{text}");
+    assert!(
+        text.contains("pushes to disconnected clients") && text.contains("resumes"),
+        "{text}"
+    );
+    for outcome in [
+        "calls answered",
+        "calls not carried out",
+        "calls ended with their receiver",
+    ] {
+        assert!(
+            text.contains(outcome) && !text.contains(&format!("{outcome} 0,")),
+            "{text}"
+        );
     }
-    for border in &["seed 1: on both sides of 2^7: ", "seed 2: on both sides of 2^14: "][..seeds] {
-        assert!(text.lines().any(|line| line.starts_with(border) && line.contains("serials")), "{text}");
+    for border in &[
+        "seed 1: on both sides of 2^7: ",
+        "seed 2: on both sides of 2^14: ",
+    ][..seeds]
+    {
+        assert!(
+            text.lines()
+                .any(|line| line.starts_with(border) && line.contains("serials")),
+            "{text}"
+        );
     }
 }
 
@@ -40,10 +72,25 @@ fn simulation_of_some_seeds_finds_nothing() {
 #[test]
 fn simulation_of_servers_with_session_streams_finds_nothing() {
     let (seeds, faults) = effort((1, "16s"), (6, "60s"));
-    let (valid, text) = simulate(&["--servers", "2", "--seeds", &format!("1..{}", seeds + 1), "--faults", faults]);
+    let (valid, text) = simulate(&[
+        "--servers",
+        "2",
+        "--seeds",
+        &format!("1..{}", seeds + 1),
+        "--faults",
+        faults,
+    ]);
     assert!(valid, "{text}");
-    for count in ["servers crashed", "carriers lost", "stream sessions", "pushes that arrived at residents"] {
-        assert!(text.contains(count) && !text.contains(&format!("{count} 0,")), "{text}");
+    for count in [
+        "servers crashed",
+        "carriers lost",
+        "stream sessions",
+        "pushes that arrived at residents",
+    ] {
+        assert!(
+            text.contains(count) && !text.contains(&format!("{count} 0,")),
+            "{text}"
+        );
     }
 }
 
@@ -59,7 +106,18 @@ fn simulation_of_single_links_that_break_ends_nobodys_session() {
 #[test]
 fn simulation_of_one_seed_is_the_same_byte_for_byte() {
     // Runs with a planted bug end as soon as they find it, earlier than runs without one.
-    let run = |seed| simulate(&["--seed", seed, "--faults", "30s", "--plant", "slow-clocks", "--trace"]).1;
+    let run = |seed| {
+        simulate(&[
+            "--seed",
+            seed,
+            "--faults",
+            "30s",
+            "--plant",
+            "slow-clocks",
+            "--trace",
+        ])
+        .1
+    };
     let (first, second, other) = (run("1"), run("1"), run("3"));
     assert!(trace(&first).len() > 100, "{first}");
     assert_eq!(trace(&first), trace(&second));
@@ -77,12 +135,29 @@ fn simulation_goes_on_while_a_leader_hands_over() {
 
 /// Asserts that these seeds find a planted bug, by the expected invariant.
 fn finds(plant: &str, seeds: &str, faults: &str, invariant: &str) {
-    let search = ["--seeds", seeds, "--faults", faults, "--plant", plant, "--until-found"];
+    let search = [
+        "--seeds",
+        seeds,
+        "--faults",
+        faults,
+        "--plant",
+        plant,
+        "--until-found",
+    ];
     let (valid, text) = simulate(&search);
     assert!(!valid, "{plant} was not found within {seeds}: {text}");
-    let verdict = text.lines().find(|line| line.contains(": VIOLATION of ")).expect("a verdict names an invariant");
-    assert!(verdict.contains(invariant), "{plant} was found as {verdict}");
-    assert!(text.contains("reproduce with: cargo run -p jepsen -- simulate --seed "), "{text}");
+    let verdict = text
+        .lines()
+        .find(|line| line.contains(": VIOLATION of "))
+        .expect("a verdict names an invariant");
+    assert!(
+        verdict.contains(invariant),
+        "{plant} was found as {verdict}"
+    );
+    assert!(
+        text.contains("reproduce with: cargo run -p jepsen -- simulate --seed "),
+        "{text}"
+    );
 }
 
 #[test]

@@ -62,7 +62,11 @@ impl AppliedMembership {
 
 impl Progress {
     pub(crate) fn new() -> Progress {
-        Progress { index: AtomicU64::new(0), applied: watch::Sender::new(None), membership: watch::Sender::default() }
+        Progress {
+            index: AtomicU64::new(0),
+            applied: watch::Sender::new(None),
+            membership: watch::Sender::default(),
+        }
     }
 
     /// Member history as of the last applied membership.
@@ -81,7 +85,12 @@ impl Progress {
 
     /// Membership version of the member `node`, whose latest membership in the log is `logged_at`.
     pub(crate) fn membership_version(&self, node: NodeId, logged_at: u64) -> MembershipVersion {
-        let AppliedMembership { history, generation, index, .. } = &*self.membership.borrow();
+        let AppliedMembership {
+            history,
+            generation,
+            index,
+            ..
+        } = &*self.membership.borrow();
         MembershipVersion {
             node,
             cluster_id: history.cluster_id,
@@ -93,9 +102,20 @@ impl Progress {
     }
 
     fn record_membership(&self, history: &MemberHistory, membership: &StoredMembership) {
-        let members = membership.nodes().map(|(id, record)| (*id, record.clone())).collect();
-        let (generation, index) = (Generation::of(history, membership), membership.log_id().index().unwrap_or(0));
-        self.membership.send_replace(AppliedMembership { history: history.clone(), members, generation, index });
+        let members = membership
+            .nodes()
+            .map(|(id, record)| (*id, record.clone()))
+            .collect();
+        let (generation, index) = (
+            Generation::of(history, membership),
+            membership.log_id().index().unwrap_or(0),
+        );
+        self.membership.send_replace(AppliedMembership {
+            history: history.clone(),
+            members,
+            generation,
+            index,
+        });
     }
 
     pub(crate) fn index(&self) -> u64 {
@@ -172,12 +192,18 @@ impl Applier {
     }
 
     pub(crate) fn marking(self, log: LogReader) -> Applier {
-        Applier { log: Some(log), ..self }
+        Applier {
+            log: Some(log),
+            ..self
+        }
     }
 
     #[cfg(test)]
     pub(crate) fn in_any_order(self) -> Applier {
-        Applier { checks_order: false, ..self }
+        Applier {
+            checks_order: false,
+            ..self
+        }
     }
 
     fn apply_one(&mut self, entry: Entry, reply: Option<&mut Vec<u8>>) -> io::Result<()> {
@@ -191,11 +217,16 @@ impl Applier {
             EntryPayload::Membership(members) => {
                 self.history.note(members.nodes());
                 self.membership = StoredMembership::new(Some(id), members);
-                self.progress.record_membership(&self.history, &self.membership);
+                self.progress
+                    .record_membership(&self.history, &self.membership);
                 self.machine.applied(id.index);
             }
         }
-        if let Some(log) = self.log.as_ref().filter(|_| self.machine.needs_commit_mark()) {
+        if let Some(log) = self
+            .log
+            .as_ref()
+            .filter(|_| self.machine.needs_commit_mark())
+        {
             log.write_commit_mark();
         }
         self.applied = Some(id);
@@ -209,8 +240,14 @@ impl Applier {
     fn apply_safely(&mut self, entry: Entry, reply: Option<&mut Vec<u8>>) -> io::Result<()> {
         let large = matches!(&entry.payload, EntryPayload::Normal(data) if data.0.len() > LARGE_ENTRY_BYTES);
         let may_block = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;
-        let apply = || catch_unwind(AssertUnwindSafe(|| self.apply_one(entry, reply))).map_err(|_| panicked());
-        if large && may_block { tokio::task::block_in_place(apply)? } else { apply()? }
+        let apply = || {
+            catch_unwind(AssertUnwindSafe(|| self.apply_one(entry, reply))).map_err(|_| panicked())
+        };
+        if large && may_block {
+            tokio::task::block_in_place(apply)?
+        } else {
+            apply()?
+        }
     }
 
     /// Prepares a snapshot of the current state; `None` if the machine panicked.
@@ -218,11 +255,16 @@ impl Applier {
         let frozen = catch_unwind(AssertUnwindSafe(|| self.machine.freeze()));
         // openraft only learns that there is no builder. So the owner learns directly that the
         // replica must end.
-        let frozen = frozen.inspect_err(|_| self.counters.log.fail(&panicked())).ok()?;
+        let frozen = frozen
+            .inspect_err(|_| self.counters.log.fail(&panicked()))
+            .ok()?;
         Some(Builder {
             head: Head {
                 cluster: self.cluster.clone(),
-                meta: SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() },
+                meta: SnapshotMeta {
+                    last_log_id: self.applied,
+                    last_membership: self.membership.clone(),
+                },
                 history: self.history.clone(),
             },
             frozen: Mutex::new(Some(frozen)),
@@ -251,7 +293,11 @@ impl Applier {
 }
 
 /// Returns the error of a snapshot. If the disk is to blame, the replica must end.
-pub(crate) fn snapshot_error(counters: &ReplicaCounters, snapshots: &Snapshots, error: io::Error) -> io::Error {
+pub(crate) fn snapshot_error(
+    counters: &ReplicaCounters,
+    snapshots: &Snapshots,
+    error: io::Error,
+) -> io::Error {
     if is_of_disk(&error) {
         let error = of_disk(&snapshots.dir, &error);
         error!(%error, "a snapshot can't be written; this node must end");
@@ -302,10 +348,15 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        self.freeze().expect("openraft asks for a builder by the other name")
+        self.freeze()
+            .expect("openraft asks for a builder by the other name")
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: SnapshotFile,
+    ) -> io::Result<()> {
         if meta.last_log_id.index() < self.applied.index() {
             return Err(self.out_of_order("a snapshot", meta.last_log_id));
         }
@@ -314,22 +365,34 @@ impl RaftStateMachine<TypeConfig> for Applier {
             // The file must be durable before the state changes, because openraft purges the log
             // afterwards.
             let installed = snapshots.install(&snapshot)?;
-            catch_unwind(AssertUnwindSafe(|| installed.restore(&*machine))).map_err(|_| panicked())??;
+            catch_unwind(AssertUnwindSafe(|| installed.restore(&*machine)))
+                .map_err(|_| panicked())??;
             Ok::<_, io::Error>(installed)
         });
-        let installed = installed.await.map_err(io::Error::other)?.map_err(|e| self.fail(e))?;
-        self.counters.snapshot_bytes.store(installed.len()?, Ordering::Relaxed);
+        let installed = installed
+            .await
+            .map_err(io::Error::other)?
+            .map_err(|e| self.fail(e))?;
+        self.counters
+            .snapshot_bytes
+            .store(installed.len()?, Ordering::Relaxed);
         self.applied = meta.last_log_id;
         self.membership = meta.last_membership.clone();
         self.history = installed.head.history.clone();
-        self.progress.record_membership(&self.history, &self.membership);
-        self.progress.index.store(meta.last_log_id.map_or(0, |id| id.index), Ordering::Release);
+        self.progress
+            .record_membership(&self.history, &self.membership);
+        self.progress
+            .index
+            .store(meta.last_log_id.map_or(0, |id| id.index), Ordering::Release);
         self.progress.applied.send_replace(self.applied);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
-        Ok(self.snapshots.current().map(|file| Snapshot { meta: file.head.meta.clone(), snapshot: file }))
+        Ok(self.snapshots.current().map(|file| Snapshot {
+            meta: file.head.meta.clone(),
+            snapshot: file,
+        }))
     }
 }
 
@@ -345,11 +408,19 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFile;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
-        let frozen = self.frozen.lock().expect("nothing panics while it holds the frozen state").take();
-        let mut frozen = frozen.ok_or_else(|| io::Error::other("a frozen state is written once"))?;
+        let frozen = self
+            .frozen
+            .lock()
+            .expect("nothing panics while it holds the frozen state")
+            .take();
+        let mut frozen =
+            frozen.ok_or_else(|| io::Error::other("a frozen state is written once"))?;
         // Waits until there is space for a snapshot as large as the last one and a quarter more, so
         // that a snapshot that is begun can be finished.
-        let bytes = self.snapshots.current().map_or(Ok(0), |current| current.len())?;
+        let bytes = self
+            .snapshots
+            .current()
+            .map_or(Ok(0), |current| current.len())?;
         let mut pause = SNAPSHOT_PAUSE.0;
         let (file, began) = loop {
             if !self.snapshots.space.wait_for_room(bytes + bytes / 4).await {
@@ -366,11 +437,21 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                     sleep(pause).await;
                     pause = (pause * 2).min(SNAPSHOT_PAUSE.1);
                 }
-                written => break (written.map_err(|e| snapshot_error(&self.counters, &self.snapshots, e))?, began),
+                written => {
+                    break (
+                        written.map_err(|e| snapshot_error(&self.counters, &self.snapshots, e))?,
+                        began,
+                    );
+                }
             }
         };
         self.counters.snapshots_built.add(began.elapsed());
-        self.counters.snapshot_bytes.store(file.len()?, Ordering::Relaxed);
-        Ok(Snapshot { meta: file.head.meta.clone(), snapshot: file })
+        self.counters
+            .snapshot_bytes
+            .store(file.len()?, Ordering::Relaxed);
+        Ok(Snapshot {
+            meta: file.head.meta.clone(),
+            snapshot: file,
+        })
     }
 }

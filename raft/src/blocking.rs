@@ -27,7 +27,9 @@ pub(crate) fn is_simulated() -> bool {
 ///
 /// # Errors
 /// When the work panicked, or the runtime is about to end.
-pub(crate) async fn run<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+pub(crate) async fn run<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
     #[cfg(feature = "simulation")]
     if is_simulated() {
         return Ok(work());

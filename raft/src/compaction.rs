@@ -119,30 +119,52 @@ pub(crate) async fn run(
         let (snapshot, purged, rank) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
-            let rank = metrics.membership_config.nodes().filter(|(id, _)| **id < metrics.id).count();
-            (metrics.snapshot.index().unwrap_or(0), metrics.purged.index().unwrap_or(0), rank)
+            let rank = metrics
+                .membership_config
+                .nodes()
+                .filter(|(id, _)| **id < metrics.id)
+                .count();
+            (
+                metrics.snapshot.index().unwrap_or(0),
+                metrics.purged.index().unwrap_or(0),
+                rank,
+            )
         };
         let bytes = counters.log.bytes();
-        let thresholds = Thresholds::beside(counters.snapshot_bytes.load(Ordering::Relaxed), rank, limits);
+        let thresholds = Thresholds::beside(
+            counters.snapshot_bytes.load(Ordering::Relaxed),
+            rank,
+            limits,
+        );
         let held = bytes > thresholds.held_max;
         if lagging.sending.load(Ordering::Relaxed) > 0 && !held {
             continue;
         }
-        let (large, since) = (bytes > thresholds.snapshot_max, applied.saturating_sub(snapshot));
+        let (large, since) = (
+            bytes > thresholds.snapshot_max,
+            applied.saturating_sub(snapshot),
+        );
         let outcome = if large && snapshot > purged_at {
             // A few large entries weigh as much as many small ones, so none of them are kept behind
             // the snapshot.
             purged_at = snapshot;
             raft.trigger().purge_log(snapshot).await
-        } else if (since >= thresholds.entries && bytes >= thresholds.snapshot_min) || (large && since > 0) {
+        } else if (since >= thresholds.entries && bytes >= thresholds.snapshot_min)
+            || (large && since > 0)
+        {
             raft.trigger().snapshot().await
         } else {
             if !large {
-                let _ = Deadline::after(IDLE_INTERVAL).limit(progress.wait_for(snapshot + since + 1)).await;
+                let _ = Deadline::after(IDLE_INTERVAL)
+                    .limit(progress.wait_for(snapshot + since + 1))
+                    .await;
             }
             Ok(())
         };
-        if held && purged < purged_at && lagging.floor.fetch_max(purged_at + 1, Ordering::Relaxed) <= purged_at {
+        if held
+            && purged < purged_at
+            && lagging.floor.fetch_max(purged_at + 1, Ordering::Relaxed) <= purged_at
+        {
             info!(
                 bytes,
                 purged,
@@ -164,13 +186,22 @@ mod tests {
     fn the_limits_follow_a_large_snapshot() {
         let mib = 1 << 20;
         let beside = |size: u64| {
-            let Thresholds { snapshot_min, snapshot_max, held_max, .. } =
-                Thresholds::beside(size * mib, 0, &Limits::default());
+            let Thresholds {
+                snapshot_min,
+                snapshot_max,
+                held_max,
+                ..
+            } = Thresholds::beside(size * mib, 0, &Limits::default());
             [snapshot_min, snapshot_max, held_max].map(|bytes| bytes / mib)
         };
         assert_eq!(
             [10, 100, 1000, 10_000].map(beside),
-            [[0, 256, 1024], [50, 256, 1024], [500, 500, 4000], [5000, 5000, 40_000]]
+            [
+                [0, 256, 1024],
+                [50, 256, 1024],
+                [500, 500, 4000],
+                [5000, 5000, 40_000]
+            ]
         );
     }
 }

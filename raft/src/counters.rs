@@ -78,7 +78,8 @@ impl DurationCounter {
     pub(crate) fn add(&self, took: Duration) {
         let bucket = DURATION_BOUNDS.partition_point(|bound| *bound < took);
         self.count.fetch_add(1, Relaxed);
-        self.sum_us.fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
+        self.sum_us
+            .fetch_add(u64::try_from(took.as_micros()).unwrap_or(u64::MAX), Relaxed);
         self.buckets[bucket].fetch_add(1, Relaxed);
     }
 

@@ -49,7 +49,10 @@ pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 /// A log id whose leader is node 1.
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) fn log_id(term: u64, index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(term, 1), index }
+    LogId {
+        leader_id: LeaderId::new(term, 1),
+        index,
+    }
 }
 
 /// Proposed bytes. Clones share them.
@@ -93,7 +96,13 @@ impl<T> ProposalResponder<T> {
         permits: (OwnedSemaphorePermit, OwnedSemaphorePermit),
     ) -> (ProposalResponder<T>, oneshot::Receiver<T>) {
         let (to, from) = oneshot::channel();
-        (ProposalResponder { to, _permits: permits }, from)
+        (
+            ProposalResponder {
+                to,
+                _permits: permits,
+            },
+            from,
+        )
     }
 }
 

@@ -15,8 +15,8 @@ use crate::data_dir::identity::Identity;
 use crate::membership_version::MembershipVersion;
 use crate::net::discovery::Announcement;
 use crate::net::frame::{
-    self, Answer, AppendAnswer, AppendMessage, FoundingMessage, Greeting, Hello, JoinMessage, Message, ReadMessage,
-    Request, SnapshotAnswer, SnapshotHead, VoteMessage,
+    self, Answer, AppendAnswer, AppendMessage, FoundingMessage, Greeting, Hello, JoinMessage,
+    Message, ReadMessage, Request, SnapshotAnswer, SnapshotHead, VoteMessage,
 };
 use crate::settings::Limits;
 use crate::{log, snapshot};
@@ -40,7 +40,9 @@ pub const TARGETS: [(&str, Target); 6] = [
 /// Frames between members. The first byte selects the kind of message, and the rest is a stream of
 /// frames.
 pub fn raft_frames(data: &[u8]) {
-    let Some((kind, stream)) = data.split_first() else { return };
+    let Some((kind, stream)) = data.split_first() else {
+        return;
+    };
     let mut stream = BytesMut::from(stream);
     let mut codec = codec(kind % 16 < 2);
     while let Ok(Some(frame)) = codec.decode(&mut stream) {
@@ -52,8 +54,14 @@ pub fn raft_frames(data: &[u8]) {
 fn is_message(kind: u8, frame: &[u8]) -> bool {
     match kind {
         0 => {
-            let Ok(hello) = Hello::decode(frame) else { return false };
-            assert_eq!(Hello::decode(&hello.encode()), Ok(hello), "a hello reads back as itself");
+            let Ok(hello) = Hello::decode(frame) else {
+                return false;
+            };
+            assert_eq!(
+                Hello::decode(&hello.encode()),
+                Ok(hello),
+                "a hello reads back as itself"
+            );
             true
         }
         1 => reads_back::<Greeting>(frame),
@@ -75,17 +83,30 @@ fn is_message(kind: u8, frame: &[u8]) -> bool {
 
 /// Codec of a stream's frames, before or after the greeting.
 fn codec(before_greeting: bool) -> LengthDelimitedCodec {
-    let most = if before_greeting { Limits::HELLO_BYTES_MAX } else { Limits::default().frame_bytes_max };
-    LengthDelimitedCodec::builder().little_endian().max_frame_length(most).new_codec()
+    let most = if before_greeting {
+        Limits::HELLO_BYTES_MAX
+    } else {
+        Limits::default().frame_bytes_max
+    };
+    LengthDelimitedCodec::builder()
+        .little_endian()
+        .max_frame_length(most)
+        .new_codec()
 }
 
 /// Checks that a message that can be read is written as bytes that read as the same message.
 /// Returns whether the frame can be read.
 fn reads_back<T: Message>(frame: &[u8]) -> bool {
-    let Ok(message) = frame::decode::<T>(frame) else { return false };
+    let Ok(message) = frame::decode::<T>(frame) else {
+        return false;
+    };
     let written = frame::encode(&message).expect("what was read can be written");
     let again: T = frame::decode(&written).expect("what was written can be read");
-    assert_eq!(frame::encode(&again).expect("it was written before"), written, "a message reads back as itself");
+    assert_eq!(
+        frame::encode(&again).expect("it was written before"),
+        written,
+        "a message reads back as itself"
+    );
     true
 }
 
@@ -118,7 +139,8 @@ pub fn member_files(data: &[u8]) {
     summed.extend_from_slice(&crc32fast::hash(data).to_le_bytes());
     for bytes in [data, &summed] {
         if let Ok(identity) = Identity::decode(file, bytes) {
-            let again = Identity::decode(file, &identity.encode()).expect("what was read can be written");
+            let again =
+                Identity::decode(file, &identity.encode()).expect("what was read can be written");
             assert_eq!(again, identity, "an identity reads back as itself");
         }
     }

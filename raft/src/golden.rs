@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError,
+    TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
 use raft_log::codeq::{Decode, Encode};
@@ -16,13 +16,15 @@ use serde::de::DeserializeOwned;
 
 use crate::data_dir::identity::{Identity, IdentityError};
 use crate::disk::space::Space;
-use crate::entry::{Data, Entry, LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership, Vote};
+use crate::entry::{
+    Data, Entry, LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership, Vote,
+};
 use crate::member_history::MemberHistory;
 use crate::membership_version::{Generation, MembershipVersion};
 use crate::net::discovery::{Admission, Announcement, DiscoveryAnswer};
 use crate::net::frame::{
-    AppendAnswer, AppendMessage, FoundingAnswer, FoundingMessage, Greeting, Hello, JoinAnswer, Purpose, ReadAnswer,
-    Refusal, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
+    AppendAnswer, AppendMessage, FoundingAnswer, FoundingMessage, Greeting, Hello, JoinAnswer,
+    Purpose, ReadAnswer, Refusal, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
 };
 use crate::settings::{Addresses, Formats, LogEngine};
 use crate::snapshot::{BlockReader, BlockWriter, Head};
@@ -30,7 +32,9 @@ use crate::snapshot::{BlockReader, BlockWriter, Head};
 use switchboard_test_support::golden as fixture;
 
 fn at(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/golden")
+        .join(name)
 }
 
 fn check<T: Serialize + DeserializeOwned>(name: &str, messages: &[T]) {
@@ -38,22 +42,45 @@ fn check<T: Serialize + DeserializeOwned>(name: &str, messages: &[T]) {
 }
 
 fn log_id(index: u64) -> LogId {
-    LogId { leader_id: LeaderId { term: 7, node_id: 2 }, index }
+    LogId {
+        leader_id: LeaderId {
+            term: 7,
+            node_id: 2,
+        },
+        index,
+    }
 }
 
 fn space() -> Space {
-    Space { dir: "/data".into(), free: 1 << 20, reserve: 1 << 26, short: true }
+    Space {
+        dir: "/data".into(),
+        free: 1 << 20,
+        reserve: 1 << 26,
+        short: true,
+    }
 }
 
 fn record(id: u64) -> MemberRecord {
-    let addresses = Addresses { peer: format!("node-{id}:7200"), api: format!("node-{id}:7100") };
-    MemberRecord { addresses, nonce: 1000 + id }
+    let addresses = Addresses {
+        peer: format!("node-{id}:7200"),
+        api: format!("node-{id}:7100"),
+    };
+    MemberRecord {
+        addresses,
+        nonce: 1000 + id,
+    }
 }
 
 /// Two voters that are being replaced by three, and a learner.
 fn membership() -> Membership<u64, MemberRecord> {
     let voters = vec![BTreeSet::from([1, 2]), BTreeSet::from([1, 2, 3])];
-    Membership::new(voters, (1..=4).map(|id| (id, record(id))).collect::<BTreeMap<_, _>>()).unwrap()
+    Membership::new(
+        voters,
+        (1..=4)
+            .map(|id| (id, record(id)))
+            .collect::<BTreeMap<_, _>>(),
+    )
+    .unwrap()
 }
 
 fn entries() -> Vec<Entry> {
@@ -62,14 +89,32 @@ fn entries() -> Vec<Entry> {
         EntryPayload::Normal(Data(Bytes::from_static(b"what is replicated"))),
         EntryPayload::Membership(membership()),
     ];
-    payloads.into_iter().zip(300..).map(|(payload, index)| Entry { log_id: log_id(index), payload }).collect()
+    payloads
+        .into_iter()
+        .zip(300..)
+        .map(|(payload, index)| Entry {
+            log_id: log_id(index),
+            payload,
+        })
+        .collect()
 }
 
 fn head() -> Head {
     let last_membership = StoredMembership::new(Some(log_id(302)), membership());
     let mut history = MemberHistory::default();
-    history.note([(1, record(1)), (9, record(9))].iter().map(|(id, record)| (id, record)));
-    Head { cluster: "prod".to_owned(), meta: SnapshotMeta { last_log_id: Some(log_id(400)), last_membership }, history }
+    history.note(
+        [(1, record(1)), (9, record(9))]
+            .iter()
+            .map(|(id, record)| (id, record)),
+    );
+    Head {
+        cluster: "prod".to_owned(),
+        meta: SnapshotMeta {
+            last_log_id: Some(log_id(400)),
+            last_membership,
+        },
+        history,
+    }
 }
 
 #[test]
@@ -91,17 +136,34 @@ fn greetings_keep_their_form() {
         to_nonce: 1002,
         purpose,
         speaks: (1, 1),
-        formats: Formats { oldest: 1, newest: 2, writes: 1 },
+        formats: Formats {
+            oldest: 1,
+            newest: 2,
+            writes: 1,
+        },
         membership: None,
     };
-    let hellos: Vec<u8> = purposes.iter().flat_map(|purpose| hello(*purpose).encode()).collect();
+    let hellos: Vec<u8> = purposes
+        .iter()
+        .flat_map(|purpose| hello(*purpose).encode())
+        .collect();
     fixture::check(&at("hello-2.hex"), &hellos);
     let refusals = [
         Refusal::Garbage,
         Refusal::HelloForm { theirs: 9, ours: 2 },
-        Refusal::Version { theirs: (2, 3), ours: (1, 1) },
-        Refusal::Format { writes: 3, oldest: 1, newest: 2 },
-        Refusal::Cluster { theirs: "dev".to_owned(), ours: "prod".to_owned() },
+        Refusal::Version {
+            theirs: (2, 3),
+            ours: (1, 1),
+        },
+        Refusal::Format {
+            writes: 3,
+            oldest: 1,
+            newest: 2,
+        },
+        Refusal::Cluster {
+            theirs: "dev".to_owned(),
+            ours: "prod".to_owned(),
+        },
         Refusal::WrongNode { wanted: 1, here: 2 },
         Refusal::OtherDirectory(2),
         Refusal::Impostor(3),
@@ -109,12 +171,24 @@ fn greetings_keep_their_form() {
         Refusal::NoSpace(3),
         Refusal::Removed(4),
     ];
-    let greetings = std::iter::once(Greeting::Welcome { version: 1 }).chain(refusals.map(Greeting::Refused));
+    let greetings =
+        std::iter::once(Greeting::Welcome { version: 1 }).chain(refusals.map(Greeting::Refused));
     check("greeting-2.hex", &greetings.collect::<Vec<_>>());
-    check("formats-2.hex", &[Formats { oldest: 3, newest: 4, writes: 3 }]);
+    check(
+        "formats-2.hex",
+        &[Formats {
+            oldest: 3,
+            newest: 4,
+            writes: 3,
+        }],
+    );
 
     let generation = Generation::of(&head().history, &head().meta.last_membership);
-    let generation = Generation { added: 5, removed: 1, ..generation };
+    let generation = Generation {
+        added: 5,
+        removed: 1,
+        ..generation
+    };
     let membership = MembershipVersion {
         node: 1,
         cluster_id: 1001,
@@ -123,61 +197,145 @@ fn greetings_keep_their_form() {
         logged_at: 305,
         second_leader: Some((7, 2)),
     };
-    let later = Hello { speaks: (1, 3), membership: Some(membership), ..hello(Purpose::Append) };
+    let later = Hello {
+        speaks: (1, 3),
+        membership: Some(membership),
+        ..hello(Purpose::Append)
+    };
     fixture::check(&at("hello-3.hex"), &later.encode());
     assert_eq!(Hello::decode(&later.encode()), Ok(later));
     check("membership-version-3.hex", &[membership]);
-    check("greeting-3.hex", &[Refusal::Outdated(1), Refusal::OldCopy(2)].map(Greeting::Refused));
+    check(
+        "greeting-3.hex",
+        &[Refusal::Outdated(1), Refusal::OldCopy(2)].map(Greeting::Refused),
+    );
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "a list of cases")]
 fn messages_of_version_1_keep_their_form() {
-    let vote = Vote { leader_id: LeaderId { term: 7, node_id: 2 }, committed: true };
+    let vote = Vote {
+        leader_id: LeaderId {
+            term: 7,
+            node_id: 2,
+        },
+        committed: true,
+    };
     let append = AppendEntriesRequest {
         vote,
         prev_log_id: Some(log_id(299)),
         entries: entries(),
         leader_commit: Some(log_id(298)),
     };
-    check("append-1.hex", &[AppendMessage::Ping, AppendMessage::Append(5, append)]);
-    let answer = |number, short, result| AppendAnswer { number, short, result };
+    check(
+        "append-1.hex",
+        &[AppendMessage::Ping, AppendMessage::Append(5, append)],
+    );
+    let answer = |number, short, result| AppendAnswer {
+        number,
+        short,
+        result,
+    };
     let answers = [
         answer(5, None, Ok(Some(log_id(302)))),
-        answer(6, Some(space()), Err(StreamAppendError::Conflict(log_id(300)))),
+        answer(
+            6,
+            Some(space()),
+            Err(StreamAppendError::Conflict(log_id(300))),
+        ),
         answer(7, None, Err(StreamAppendError::HigherVote(vote))),
     ];
     check("append-answer-1.hex", &answers);
-    let request = VoteRequest { vote, last_log_id: Some(log_id(302)), leadership_transfer: true };
+    let request = VoteRequest {
+        vote,
+        last_log_id: Some(log_id(302)),
+        leadership_transfer: true,
+    };
     let transfer = TransferLeaderRequest::new(vote, 3, Some(log_id(302)));
     check(
         "vote-1.hex",
-        &[VoteMessage::Vote(request.clone()), VoteMessage::PreVote(request), VoteMessage::Transfer(transfer)],
+        &[
+            VoteMessage::Vote(request.clone()),
+            VoteMessage::PreVote(request),
+            VoteMessage::Transfer(transfer),
+        ],
     );
-    let granted = VoteResponse { vote, vote_granted: true, last_log_id: Some(log_id(302)) };
-    let answers = [VoteAnswer::Vote(granted), VoteAnswer::Transfer(Ok(())), VoteAnswer::Stopped];
+    let granted = VoteResponse {
+        vote,
+        vote_granted: true,
+        last_log_id: Some(log_id(302)),
+    };
+    let answers = [
+        VoteAnswer::Vote(granted),
+        VoteAnswer::Transfer(Ok(())),
+        VoteAnswer::Stopped,
+    ];
     check("vote-answer-1.hex", &answers);
     let refusals = [
-        TransferLeaderError::VoteChanged { expected: vote, actual: Vote::new(8, 3) },
-        TransferLeaderError::LogNotFlushed { expected: Some(log_id(302)), actual: None },
+        TransferLeaderError::VoteChanged {
+            expected: vote,
+            actual: Vote::new(8, 3),
+        },
+        TransferLeaderError::LogNotFlushed {
+            expected: Some(log_id(302)),
+            actual: None,
+        },
     ];
-    check("transfer-refusal-1.hex", &refusals.map(|refusal| VoteAnswer::Transfer(Err(refusal))));
-    check("read-answer-1.hex", &[ReadAnswer::Index(300), ReadAnswer::NotLeader, ReadAnswer::NoQuorum]);
-    check("snapshot-head-1.hex", &[SnapshotHead { vote, meta: head().meta, bytes: 1 << 20 }]);
-    let answers =
-        [SnapshotAnswer::Installed(SnapshotResponse { vote }), SnapshotAnswer::Failed("the disk is full".to_owned())];
-    check("snapshot-answer-1.hex", &answers);
-    check("founding-1.hex", &[FoundingMessage { founders: BTreeSet::from([1, 2, 3]) }]);
+    check(
+        "transfer-refusal-1.hex",
+        &refusals.map(|refusal| VoteAnswer::Transfer(Err(refusal))),
+    );
+    check(
+        "read-answer-1.hex",
+        &[
+            ReadAnswer::Index(300),
+            ReadAnswer::NotLeader,
+            ReadAnswer::NoQuorum,
+        ],
+    );
+    check(
+        "snapshot-head-1.hex",
+        &[SnapshotHead {
+            vote,
+            meta: head().meta,
+            bytes: 1 << 20,
+        }],
+    );
     let answers = [
-        FoundingAnswer::Empty { nonce: 1001, addresses: record(1).addresses },
+        SnapshotAnswer::Installed(SnapshotResponse { vote }),
+        SnapshotAnswer::Failed("the disk is full".to_owned()),
+    ];
+    check("snapshot-answer-1.hex", &answers);
+    check(
+        "founding-1.hex",
+        &[FoundingMessage {
+            founders: BTreeSet::from([1, 2, 3]),
+        }],
+    );
+    let answers = [
+        FoundingAnswer::Empty {
+            nonce: 1001,
+            addresses: record(1).addresses,
+        },
         FoundingAnswer::Founded { is_member: true },
         FoundingAnswer::Underway,
-        FoundingAnswer::OtherFounders { founders: BTreeSet::from([1, 2]) },
+        FoundingAnswer::OtherFounders {
+            founders: BTreeSet::from([1, 2]),
+        },
     ];
     check("founding-answer-1.hex", &answers);
     let answers = [
-        JoinAnswer::Waiting { nonce: 1004, addresses: record(4).addresses },
+        JoinAnswer::Waiting {
+            nonce: 1004,
+            addresses: record(4).addresses,
+        },
         JoinAnswer::Founder,
-        JoinAnswer::Stored { nonce: 1004, process: 77, cluster_id: 1001, addresses: record(4).addresses },
+        JoinAnswer::Stored {
+            nonce: 1004,
+            process: 77,
+            cluster_id: 1001,
+            addresses: record(4).addresses,
+        },
     ];
     check("join-answer-1.hex", &answers);
 }
@@ -186,7 +344,13 @@ fn messages_of_version_1_keep_their_form() {
 fn messages_of_discovery_keep_their_form() {
     check("discovery-purpose-2.hex", &[Purpose::Discovery]);
     let addresses = record(4).addresses;
-    let announcement = Announcement { process: 77, addresses, cluster_id: 1001, last_log: Some(302), is_listed: true };
+    let announcement = Announcement {
+        process: 77,
+        addresses,
+        cluster_id: 1001,
+        last_log: Some(302),
+        is_listed: true,
+    };
     check("announcement-1.hex", &[announcement]);
     let peer = || record(1).addresses.peer;
     let admissions = [
@@ -197,10 +361,16 @@ fn messages_of_discovery_keep_their_form() {
         Admission::Twin(peer()),
     ];
     let mut answers = vec![
-        DiscoveryAnswer::Empty { id: 1, record: record(1), nodes: BTreeSet::from([peer()]) },
+        DiscoveryAnswer::Empty {
+            id: 1,
+            record: record(1),
+            nodes: BTreeSet::from([peer()]),
+        },
         DiscoveryAnswer::Sought { by: 2 },
         DiscoveryAnswer::Restored,
-        DiscoveryAnswer::Follower { leader: Some(peer()) },
+        DiscoveryAnswer::Follower {
+            leader: Some(peer()),
+        },
     ];
     answers.extend(admissions.map(DiscoveryAnswer::Leader));
     check("discovery-answer-1.hex", &answers);
@@ -211,14 +381,25 @@ fn log_records_keep_their_form() {
     use crate::log::{DiskLogId, DiskPayload, DiskVote, Owner};
     let mut bytes = Vec::new();
     Owner { id: 1, nonce: 1001 }.encode(&mut bytes).unwrap();
-    DiskVote::from(&Vote { leader_id: LeaderId { term: 7, node_id: 2 }, committed: true }).encode(&mut bytes).unwrap();
+    DiskVote::from(&Vote {
+        leader_id: LeaderId {
+            term: 7,
+            node_id: 2,
+        },
+        committed: true,
+    })
+    .encode(&mut bytes)
+    .unwrap();
     for entry in entries() {
         let from = bytes.len();
         DiskLogId::from(&entry.log_id).encode(&mut bytes).unwrap();
         let payload = DiskPayload::of(&entry);
         payload.encode(&mut bytes).unwrap();
         let mut rest = &bytes[from..];
-        assert_eq!(DiskLogId::decode(&mut rest).unwrap(), DiskLogId::from(&entry.log_id));
+        assert_eq!(
+            DiskLogId::decode(&mut rest).unwrap(),
+            DiskLogId::from(&entry.log_id)
+        );
         assert_eq!(DiskPayload::decode(&mut rest).unwrap(), payload);
     }
     fixture::check(&at("log-records-1.hex"), &bytes);
@@ -227,14 +408,22 @@ fn log_records_keep_their_form() {
 #[test]
 fn an_identity_keeps_its_form() {
     let dir = tempfile::tempdir().unwrap();
-    let identity = Identity { cluster: "prod".to_owned(), id: 1, nonce: 1001, engine: LogEngine::RaftLog };
+    let identity = Identity {
+        cluster: "prod".to_owned(),
+        id: 1,
+        nonce: 1001,
+        engine: LogEngine::RaftLog,
+    };
     identity.store(dir.path()).unwrap();
     assert_eq!(Identity::load(dir.path()).unwrap(), Some(identity));
     let file = dir.path().join("identity");
     fixture::check(&at("identity-2.hex"), &std::fs::read(&file).unwrap());
     // Format 1, which no release wrote, is recognised.
     std::fs::write(&file, fixture::read(&at("identity-1.hex"))).unwrap();
-    assert!(matches!(Identity::load(dir.path()), Err(IdentityError::Format { format: 1, .. })));
+    assert!(matches!(
+        Identity::load(dir.path()),
+        Err(IdentityError::Format { format: 1, .. })
+    ));
 }
 
 #[test]
@@ -246,7 +435,13 @@ fn a_snapshot_file_keeps_its_form() {
     fixture::check(&at("snapshot-3.hex"), &bytes);
     // The former format is read, but no longer written.
     let former = fixture::read(&at("snapshot-2.hex"));
-    assert_eq!(read_snapshot(&former), Head { cluster: String::new(), ..head() });
+    assert_eq!(
+        read_snapshot(&former),
+        Head {
+            cluster: String::new(),
+            ..head()
+        }
+    );
 }
 
 fn read_snapshot(bytes: &[u8]) -> Head {

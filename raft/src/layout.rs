@@ -9,15 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use openraft::errors::MembershipError;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
-    VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError,
+    TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
 use openraft::{EntryPayload, Membership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::entry::{Data, Entry, LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership, TypeConfig, Vote};
+use crate::entry::{
+    Data, Entry, LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+};
 use crate::settings::NodeId;
 
 /// A value, unless its layout holds a membership with an empty set of voters or an unknown voter.
@@ -88,11 +90,18 @@ impl HasLayout for LogId {
     type Layout = LogIdLayout;
 
     fn to_layout(&self) -> LogIdLayout {
-        LogIdLayout { term: self.leader_id.term, node: self.leader_id.node_id, index: self.index }
+        LogIdLayout {
+            term: self.leader_id.term,
+            node: self.leader_id.node_id,
+            index: self.index,
+        }
     }
 
     fn from_layout(LogIdLayout { term, node, index }: LogIdLayout) -> Checked<Self> {
-        Ok(LogId { leader_id: LeaderId::new(term, node), index })
+        Ok(LogId {
+            leader_id: LeaderId::new(term, node),
+            index,
+        })
     }
 }
 
@@ -107,11 +116,24 @@ impl HasLayout for Vote {
     type Layout = VoteLayout;
 
     fn to_layout(&self) -> VoteLayout {
-        VoteLayout { term: self.leader_id.term, node: self.leader_id.node_id, committed: self.committed }
+        VoteLayout {
+            term: self.leader_id.term,
+            node: self.leader_id.node_id,
+            committed: self.committed,
+        }
     }
 
-    fn from_layout(VoteLayout { term, node, committed }: VoteLayout) -> Checked<Self> {
-        Ok(Vote { leader_id: LeaderId::new(term, node), committed })
+    fn from_layout(
+        VoteLayout {
+            term,
+            node,
+            committed,
+        }: VoteLayout,
+    ) -> Checked<Self> {
+        Ok(Vote {
+            leader_id: LeaderId::new(term, node),
+            committed,
+        })
     }
 }
 
@@ -126,8 +148,14 @@ impl HasLayout for Membership<NodeId, MemberRecord> {
     type Layout = MembershipLayout;
 
     fn to_layout(&self) -> MembershipLayout {
-        let members = self.nodes().map(|(id, record)| (*id, record.clone())).collect();
-        MembershipLayout { voters: self.get_joint_config().clone(), members }
+        let members = self
+            .nodes()
+            .map(|(id, record)| (*id, record.clone()))
+            .collect();
+        MembershipLayout {
+            voters: self.get_joint_config().clone(),
+            members,
+        }
     }
 
     fn from_layout(MembershipLayout { voters, members }: MembershipLayout) -> Checked<Self> {
@@ -156,9 +184,19 @@ impl HasLayout for SnapshotMeta {
         }
     }
 
-    fn from_layout(SnapshotMetaLayout { last, membership_at, membership, .. }: SnapshotMetaLayout) -> Checked<Self> {
+    fn from_layout(
+        SnapshotMetaLayout {
+            last,
+            membership_at,
+            membership,
+            ..
+        }: SnapshotMetaLayout,
+    ) -> Checked<Self> {
         let last_membership = StoredMembership::new(value(membership_at)?, value(membership)?);
-        Ok(SnapshotMeta { last_log_id: value(last)?, last_membership })
+        Ok(SnapshotMeta {
+            last_log_id: value(last)?,
+            last_membership,
+        })
     }
 }
 
@@ -184,7 +222,10 @@ impl HasLayout for Entry {
             EntryPayload::Normal(Data(bytes)) => PayloadLayout::Data(bytes.clone()),
             EntryPayload::Membership(members) => PayloadLayout::Membership(members.to_layout()),
         };
-        EntryLayout { id: self.log_id.to_layout(), payload }
+        EntryLayout {
+            id: self.log_id.to_layout(),
+            payload,
+        }
     }
 
     fn from_layout(EntryLayout { id, payload }: EntryLayout) -> Checked<Self> {
@@ -193,7 +234,10 @@ impl HasLayout for Entry {
             PayloadLayout::Data(bytes) => EntryPayload::Normal(Data(bytes)),
             PayloadLayout::Membership(members) => EntryPayload::Membership(value(members)?),
         };
-        Ok(Entry { log_id: value(id)?, payload })
+        Ok(Entry {
+            log_id: value(id)?,
+            payload,
+        })
     }
 }
 
@@ -217,7 +261,14 @@ impl HasLayout for AppendEntriesRequest<TypeConfig> {
         }
     }
 
-    fn from_layout(AppendLayout { vote, previous, entries, committed }: AppendLayout) -> Checked<Self> {
+    fn from_layout(
+        AppendLayout {
+            vote,
+            previous,
+            entries,
+            committed,
+        }: AppendLayout,
+    ) -> Checked<Self> {
         Ok(AppendEntriesRequest {
             vote: value(vote)?,
             prev_log_id: value(previous)?,
@@ -270,8 +321,18 @@ impl HasLayout for VoteRequest<TypeConfig> {
         }
     }
 
-    fn from_layout(VoteRequestLayout { vote, last, transfer }: VoteRequestLayout) -> Checked<Self> {
-        Ok(VoteRequest { vote: value(vote)?, last_log_id: value(last)?, leadership_transfer: transfer })
+    fn from_layout(
+        VoteRequestLayout {
+            vote,
+            last,
+            transfer,
+        }: VoteRequestLayout,
+    ) -> Checked<Self> {
+        Ok(VoteRequest {
+            vote: value(vote)?,
+            last_log_id: value(last)?,
+            leadership_transfer: transfer,
+        })
     }
 }
 
@@ -293,8 +354,18 @@ impl HasLayout for VoteResponse<TypeConfig> {
         }
     }
 
-    fn from_layout(VoteResponseLayout { vote, granted, last }: VoteResponseLayout) -> Checked<Self> {
-        Ok(VoteResponse { vote: value(vote)?, vote_granted: granted, last_log_id: value(last)? })
+    fn from_layout(
+        VoteResponseLayout {
+            vote,
+            granted,
+            last,
+        }: VoteResponseLayout,
+    ) -> Checked<Self> {
+        Ok(VoteResponse {
+            vote: value(vote)?,
+            vote_granted: granted,
+            last_log_id: value(last)?,
+        })
     }
 }
 
@@ -310,7 +381,11 @@ impl HasLayout for TransferLeaderRequest<TypeConfig> {
 
     fn to_layout(&self) -> TransferLayout {
         let last = self.last_log_id().map(LogId::to_layout);
-        TransferLayout { from: self.from_leader().to_layout(), to: *self.to_node_id(), last }
+        TransferLayout {
+            from: self.from_leader().to_layout(),
+            to: *self.to_node_id(),
+            last,
+        }
     }
 
     fn from_layout(TransferLayout { from, to, last }: TransferLayout) -> Checked<Self> {
@@ -320,8 +395,14 @@ impl HasLayout for TransferLeaderRequest<TypeConfig> {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) enum TransferErrorLayout {
-    VoteChanged { expected: VoteLayout, actual: VoteLayout },
-    LogNotFlushed { expected: Option<LogIdLayout>, actual: Option<LogIdLayout> },
+    VoteChanged {
+        expected: VoteLayout,
+        actual: VoteLayout,
+    },
+    LogNotFlushed {
+        expected: Option<LogIdLayout>,
+        actual: Option<LogIdLayout>,
+    },
 }
 
 impl HasLayout for TransferLeaderError<TypeConfig> {
@@ -330,10 +411,16 @@ impl HasLayout for TransferLeaderError<TypeConfig> {
     fn to_layout(&self) -> TransferErrorLayout {
         match self {
             TransferLeaderError::VoteChanged { expected, actual } => {
-                TransferErrorLayout::VoteChanged { expected: expected.to_layout(), actual: actual.to_layout() }
+                TransferErrorLayout::VoteChanged {
+                    expected: expected.to_layout(),
+                    actual: actual.to_layout(),
+                }
             }
             TransferLeaderError::LogNotFlushed { expected, actual } => {
-                TransferErrorLayout::LogNotFlushed { expected: expected.to_layout(), actual: actual.to_layout() }
+                TransferErrorLayout::LogNotFlushed {
+                    expected: expected.to_layout(),
+                    actual: actual.to_layout(),
+                }
             }
         }
     }
@@ -341,10 +428,16 @@ impl HasLayout for TransferLeaderError<TypeConfig> {
     fn from_layout(layout: TransferErrorLayout) -> Checked<Self> {
         Ok(match layout {
             TransferErrorLayout::VoteChanged { expected, actual } => {
-                TransferLeaderError::VoteChanged { expected: value(expected)?, actual: value(actual)? }
+                TransferLeaderError::VoteChanged {
+                    expected: value(expected)?,
+                    actual: value(actual)?,
+                }
             }
             TransferErrorLayout::LogNotFlushed { expected, actual } => {
-                TransferLeaderError::LogNotFlushed { expected: value(expected)?, actual: value(actual)? }
+                TransferLeaderError::LogNotFlushed {
+                    expected: value(expected)?,
+                    actual: value(actual)?,
+                }
             }
         })
     }

@@ -19,19 +19,30 @@ impl Leadership {
     /// A leadership that no member holds, for tests that only compare leaderships.
     #[doc(hidden)]
     pub fn for_tests(term: u64) -> Leadership {
-        Leadership { term, leader: LeaderId { term, node_id: 0 } }
+        Leadership {
+            term,
+            leader: LeaderId { term, node_id: 0 },
+        }
     }
 }
 
 /// Leadership of `id`, if that member leads and has applied the first entry of its own term.
-pub(crate) fn own_leadership(raft: &OpenRaft, id: NodeId, applied: Option<LogId>) -> Option<Leadership> {
+pub(crate) fn own_leadership(
+    raft: &OpenRaft,
+    id: NodeId,
+    applied: Option<LogId>,
+) -> Option<Leadership> {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
     let leader = metrics.vote.leader_id;
-    let leads = metrics.state == ServerState::Leader && metrics.vote.committed && leader.node_id == id;
+    let leads =
+        metrics.state == ServerState::Leader && metrics.vote.committed && leader.node_id == id;
     // Entries of a term are applied after all entries of earlier terms.
     let own_entry_applied = applied.is_some_and(|applied| applied.leader_id == leader);
-    (leads && own_entry_applied).then_some(Leadership { term: leader.term, leader })
+    (leads && own_entry_applied).then_some(Leadership {
+        term: leader.term,
+        leader,
+    })
 }
 
 /// Whether this member leads, as far as it knows.

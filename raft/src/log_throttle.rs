@@ -15,7 +15,10 @@ pub(crate) struct LogThrottle(Mutex<Option<Instant>>);
 impl LogThrottle {
     /// Whether to write the line now. `true` starts the next period.
     pub(crate) fn is_due(&self) -> bool {
-        let mut last = self.0.lock().expect("nothing panics while it holds the time");
+        let mut last = self
+            .0
+            .lock()
+            .expect("nothing panics while it holds the time");
         let is_due = last.is_none_or(|last| last.elapsed() >= PERIOD);
         if is_due {
             *last = Some(Instant::now());

@@ -25,11 +25,18 @@ pub(crate) struct MemberHistory {
 impl MemberHistory {
     /// Whether the cluster began with a seed. Otherwise its id is the nonce of a founder.
     pub(crate) fn is_restored(&self) -> bool {
-        self.cluster_id != 0 && !self.directories.values().any(|nonce| *nonce == self.cluster_id)
+        self.cluster_id != 0
+            && !self
+                .directories
+                .values()
+                .any(|nonce| *nonce == self.cluster_id)
     }
 
     /// Adds the members of a committed membership.
-    pub(crate) fn note<'a>(&mut self, members: impl Iterator<Item = (&'a NodeId, &'a MemberRecord)>) {
+    pub(crate) fn note<'a>(
+        &mut self,
+        members: impl Iterator<Item = (&'a NodeId, &'a MemberRecord)>,
+    ) {
         for (id, record) in members {
             if self.cluster_id == 0 {
                 // Random, and drawn for a directory that founded no other cluster.

@@ -25,7 +25,12 @@ impl Generation {
     /// Generation of a membership that `history` includes.
     pub(crate) fn of(history: &MemberHistory, membership: &StoredMembership) -> Generation {
         let added = history.directories.len() as u64;
-        let nonces = || membership.voter_ids().filter_map(|id| membership.get_node(&id)).map(|record| record.nonce);
+        let nonces = || {
+            membership
+                .voter_ids()
+                .filter_map(|id| membership.get_node(&id))
+                .map(|record| record.nonce)
+        };
         Generation {
             added,
             removed: added.saturating_sub(membership.nodes().count() as u64),
@@ -60,7 +65,9 @@ impl MembershipVersion {
 
     /// Whether `other` has applied a later membership of the same cluster.
     pub(crate) fn is_behind(&self, other: &MembershipVersion) -> bool {
-        self.cluster_id != 0 && self.cluster_id == other.cluster_id && self.generation < other.generation
+        self.cluster_id != 0
+            && self.cluster_id == other.cluster_id
+            && self.generation < other.generation
     }
 
     /// Whether `other` has applied a membership that is not even in this node's log. Such a node
@@ -74,17 +81,43 @@ impl MembershipVersion {
 mod tests {
     use super::*;
 
-    fn version([added, removed, voters]: [u64; 3], applied_at: u64, logged_at: u64) -> MembershipVersion {
-        let generation = Generation { added, removed, voters, digest: 0 };
-        MembershipVersion { node: 1, cluster_id: 7, generation, applied_at, logged_at, second_leader: None }
+    fn version(
+        [added, removed, voters]: [u64; 3],
+        applied_at: u64,
+        logged_at: u64,
+    ) -> MembershipVersion {
+        let generation = Generation {
+            added,
+            removed,
+            voters,
+            digest: 0,
+        };
+        MembershipVersion {
+            node: 1,
+            cluster_id: 7,
+            generation,
+            applied_at,
+            logged_at,
+            second_leader: None,
+        }
     }
 
     #[test]
     fn additions_promotions_and_removals_order_memberships_whatever_their_indices() {
-        let life = [[1, 0, 1], [3, 0, 1], [3, 0, 3], [3, 1, 2], [4, 1, 2], [4, 1, 3]];
+        let life = [
+            [1, 0, 1],
+            [3, 0, 1],
+            [3, 0, 3],
+            [3, 1, 2],
+            [4, 1, 2],
+            [4, 1, 3],
+        ];
         for pair in life.windows(2) {
             let (earlier, later) = (version(pair[0], 900, 900), version(pair[1], 20, 20));
-            assert!(earlier.lacks(&later) && !later.lacks(&earlier) && !later.lacks(&later), "{pair:?}");
+            assert!(
+                earlier.lacks(&later) && !later.lacks(&earlier) && !later.lacks(&later),
+                "{pair:?}"
+            );
         }
     }
 
@@ -93,6 +126,9 @@ mod tests {
         let grown = version([3, 0, 3], 20, 20);
         assert!(!version([1, 0, 1], 0, 20).lacks(&grown));
         assert!(version([1, 0, 1], 0, 19).lacks(&grown));
-        assert!(!version([1, 0, 1], 0, 0).lacks(&MembershipVersion { cluster_id: 8, ..grown }));
+        assert!(!version([1, 0, 1], 0, 0).lacks(&MembershipVersion {
+            cluster_id: 8,
+            ..grown
+        }));
     }
 }

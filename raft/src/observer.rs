@@ -28,14 +28,21 @@ pub(crate) struct Observer {
 
 impl Observer {
     /// Starts the task that signals changes of the leadership and of the status.
-    pub(crate) fn start(&self, tasks: &Tasks) -> (watch::Receiver<Option<Leadership>>, watch::Receiver<Status>) {
+    pub(crate) fn start(
+        &self,
+        tasks: &Tasks,
+    ) -> (watch::Receiver<Option<Leadership>>, watch::Receiver<Status>) {
         let (to_leadership, leadership) = watch::channel(None);
         let (to_changes, changes) = watch::channel(self.status());
         tasks.spawn(self.clone().observe(to_leadership, to_changes));
         (leadership, changes)
     }
 
-    async fn observe(self, leadership: watch::Sender<Option<Leadership>>, changes: watch::Sender<Status>) {
+    async fn observe(
+        self,
+        leadership: watch::Sender<Option<Leadership>>,
+        changes: watch::Sender<Status>,
+    ) {
         let mut metrics = self.raft.server_metrics();
         let mut standing = self.bootstrap.changes();
         let mut leader: Option<NodeId> = None;
@@ -68,13 +75,28 @@ impl Observer {
     }
 
     fn record_membership(&self) {
-        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let members = self
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
         self.local.note_logged_membership(members.log_id().index());
-        self.local.addresses.record(members.nodes().map(|(id, record)| (*id, record.addresses.peer.clone())).collect());
+        self.local.addresses.record(
+            members
+                .nodes()
+                .map(|(id, record)| (*id, record.addresses.peer.clone()))
+                .collect(),
+        );
     }
 
     fn status(&self) -> Status {
-        status(&self.raft, &self.progress, &self.local, self.bootstrap.standing())
+        status(
+            &self.raft,
+            &self.progress,
+            &self.local,
+            self.bootstrap.standing(),
+        )
     }
 }
 
@@ -87,7 +109,12 @@ async fn own_entry(mut applied: watch::Receiver<Option<LogId>>, wanted: bool) {
 }
 
 /// Current status of a replica.
-pub(crate) fn status(raft: &OpenRaft, progress: &Progress, local: &LocalMember, standing: Standing) -> Status {
+pub(crate) fn status(
+    raft: &OpenRaft,
+    progress: &Progress,
+    local: &LocalMember,
+    standing: Standing,
+) -> Status {
     // openraft publishes the metrics of the server first. A task that they have woken may still
     // find the former role, leader and members in the others.
     let server = raft.server_metrics().borrow_watched().clone();
@@ -103,7 +130,9 @@ pub(crate) fn status(raft: &OpenRaft, progress: &Progress, local: &LocalMember, 
         match metrics.heartbeat.as_ref().filter(|_| leads) {
             None => MemberState::Unknown,
             Some(heard) => match heard.get(id) {
-                Some(Some(heard)) if heard.elapsed() < local.silence_of(3) => MemberState::Following,
+                Some(Some(heard)) if heard.elapsed() < local.silence_of(3) => {
+                    MemberState::Following
+                }
                 _ => MemberState::Silent,
             },
         }
@@ -111,13 +140,24 @@ pub(crate) fn status(raft: &OpenRaft, progress: &Progress, local: &LocalMember, 
     let members = members.nodes().map(|(id, record)| Member {
         id: *id,
         addresses: record.addresses.clone(),
-        role: if voters.contains(id) { MemberRole::Voter } else { MemberRole::Learner },
+        role: if voters.contains(id) {
+            MemberRole::Voter
+        } else {
+            MemberRole::Learner
+        },
         state: state_of(id),
         short: local.disk_pressure.shortage_of(*id),
-        matched: metrics.replication.as_ref().and_then(|matched| matched.get(id).cloned().flatten().index()),
+        matched: metrics
+            .replication
+            .as_ref()
+            .and_then(|matched| matched.get(id).cloned().flatten().index()),
     });
     let configs = server.membership_config.membership().get_joint_config();
-    let quorum = configs.iter().map(|voters| voters.len() / 2 + 1).max().unwrap_or(0);
+    let quorum = configs
+        .iter()
+        .map(|voters| voters.len() / 2 + 1)
+        .max()
+        .unwrap_or(0);
     let acked = metrics.last_quorum_acked.filter(|_| leads);
     Status {
         id: metrics.id,
@@ -137,7 +177,8 @@ pub(crate) fn status(raft: &OpenRaft, progress: &Progress, local: &LocalMember, 
         applied: progress.index(),
         snapshot: metrics.snapshot.index(),
         purged: metrics.purged.index(),
-        quorum_acked_ms_ago: acked.map(|acked| u64::try_from(acked.elapsed().as_millis()).unwrap_or(u64::MAX)),
+        quorum_acked_ms_ago: acked
+            .map(|acked| u64::try_from(acked.elapsed().as_millis()).unwrap_or(u64::MAX)),
         members: members.collect(),
         quorum,
         joint: configs.len() > 1,

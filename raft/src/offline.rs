@@ -70,14 +70,26 @@ pub async fn survey(
     machine: &dyn StateMachine,
 ) -> Result<Survey, StartError> {
     let _lock = data_dir::lock_existing(data_dir)?;
-    let identity = Identity::load(data_dir)?
-        .ok_or_else(|| StartError::Foreign(format!("{} belongs to no node: it has no identity", data_dir.display())))?;
+    let identity = Identity::load(data_dir)?.ok_or_else(|| {
+        StartError::Foreign(format!(
+            "{} belongs to no node: it has no identity",
+            data_dir.display()
+        ))
+    })?;
     let snapshot = newest_snapshot(&snapshot::dir_in(data_dir))?;
-    let io = |source| StartError::Io { path: scratch.to_owned(), source };
+    let io = |source| StartError::Io {
+        path: scratch.to_owned(),
+        source,
+    };
     let engine = identity.engine;
     let (here, copy) = (log::dir_in(data_dir, engine), log::dir_in(scratch, engine));
-    std::fs::create_dir(&copy).and_then(|()| copy_files(&here, &copy)).map_err(io)?;
-    let owner = Owner { id: identity.id, nonce: identity.nonce };
+    std::fs::create_dir(&copy)
+        .and_then(|()| copy_files(&here, &copy))
+        .map_err(io)?;
+    let owner = Owner {
+        id: identity.id,
+        nonce: identity.nonce,
+    };
     let counters = Arc::new(LogCounters::default());
     let space = Arc::new(Headroom::new(scratch, 0));
     let mut opened = log::open(LogOptions {
@@ -89,11 +101,19 @@ pub async fn survey(
         counters: counters.clone(),
         space,
     })?;
-    let rebuilding = StateRebuild { machine, at: None, history: MemberHistory::default() };
-    let surveyed = rebuilding.survey(snapshot.as_ref(), &mut opened.store, up_to).await;
+    let rebuilding = StateRebuild {
+        machine,
+        at: None,
+        history: MemberHistory::default(),
+    };
+    let surveyed = rebuilding
+        .survey(snapshot.as_ref(), &mut opened.store, up_to)
+        .await;
     opened.closer.close().await;
     let found = surveyed?;
-    let about = snapshot.map(|file| file.len().map(|bytes| (Backup::new(file).about(), bytes))).transpose();
+    let about = snapshot
+        .map(|file| file.len().map(|bytes| (Backup::new(file).about(), bytes)))
+        .transpose();
     Ok(Survey {
         cluster: identity.cluster,
         cluster_id: found.cluster_id,
@@ -112,10 +132,19 @@ fn newest_snapshot(dir: &Path) -> Result<Option<SnapshotFile>, StartError> {
     let listed = || -> io::Result<Option<PathBuf>> {
         let paths = std::fs::read_dir(dir)?.map(|entry| entry.map(|entry| entry.path()));
         let paths: Vec<PathBuf> = paths.collect::<io::Result<_>>()?;
-        Ok(paths.into_iter().filter(|path| path.extension().is_some_and(|found| found == "snapshot")).max())
+        Ok(paths
+            .into_iter()
+            .filter(|path| path.extension().is_some_and(|found| found == "snapshot"))
+            .max())
     };
-    let newest = listed().map_err(|source| StartError::Io { path: dir.to_owned(), source })?;
-    newest.map(|path| snapshot::open_file(&path)).transpose().map_err(|e| damaged(&e))
+    let newest = listed().map_err(|source| StartError::Io {
+        path: dir.to_owned(),
+        source,
+    })?;
+    newest
+        .map(|path| snapshot::open_file(&path))
+        .transpose()
+        .map_err(|e| damaged(&e))
 }
 
 fn damaged(what: &impl ToString) -> StartError {
@@ -165,13 +194,16 @@ impl StateRebuild<'_> {
         let vote = reader.read_vote().await.map_err(reading)?;
         let known = store.read_committed().await.map_err(reading)?;
         if let Some(file) = snapshot {
-            file.restore(self.machine).map_err(|e| damaged(&format!("{}: {e}", file.path().display())))?;
+            file.restore(self.machine)
+                .map_err(|e| damaged(&format!("{}: {e}", file.path().display())))?;
             self.at = file.head.meta.last_log_id;
             self.history = file.head.history.clone();
         }
         let (purged, covered) = (state.last_purged_log_id, self.at);
         if purged.map(|id| id.index) > covered.map(|id| id.index) {
-            let missing = format!("the log is purged up to {purged:?}, but the snapshot covers only {covered:?}");
+            let missing = format!(
+                "the log is purged up to {purged:?}, but the snapshot covers only {covered:?}"
+            );
             return Err(damaged(&missing));
         }
         let committed = known.max(covered);
@@ -181,8 +213,14 @@ impl StateRebuild<'_> {
         };
         self.replay(&mut reader, target).await?;
         let first = purged.map_or(0, |id| id.index + 1);
-        let last = state.last_log_id.filter(|last| last.index >= first).map(|last| (first, last.index));
-        let terms = [vote.map(|vote| vote.leader_id.term), self.at.map(|id| id.leader_id.term)];
+        let last = state
+            .last_log_id
+            .filter(|last| last.index >= first)
+            .map(|last| (first, last.index));
+        let terms = [
+            vote.map(|vote| vote.leader_id.term),
+            self.at.map(|id| id.leader_id.term),
+        ];
         Ok(LogFindings {
             cluster_id: self.history.cluster_id,
             entries: last,
@@ -193,13 +231,20 @@ impl StateRebuild<'_> {
     }
 
     /// Applies the entries after the snapshot, up to `target`.
-    async fn replay(&mut self, reader: &mut LogReader, target: Option<LogId>) -> Result<(), StartError> {
+    async fn replay(
+        &mut self,
+        reader: &mut LogReader,
+        target: Option<LogId>,
+    ) -> Result<(), StartError> {
         let end = target.map_or(0, |id| id.index + 1);
         let mut next = self.at.map_or(0, |id| id.index + 1);
         while next < end {
             let read = reader.limited_get_log_entries(next, end).await;
             let entries = read.map_err(|e| damaged(&format!("entry {next} of the log: {e}")))?;
-            if entries.first().is_none_or(|entry| entry.log_id.index != next) {
+            if entries
+                .first()
+                .is_none_or(|entry| entry.log_id.index != next)
+            {
                 return Err(damaged(&format!("entry {next} of the log is missing")));
             }
             for entry in entries {
@@ -212,13 +257,20 @@ impl StateRebuild<'_> {
 
     fn apply(&mut self, entry: &Entry) -> Result<(), StartError> {
         let id = entry.log_id;
-        if self.at.is_some_and(|before| before.leader_id > id.leader_id) {
-            return Err(damaged(&format!("entry {id} is of an older term than the one before it")));
+        if self
+            .at
+            .is_some_and(|before| before.leader_id > id.leader_id)
+        {
+            return Err(damaged(&format!(
+                "entry {id} is of an older term than the one before it"
+            )));
         }
         let machine = self.machine;
         match &entry.payload {
             EntryPayload::Normal(data) => {
-                machine.apply(id.index, &data.0, None).map_err(|e| StartError::Restore(e.to_string()))?;
+                machine
+                    .apply(id.index, &data.0, None)
+                    .map_err(|e| StartError::Restore(e.to_string()))?;
             }
             EntryPayload::Blank | EntryPayload::Membership(_) => machine.applied(id.index),
         }

@@ -122,7 +122,10 @@ impl Proposals {
         data: Bytes,
     ) -> Result<ProposalReply, ProposeError> {
         if data.len() > self.bytes_max {
-            return Err(ProposeError::TooLarge { bytes: data.len(), bytes_max: self.bytes_max });
+            return Err(ProposeError::TooLarge {
+                bytes: data.len(),
+                bytes_max: self.bytes_max,
+            });
         }
         let bytes = u32::try_from(data.len()).expect("the limit of an entry was checked to fit");
         let permits = self.in_flight.clone().try_acquire_owned().and_then(|one| {
@@ -145,18 +148,28 @@ impl Proposals {
         let Ok(Ok(outcome)) = Deadline::after(self.within).limit(answer).await else {
             return Err(ProposeError::Unknown);
         };
-        outcome.map(|written| ProposalReply { index: written.log_id.index, reply: written.data }).map_err(propose_error)
+        outcome
+            .map(|written| ProposalReply {
+                index: written.log_id.index,
+                reply: written.data,
+            })
+            .map_err(propose_error)
     }
 }
 
 fn propose_error(error: ClientWriteError<TypeConfig>) -> ProposeError {
     match error {
-        ClientWriteError::ForwardToLeader(ForwardToLeader { reason: ForwardReason::LeaseExpired, .. }) => {
-            ProposeError::NoQuorum
-        }
-        ClientWriteError::ForwardToLeader(ForwardToLeader { leader_id, leader_node, .. }) => {
-            ProposeError::NotLeader { leader: leader_id.zip(leader_node.map(|record| record.addresses)) }
-        }
+        ClientWriteError::ForwardToLeader(ForwardToLeader {
+            reason: ForwardReason::LeaseExpired,
+            ..
+        }) => ProposeError::NoQuorum,
+        ClientWriteError::ForwardToLeader(ForwardToLeader {
+            leader_id,
+            leader_node,
+            ..
+        }) => ProposeError::NotLeader {
+            leader: leader_id.zip(leader_node.map(|record| record.addresses)),
+        },
         // Neither error concerns application data, and both come before anything is appended.
         ClientWriteError::ChangeMembershipError(_) | ClientWriteError::PreconditionFailed(_) => {
             ProposeError::NotLeader { leader: None }

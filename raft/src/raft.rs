@@ -62,7 +62,9 @@ pub enum FatalReason {
     #[error("{0}")]
     Twin(String),
     /// The member was removed while it was away, and the autopilot may take the node back.
-    #[error("this node was removed from the cluster while it was away; at its next start it joins as a new node")]
+    #[error(
+        "this node was removed from the cluster while it was away; at its next start it joins as a new node"
+    )]
     RemovedWhileAway,
     /// The data directory is an old copy, and the cluster has gone on without it.
     #[error("{0}")]
@@ -139,17 +141,38 @@ impl Raft {
         Box::pin(Self::run(settings, machine, connect))
     }
 
+    #[expect(clippy::too_many_lines, reason = "its steps share their values")]
     async fn run(
         settings: Settings,
         machine: Arc<dyn StateMachine>,
         connect: Arc<dyn Connect>,
     ) -> Result<Raft, StartError> {
-        let start::ReplicaParts { raft, local, links, log, progress, counters, snapshots, pristine, closer, lock } =
-            start::build(&settings, machine, connect).await?;
+        let start::ReplicaParts {
+            raft,
+            local,
+            links,
+            log,
+            progress,
+            counters,
+            snapshots,
+            pristine,
+            closer,
+            lock,
+        } = start::build(&settings, machine, connect).await?;
         let tasks = Tasks::default();
-        let bootstrap = Arc::new(Bootstrap::new(local.clone(), settings.founders.clone(), pristine));
-        let reads =
-            Reads::start(raft.clone(), local.clone(), links.clone(), progress.clone(), counters.clone(), &tasks);
+        let bootstrap = Arc::new(Bootstrap::new(
+            local.clone(),
+            settings.founders.clone(),
+            pristine,
+        ));
+        let reads = Reads::start(
+            raft.clone(),
+            local.clone(),
+            links.clone(),
+            progress.clone(),
+            counters.clone(),
+            &tasks,
+        );
         raft.run();
         let observer = Observer {
             raft: raft.clone(),
@@ -161,16 +184,49 @@ impl Raft {
         let (leadership, changes) = observer.start(&tasks);
         let reader = log.clone();
         tasks.spawn(async move {
-            let Observer { raft, local, progress, counters, .. } = &observer;
-            compaction::run(raft, &reader, progress, counters, &local.limits, &local.lagging).await;
+            let Observer {
+                raft,
+                local,
+                progress,
+                counters,
+                ..
+            } = &observer;
+            compaction::run(
+                raft,
+                &reader,
+                progress,
+                counters,
+                &local.limits,
+                &local.lagging,
+            )
+            .await;
         });
-        let members =
-            Members::new(raft.clone(), local.clone(), links, progress.clone(), leadership.clone(), tasks.clone());
-        let discovery = Arc::new(Discovery::new(members.clone(), settings.nodes.clone(), settings.autopilot));
-        let detector = Arc::new(OldCopyDetector::new(members.clone(), bootstrap.clone(), reads.clone(), &settings));
-        let clearance = Arc::new(Clearance::new(members.clone(), detector.clone(), reads.clone(), &settings).await);
+        let members = Members::new(
+            raft.clone(),
+            local.clone(),
+            links,
+            progress.clone(),
+            leadership.clone(),
+            tasks.clone(),
+        );
+        let discovery = Arc::new(Discovery::new(
+            members.clone(),
+            settings.nodes.clone(),
+            settings.autopilot,
+        ));
+        let detector = Arc::new(OldCopyDetector::new(
+            members.clone(),
+            bootstrap.clone(),
+            reads.clone(),
+            &settings,
+        ));
+        let clearance = Arc::new(
+            Clearance::new(members.clone(), detector.clone(), reads.clone(), &settings).await,
+        );
         elections::start(&raft, &local.elections, local.removed.subscribe(), &tasks);
-        let ending = membership::start(&members, &bootstrap, &discovery, &clearance, &detector, &settings, &tasks);
+        let ending = membership::start(
+            &members, &bootstrap, &discovery, &clearance, &detector, &settings, &tasks,
+        );
         let server = Server {
             local: local.clone(),
             raft: raft.clone(),
@@ -203,7 +259,9 @@ impl Raft {
             tasks,
             files: Mutex::new(Some(OpenFiles { log: closer, lock })),
         };
-        Ok(Raft { inner: Arc::new(inner) })
+        Ok(Raft {
+            inner: Arc::new(inner),
+        })
     }
 
     /// Takes over a stream from another member, of which exactly the [`PREAMBLE`](crate::PREAMBLE)
@@ -232,12 +290,26 @@ impl Raft {
     /// As [`propose_essential`](Raft::propose_essential), on the condition that this member still
     /// leads in the term of `leadership`. The condition is checked at the moment of appending, and
     /// the proposal is never forwarded to another leader.
-    pub async fn propose_as(&self, leadership: &Leadership, data: Bytes) -> Result<ProposalReply, ProposeError> {
+    pub async fn propose_as(
+        &self,
+        leadership: &Leadership,
+        data: Bytes,
+    ) -> Result<ProposalReply, ProposeError> {
         self.propose_on(Some(leadership), data).await
     }
 
-    async fn propose_on(&self, leadership: Option<&Leadership>, data: Bytes) -> Result<ProposalReply, ProposeError> {
-        let Inner { raft, local, counters, proposals, .. } = &*self.inner;
+    async fn propose_on(
+        &self,
+        leadership: Option<&Leadership>,
+        data: Bytes,
+    ) -> Result<ProposalReply, ProposeError> {
+        let Inner {
+            raft,
+            local,
+            counters,
+            proposals,
+            ..
+        } = &*self.inner;
         self.check_space(local.disk_pressure.exhausted())?;
         proposals.propose(raft, counters, leadership, data).await
     }
@@ -245,7 +317,11 @@ impl Raft {
     /// Member whose lack of disk space makes this leader refuse [`propose`](Raft::propose). `None`
     /// if there is none, or if this member does not lead.
     pub fn refuses(&self) -> Option<(NodeId, Space)> {
-        self.inner.local.disk_pressure.refuses().filter(|_| leads(&self.inner.raft))
+        self.inner
+            .local
+            .disk_pressure
+            .refuses()
+            .filter(|_| leads(&self.inner.raft))
     }
 
     /// Refuses a proposal for lack of space. Only a leader does so, because other members refuse
@@ -288,7 +364,12 @@ impl Raft {
     /// Current status of the replica.
     pub fn status(&self) -> Status {
         let inner = &self.inner;
-        observer::status(&inner.raft, &inner.progress, &inner.local, inner.bootstrap.standing())
+        observer::status(
+            &inner.raft,
+            &inner.progress,
+            &inner.local,
+            inner.bootstrap.standing(),
+        )
     }
 
     /// Current term. The [`status`](Raft::status) says the same at a higher cost.
@@ -305,7 +386,11 @@ impl Raft {
     /// Obstacle between this node and its place in the cluster, with the remedy. `None` once a
     /// leader has confirmed the place, and for a node that has nothing to announce.
     pub fn obstacle(&self) -> Option<String> {
-        self.inner.server.clearance.obstacle().or_else(|| self.inner.server.discovery.obstacle())
+        self.inner
+            .server
+            .clearance
+            .obstacle()
+            .or_else(|| self.inner.server.discovery.obstacle())
     }
 
     /// Whether this member stays out of elections, because its data may be an old copy. The
@@ -323,8 +408,17 @@ impl Raft {
     /// operators who look for a missing majority: the call may take
     /// [`Limits::answer_within`](crate::Limits).
     pub async fn absentees(&self) -> Vec<Absentee> {
-        let Inner { local, bootstrap, members, .. } = &*self.inner;
-        let voters = self.status().members.into_iter().filter(|member| member.role == MemberRole::Voter);
+        let Inner {
+            local,
+            bootstrap,
+            members,
+            ..
+        } = &*self.inner;
+        let voters = self
+            .status()
+            .members
+            .into_iter()
+            .filter(|member| member.role == MemberRole::Voter);
         let mut nodes: Vec<_> = voters.map(|member| (member.id, member.addresses)).collect();
         if nodes.is_empty() {
             nodes.extend(bootstrap.addresses());
@@ -339,7 +433,11 @@ impl Raft {
         let Inner { raft, local, .. } = &*self.inner;
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let members = metrics.membership_config.membership().nodes().map(|(id, _)| *id);
+        let members = metrics
+            .membership_config
+            .membership()
+            .nodes()
+            .map(|(id, _)| *id);
         let can_read = |id: &NodeId| match *id == local.id {
             true => local.formats.read(form),
             false => local.peer_formats.can_read(*id, form),
@@ -365,8 +463,19 @@ impl Raft {
 
     /// Sets of voters of which each needs a majority: one, or two during a joint membership.
     pub fn voter_sets(&self) -> Vec<Vec<NodeId>> {
-        let membership = self.inner.raft.server_metrics().borrow_watched().membership_config.clone();
-        membership.membership().get_joint_config().iter().map(|voters| voters.iter().copied().collect()).collect()
+        let membership = self
+            .inner
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        membership
+            .membership()
+            .get_joint_config()
+            .iter()
+            .map(|voters| voters.iter().copied().collect())
+            .collect()
     }
 
     /// Time at which the file of the current snapshot was written, in seconds since 1970.
@@ -391,8 +500,14 @@ impl Raft {
                 }
                 // The request has no effect while another snapshot is being taken, so it is
                 // repeated after each change.
-                raft.trigger().snapshot().await.map_err(|_| SnapshotError::Stopped)?;
-                if let Ok(gone) = Deadline::after(SNAPSHOT_RETRY).limit(metrics.changed()).await {
+                raft.trigger()
+                    .snapshot()
+                    .await
+                    .map_err(|_| SnapshotError::Stopped)?;
+                if let Ok(gone) = Deadline::after(SNAPSHOT_RETRY)
+                    .limit(metrics.changed())
+                    .await
+                {
                     gone.map_err(|_| SnapshotError::Stopped)?;
                 }
             }
@@ -403,7 +518,11 @@ impl Raft {
     /// Takes a snapshot as [`trigger_snapshot`](Raft::trigger_snapshot) does, and opens it.
     pub async fn backup(&self) -> Result<Backup, SnapshotError> {
         self.trigger_snapshot().await?;
-        self.inner.snapshots.current().map(Backup::new).ok_or(SnapshotError::Nothing)
+        self.inner
+            .snapshots
+            .current()
+            .map(Backup::new)
+            .ok_or(SnapshotError::Nothing)
     }
 
     /// Adds a node as a learner, which receives everything and does not vote. The node must answer
@@ -441,7 +560,10 @@ impl Raft {
     /// timeout. Returns whether this member does not lead any more. Meanwhile proposals are refused
     /// as [`ProposeError::NotLeader`].
     pub async fn hand_over(&self, within: Duration) -> bool {
-        Deadline::after(within).limit(self.inner.members.hand_over()).await.unwrap_or(false)
+        Deadline::after(within)
+            .limit(self.inner.members.hand_over())
+            .await
+            .unwrap_or(false)
     }
 
     /// Waits until the replica has ended. It ends by itself when storage fails, something panics,
@@ -479,7 +601,11 @@ impl Raft {
             warn!(error = %e, "the replica did not stop cleanly");
         }
         inner.tasks.finish().await;
-        let files = inner.files.lock().expect("nothing panics while it holds the files").take();
+        let files = inner
+            .files
+            .lock()
+            .expect("nothing panics while it holds the files")
+            .take();
         if let Some(OpenFiles { log, lock }) = files {
             log.close().await;
             drop(lock);
@@ -491,7 +617,14 @@ impl Raft {
 impl Raft {
     /// Stalls the disk of this replica's log until the returned sender is dropped.
     pub(crate) fn stall_disk(&self) -> std::sync::mpsc::Sender<()> {
-        self.inner.files.lock().unwrap().as_ref().unwrap().log.stall()
+        self.inner
+            .files
+            .lock()
+            .unwrap()
+            .as_ref()
+            .unwrap()
+            .log
+            .stall()
     }
 
     /// openraft's handle and the local member, for tests that call openraft or send in this
@@ -502,14 +635,29 @@ impl Raft {
 
     /// Appends the first half of a change of the voters, and keeps this member from appending the
     /// second half until the returned guard is dropped.
-    pub(crate) async fn leave_half_done(&self, voters: &[&[NodeId]]) -> tokio::sync::MutexGuard<'_, ()> {
+    pub(crate) async fn leave_half_done(
+        &self,
+        voters: &[&[NodeId]],
+    ) -> tokio::sync::MutexGuard<'_, ()> {
         let held = self.inner.members.changing.lock().await;
         let raft = &self.inner.raft;
-        let known = raft.server_metrics().borrow_watched().membership_config.clone();
-        let nodes: std::collections::BTreeMap<_, _> = known.nodes().map(|(id, record)| (*id, record.clone())).collect();
-        let voters = voters.iter().map(|voters| voters.iter().copied().collect()).collect();
+        let known = raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        let nodes: std::collections::BTreeMap<_, _> = known
+            .nodes()
+            .map(|(id, record)| (*id, record.clone()))
+            .collect();
+        let voters = voters
+            .iter()
+            .map(|voters| voters.iter().copied().collect())
+            .collect();
         let joint = openraft::Membership::new(voters, nodes).unwrap();
-        raft.append_membership(joint, openraft::EntryPayload::Blank, []).await.unwrap();
+        raft.append_membership(joint, openraft::EntryPayload::Blank, [])
+            .await
+            .unwrap();
         held
     }
 }

@@ -72,7 +72,10 @@ impl LocalRounds {
     /// Index that a round confirms which begins after this call. It may not be applied here yet.
     pub(crate) async fn confirm(&self) -> Round {
         let (to, answer) = oneshot::channel();
-        self.waiting.send(to).await.map_err(|_| RoundError::Stopped)?;
+        self.waiting
+            .send(to)
+            .await
+            .map_err(|_| RoundError::Stopped)?;
         answer.await.unwrap_or(Err(RoundError::Stopped))
     }
 }
@@ -147,7 +150,13 @@ impl Reads {
             let rounds = rounds.clone();
             async move { rounds.run().await }
         }));
-        Reads { local, waiting, raft, progress, within }
+        Reads {
+            local,
+            waiting,
+            raft,
+            progress,
+            within,
+        }
     }
 
     /// See [`Raft::read_index`](crate::Raft::read_index).
@@ -158,13 +167,23 @@ impl Reads {
             mpsc::error::TrySendError::Full(_) => ReadError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => ReadError::Stopped,
         })?;
-        let round = deadline.limit(answer).await.map_err(|_| ReadError::Timeout)?;
-        let index = round.unwrap_or(Err(RoundError::Stopped)).map_err(|e| match e {
-            RoundError::NotLeader => ReadError::NotLeader { leader: leader_of(&self.raft).map(with_addresses) },
-            RoundError::NoQuorum => ReadError::NoQuorum,
-            RoundError::Stopped => ReadError::Stopped,
-        })?;
-        deadline.limit(self.progress.wait_for(index)).await.map_err(|_| ReadError::Timeout)?;
+        let round = deadline
+            .limit(answer)
+            .await
+            .map_err(|_| ReadError::Timeout)?;
+        let index = round
+            .unwrap_or(Err(RoundError::Stopped))
+            .map_err(|e| match e {
+                RoundError::NotLeader => ReadError::NotLeader {
+                    leader: leader_of(&self.raft).map(with_addresses),
+                },
+                RoundError::NoQuorum => ReadError::NoQuorum,
+                RoundError::Stopped => ReadError::Stopped,
+            })?;
+        deadline
+            .limit(self.progress.wait_for(index))
+            .await
+            .map_err(|_| ReadError::Timeout)?;
         Ok(index)
     }
 }
@@ -177,8 +196,12 @@ fn with_addresses((id, record): (NodeId, MemberRecord)) -> (NodeId, Addresses) {
 async fn confirm(raft: &OpenRaft) -> Round {
     match raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
         Ok(linearizer) => Ok(linearizer.read_log_id().index()),
-        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => Err(RoundError::NotLeader),
-        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => Err(RoundError::NoQuorum),
+        Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_))) => {
+            Err(RoundError::NotLeader)
+        }
+        Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+            Err(RoundError::NoQuorum)
+        }
         Err(RaftError::Fatal(_)) => Err(RoundError::Stopped),
     }
 }
@@ -209,7 +232,10 @@ impl Rounds {
             return Err(RoundError::Stopped);
         };
         if id == self.member.id {
-            return deadline.limit(self.local.confirm()).await.unwrap_or(Err(RoundError::NoQuorum));
+            return deadline
+                .limit(self.local.confirm())
+                .await
+                .unwrap_or(Err(RoundError::NoQuorum));
         }
         let to = Destination::member(id, &record);
         let answer = tokio::select! {
@@ -275,9 +301,16 @@ mod tests {
             assert_eq!(first.await, Ok(Ok(7)));
             let end = rounds.recv().await.unwrap();
             end.send(Ok(9)).unwrap();
-            assert_eq!(second.await, Ok(Ok(9)), "a round that began before the question may miss a write");
+            assert_eq!(
+                second.await,
+                Ok(Ok(9)),
+                "a round that began before the question may miss a write"
+            );
         };
         let both = async { tokio::join!(sharing, asking) };
-        Deadline::after(Duration::from_secs(20)).limit(both).await.expect("every reader has its round");
+        Deadline::after(Duration::from_secs(20))
+            .limit(both)
+            .await
+            .expect("every reader has its round");
     }
 }

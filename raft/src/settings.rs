@@ -63,7 +63,9 @@ impl FromStr for LogEngine {
 
     fn from_str(name: &str) -> Result<LogEngine, String> {
         let known = || LogEngine::ALL.map(|engine| engine.to_string()).join(", ");
-        let found = LogEngine::ALL.into_iter().find(|engine| engine.to_string() == name);
+        let found = LogEngine::ALL
+            .into_iter()
+            .find(|engine| engine.to_string() == name);
         found.ok_or_else(|| format!("{name} is not a log engine; choose one of {}", known()))
     }
 }
@@ -137,7 +139,12 @@ pub struct Settings {
 impl Settings {
     /// Settings with every default. The caller fills in the addresses, and the founders, `join`
     /// or the nodes.
-    pub fn new(id: NodeId, cluster: impl Into<String>, data_dir: impl Into<PathBuf>, nonce: u64) -> Settings {
+    pub fn new(
+        id: NodeId,
+        cluster: impl Into<String>,
+        data_dir: impl Into<PathBuf>,
+        nonce: u64,
+    ) -> Settings {
         Settings {
             id,
             nonce,
@@ -152,7 +159,11 @@ impl Settings {
             heartbeat: Duration::from_millis(100),
             election: (Duration::from_millis(300), Duration::from_millis(600)),
             engine: LogEngine::default(),
-            formats: Formats { oldest: 1, newest: 1, writes: 1 },
+            formats: Formats {
+                oldest: 1,
+                newest: 1,
+                writes: 1,
+            },
             limits: Limits::default(),
         }
     }
@@ -161,9 +172,15 @@ impl Settings {
     pub(crate) fn validate(&self) -> Result<(), String> {
         let (shortest, longest) = self.election;
         if self.cluster.is_empty() || self.cluster.len() > Limits::CLUSTER_NAME_BYTES_MAX {
-            return Err(format!("the cluster name must have 1 to {} bytes", Limits::CLUSTER_NAME_BYTES_MAX));
+            return Err(format!(
+                "the cluster name must have 1 to {} bytes",
+                Limits::CLUSTER_NAME_BYTES_MAX
+            ));
         }
-        if [!self.founders.is_empty(), self.join, !self.nodes.is_empty()].into_iter().filter(|given| *given).count()
+        if [!self.founders.is_empty(), self.join, !self.nodes.is_empty()]
+            .into_iter()
+            .filter(|given| *given)
+            .count()
             != 1
         {
             return Err(
@@ -171,12 +188,18 @@ impl Settings {
             );
         }
         if !self.nodes.is_empty() && !self.nodes.contains(&self.advertise.peer) {
-            return Err(format!("the list of nodes lacks this one, {}", self.advertise.peer));
+            return Err(format!(
+                "the list of nodes lacks this one, {}",
+                self.advertise.peer
+            ));
         }
         if !self.founders.is_empty() && !self.founders.contains_key(&self.id) {
             return Err(format!("node {} is not among its initial members", self.id));
         }
-        if self.heartbeat < Duration::from_millis(5) || shortest < self.heartbeat * 2 || longest < self.heartbeat * 4 {
+        if self.heartbeat < Duration::from_millis(5)
+            || shortest < self.heartbeat * 2
+            || longest < self.heartbeat * 4
+        {
             return Err(
                 "heartbeats must be at least 5 ms apart, and it must hold that heartbeat * 2 <= shortest election \
                         timeout, heartbeat * 4 <= longest"
@@ -184,7 +207,9 @@ impl Settings {
             );
         }
         if longest <= shortest {
-            return Err("the shortest election timeout must be shorter than the longest".to_owned());
+            return Err(
+                "the shortest election timeout must be shorter than the longest".to_owned(),
+            );
         }
         if !self.formats.read(self.formats.writes) {
             return Err("a member must read the form that it writes".to_owned());
@@ -290,10 +315,17 @@ impl Limits {
     fn validate(&self) -> Result<(), String> {
         let envelope = 64 * 1024;
         if self.frame_bytes_max < self.append_bytes_max + self.entry_bytes_max + envelope {
-            return Err("frame_bytes_max must hold append_bytes_max + entry_bytes_max + 64 KiB".to_owned());
+            return Err(
+                "frame_bytes_max must hold append_bytes_max + entry_bytes_max + 64 KiB".to_owned(),
+            );
         }
-        if self.frame_bytes_max < self.snapshot_chunk_bytes + envelope || self.frame_bytes_max > u32::MAX as usize {
-            return Err("frame_bytes_max must hold snapshot_chunk_bytes + 64 KiB and fit 32 bits".to_owned());
+        if self.frame_bytes_max < self.snapshot_chunk_bytes + envelope
+            || self.frame_bytes_max > u32::MAX as usize
+        {
+            return Err(
+                "frame_bytes_max must hold snapshot_chunk_bytes + 64 KiB and fit 32 bits"
+                    .to_owned(),
+            );
         }
         if self.proposals_in_flight == 0 || self.proposal_bytes_in_flight < self.entry_bytes_max {
             return Err("proposals in flight must allow one entry of the largest size".to_owned());
@@ -309,7 +341,10 @@ impl Limits {
         if self.log_bytes_held_max < self.snapshot_every_log_bytes {
             return Err("log_bytes_held_max must be at least snapshot_every_log_bytes".to_owned());
         }
-        if self.log_chunk_bytes == 0 || self.snapshot_chunk_bytes == 0 || self.append_entries_max == 0 {
+        if self.log_chunk_bytes == 0
+            || self.snapshot_chunk_bytes == 0
+            || self.append_entries_max == 0
+        {
             return Err("sizes must not be 0".to_owned());
         }
         Ok(())

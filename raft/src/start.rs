@@ -75,7 +75,9 @@ fn config(settings: &Settings, timers: &Timers) -> Result<Config, StartError> {
         allow_log_reversion: Some(true),
         ..Config::default()
     };
-    config.validate().map_err(|e| StartError::Settings(e.to_string()))
+    config
+        .validate()
+        .map_err(|e| StartError::Settings(e.to_string()))
 }
 
 /// Parts of a replica whose tasks do not run yet.
@@ -111,7 +113,9 @@ pub(crate) async fn build(
     let counters = Arc::new(ReplicaCounters::default());
     let (of_directory, log_counters) = (settings.clone(), counters.log.clone());
     let opened = blocking::run(move || data_dir::open(&of_directory, log_counters));
-    let directory = opened.await.map_err(|e| StartError::Restore(e.to_string()))??;
+    let directory = opened
+        .await
+        .map_err(|e| StartError::Restore(e.to_string()))??;
     let log = directory.store.reader();
     let (progress, links) = (Arc::new(Progress::new()), Arc::new(LinkPool::default()));
     let local = Arc::new(LocalMember {
@@ -137,10 +141,23 @@ pub(crate) async fn build(
         second_leader: OnceLock::new(),
     });
     let (snapshots, cluster) = (Arc::new(directory.snapshots), settings.cluster.clone());
-    let applier = Applier::new(cluster, machine, snapshots.clone(), progress.clone(), counters.clone());
+    let applier = Applier::new(
+        cluster,
+        machine,
+        snapshots.clone(),
+        progress.clone(),
+        counters.clone(),
+    );
     let applier = applier.marking(log.clone());
     let peers = Peers::new(local.clone(), links.clone());
-    let built = openraft::Raft::build(settings.id, Arc::new(config), peers, directory.store, applier).await;
+    let built = openraft::Raft::build(
+        settings.id,
+        Arc::new(config),
+        peers,
+        directory.store,
+        applier,
+    )
+    .await;
     let raft = match built {
         Ok(raft) => raft,
         Err(e) => {
@@ -153,9 +170,15 @@ pub(crate) async fn build(
             warn!(error = %e, "the replica did not stop cleanly");
         }
         directory.closer.close().await;
-        return Err(StartError::Twin { id: settings.id, address, dir: settings.data_dir.clone() });
+        return Err(StartError::Twin {
+            id: settings.id,
+            address,
+            dir: settings.data_dir.clone(),
+        });
     }
-    local.elections.hold(!settings.nodes.is_empty() && is_restored(&progress, &log, settings.id));
+    local
+        .elections
+        .hold(!settings.nodes.is_empty() && is_restored(&progress, &log, settings.id));
     Ok(ReplicaParts {
         raft,
         local,

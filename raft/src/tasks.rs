@@ -14,7 +14,8 @@ pub(crate) struct Tasks {
 impl Tasks {
     /// Spawns a task that is dropped when the replica stops.
     pub(crate) fn spawn(&self, task: impl Future<Output: Send> + Send + 'static) {
-        self.tracker.spawn(self.stop.clone().run_until_cancelled_owned(task));
+        self.tracker
+            .spawn(self.stop.clone().run_until_cancelled_owned(task));
     }
 
     /// Spawns a task that runs to its end. [`finish`](Tasks::finish) waits for it.

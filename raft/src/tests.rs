@@ -30,7 +30,8 @@ use crate::entry::{LogId, TypeConfig, Vote};
 use crate::net::frame::{self, AppendAnswer, AppendMessage, Purpose};
 use crate::net::link::{Destination, Link};
 use crate::{
-    Addresses, ChangeError, Connect, FrozenState, NodeId, PREAMBLE, ProposeError, Raft, Settings, StateMachine, Stream,
+    Addresses, ChangeError, Connect, FrozenState, NodeId, PREAMBLE, ProposeError, Raft, Settings,
+    StateMachine, Stream,
 };
 
 use switchboard_test_support::{patience, scaled};
@@ -68,7 +69,13 @@ struct Switch(Mutex<BTreeMap<String, Raft>>);
 impl Connect for Switch {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
-            let raft = self.0.lock().unwrap().get(address).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
+            let raft = self
+                .0
+                .lock()
+                .unwrap()
+                .get(address)
+                .cloned()
+                .ok_or(io::ErrorKind::ConnectionRefused)?;
             let (here, mut there) = tokio::io::duplex(256 * 1024);
             tokio::spawn(async move {
                 let mut preamble = [0; 5];
@@ -89,18 +96,30 @@ async fn three() -> (TempDir, BTreeMap<NodeId, Raft>) {
 /// Three founders, and others that wait to be added.
 async fn three_and_more(others: u64) -> (TempDir, BTreeMap<NodeId, Raft>, Arc<Switch>) {
     let (dir, switch) = (tempfile::tempdir().unwrap(), Arc::new(Switch::default()));
-    let addresses = |id: NodeId| Addresses { peer: id.to_string(), api: String::new() };
+    let addresses = |id: NodeId| Addresses {
+        peer: id.to_string(),
+        api: String::new(),
+    };
     let mut nodes = BTreeMap::new();
     for id in 1..=3 + others {
         let mut settings = Settings::new(id, "test", dir.path().join(id.to_string()), id);
         settings.join = id > 3;
-        settings.founders = (1..=3).filter(|_| id <= 3).map(|id| (id, addresses(id))).collect();
+        settings.founders = (1..=3)
+            .filter(|_| id <= 3)
+            .map(|id| (id, addresses(id)))
+            .collect();
         // On a slow machine a leader is late more often, and must not be replaced for that.
         settings.election = (scaled(settings.election.0), scaled(settings.election.1));
         settings.limits.promote_lag_max = 20;
         settings.limits.catch_up_within = Duration::from_millis(300);
-        let raft = Raft::start(settings, Arc::new(LastValue::default()), switch.clone()).await.unwrap();
-        switch.0.lock().unwrap().insert(id.to_string(), raft.clone());
+        let raft = Raft::start(settings, Arc::new(LastValue::default()), switch.clone())
+            .await
+            .unwrap();
+        switch
+            .0
+            .lock()
+            .unwrap()
+            .insert(id.to_string(), raft.clone());
         nodes.insert(id, raft);
     }
     (dir, nodes, switch)
@@ -125,7 +144,11 @@ async fn leader(nodes: &BTreeMap<NodeId, Raft>) -> NodeId {
 /// Waits until every member has stored the term of the leader. A member can't store it while its
 /// disk is stalled.
 async fn all_reached(nodes: &BTreeMap<NodeId, Raft>, leader: NodeId) -> u64 {
-    let reached = nodes[&leader].propose(Bytes::from_static(b"x")).await.unwrap().index;
+    let reached = nodes[&leader]
+        .propose(Bytes::from_static(b"x"))
+        .await
+        .unwrap()
+        .index;
     for raft in nodes.values() {
         raft.wait_applied(reached, patience()).await.unwrap();
     }
@@ -151,11 +174,18 @@ async fn works_while_stalled(nodes: &BTreeMap<NodeId, Raft>, leader: NodeId, sta
     }
     assert!(proposed > 20, "{proposed} proposals went through");
     for raft in nodes.values() {
-        assert_eq!((raft.status().leader, raft.status().term), (Some(leader), term), "nobody stood for election");
+        assert_eq!(
+            (raft.status().leader, raft.status().term),
+            (Some(leader), term),
+            "nobody stood for election"
+        );
     }
     drop(stop);
     let last = nodes[&leader].applied();
-    nodes[&stalled].wait_applied(last, patience()).await.unwrap();
+    nodes[&stalled]
+        .wait_applied(last, patience())
+        .await
+        .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -176,9 +206,16 @@ async fn heartbeats_and_reads_go_on_while_every_disk_stands_still() {
     }
     assert!(read > 60, "{read} reads: they waited for something");
     for raft in nodes.values() {
-        assert_eq!((raft.status().leader, raft.status().term), (Some(leader), term), "nobody stood for election");
+        assert_eq!(
+            (raft.status().leader, raft.status().term),
+            (Some(leader), term),
+            "nobody stood for election"
+        );
     }
-    assert!(!waiting.is_finished(), "nothing is acknowledged that is on no disk");
+    assert!(
+        !waiting.is_finished(),
+        "nothing is acknowledged that is on no disk"
+    );
     drop(stops);
     waiting.await.unwrap().unwrap();
 }
@@ -195,35 +232,74 @@ async fn a_member_that_votes_for_another_one_confirms_its_leader_no_more() {
     let (vote, record) = {
         let metrics = raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        (metrics.vote, metrics.membership_config.get_node(&voter).unwrap().clone())
+        (
+            metrics.vote,
+            metrics.membership_config.get_node(&voter).unwrap().clone(),
+        )
     };
-    let mut link = Link::open(&local, &Destination::member(voter, &record), Purpose::Heartbeat).await.unwrap();
-    let heartbeat = || AppendEntriesRequest { vote, prev_log_id: None, leader_commit: None, entries: Vec::new() };
+    let mut link = Link::open(
+        &local,
+        &Destination::member(voter, &record),
+        Purpose::Heartbeat,
+    )
+    .await
+    .unwrap();
+    let heartbeat = || AppendEntriesRequest {
+        vote,
+        prev_log_id: None,
+        leader_commit: None,
+        entries: Vec::new(),
+    };
     assert!(ask(&mut link, heartbeat()).await.unwrap().is_ok());
 
     let stop = nodes[&voter].stall_disk();
-    assert!(ask(&mut link, heartbeat()).await.unwrap().is_ok(), "the disk alone is no reason to be silent");
+    assert!(
+        ask(&mut link, heartbeat()).await.unwrap().is_ok(),
+        "the disk alone is no reason to be silent"
+    );
     let (of_voter, _) = nodes[&voter].parts();
     let last_log_id = Some(LogId::new(vote.leader_id, u64::MAX));
-    let request = VoteRequest { vote: Vote::new(term + 1, candidate), last_log_id, leadership_transfer: true };
+    let request = VoteRequest {
+        vote: Vote::new(term + 1, candidate),
+        last_log_id,
+        leadership_transfer: true,
+    };
     let granted = tokio::spawn(async move { of_voter.vote(request).await });
     let until_silent = async { while ask(&mut link, heartbeat()).await.is_some() {} };
-    timeout(patience(), until_silent).await.expect("it falls silent, though its disk has no other vote yet");
+    timeout(patience(), until_silent)
+        .await
+        .expect("it falls silent, though its disk has no other vote yet");
     assert!(!granted.is_finished());
     drop(stop);
     assert!(granted.await.unwrap().unwrap().vote_granted);
-    let late = timeout(patience(), link.wire.next()).await.unwrap().unwrap().unwrap();
+    let late = timeout(patience(), link.wire.next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     let late: AppendAnswer = frame::decode(&late).unwrap();
-    assert!(matches!(late.result, Err(StreamAppendError::HigherVote(_))), "{:?}", late.result);
+    assert!(
+        matches!(late.result, Err(StreamAppendError::HigherVote(_))),
+        "{:?}",
+        late.result
+    );
 }
 
 /// Answer to a heartbeat; `None` if it takes much longer than any answer that does not wait for a
 /// disk.
-async fn ask(link: &mut Link, heartbeat: AppendEntriesRequest<TypeConfig>) -> Option<StreamAppendResult<TypeConfig>> {
+async fn ask(
+    link: &mut Link,
+    heartbeat: AppendEntriesRequest<TypeConfig>,
+) -> Option<StreamAppendResult<TypeConfig>> {
     let number = link.next;
     link.next += 1;
-    link.wire.send(frame::encode(&AppendMessage::Append(number, heartbeat)).unwrap()).await.unwrap();
-    let frame = timeout(scaled(Duration::from_secs(2)), link.wire.next()).await.ok()?;
+    link.wire
+        .send(frame::encode(&AppendMessage::Append(number, heartbeat)).unwrap())
+        .await
+        .unwrap();
+    let frame = timeout(scaled(Duration::from_secs(2)), link.wire.next())
+        .await
+        .ok()?;
     let answer: AppendAnswer = frame::decode(&frame?.unwrap()).unwrap();
     assert_eq!(answer.number, number);
     Some(answer.result)
@@ -254,11 +330,24 @@ async fn a_learner_that_lags_is_not_promoted_before_it_has_caught_up() {
     }
     // A stalled disk may keep the learner from answering at all.
     let refused = leader.promote(4).await.unwrap_err();
-    assert!(matches!(refused, ChangeError::Behind { id: 4, lag: 21.., .. } | ChangeError::Silent(4)), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            ChangeError::Behind {
+                id: 4,
+                lag: 21..,
+                ..
+            } | ChangeError::Silent(4)
+        ),
+        "{refused}"
+    );
     drop(stop);
     let promoted = timeout(patience(), async {
         while let Err(e) = leader.promote(4).await {
-            assert!(matches!(e, ChangeError::Behind { .. } | ChangeError::Silent(_)), "{e}");
+            assert!(
+                matches!(e, ChangeError::Behind { .. } | ChangeError::Silent(_)),
+                "{e}"
+            );
         }
     });
     promoted.await.expect("it catches up and votes");

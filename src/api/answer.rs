@@ -25,7 +25,10 @@ pub(super) struct RevisionHeaders {
 
 impl RevisionHeaders {
     pub(super) fn revision(revision: Revision) -> Self {
-        Self { revision: Some(revision), staleness: None }
+        Self {
+            revision: Some(revision),
+            staleness: None,
+        }
     }
 
     /// Creates a JSON answer with these headers.

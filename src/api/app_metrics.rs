@@ -22,10 +22,20 @@ type Series = BTreeMap<Arc<str>, BTreeMap<(&'static str, Label), u64>>;
 
 static BY_PROCESS: LazyLock<Lock<BTreeMap<Arc<str>, Series>>> = LazyLock::new(Lock::default);
 
-fn change(process: &Arc<str>, app: &Arc<str>, series: (&'static str, Label), to: impl FnOnce(u64) -> u64) {
+fn change(
+    process: &Arc<str>,
+    app: &Arc<str>,
+    series: (&'static str, Label),
+    to: impl FnOnce(u64) -> u64,
+) {
     let mut all = BY_PROCESS.lock();
-    let value =
-        all.entry(Arc::clone(process)).or_default().entry(Arc::clone(app)).or_default().entry(series).or_default();
+    let value = all
+        .entry(Arc::clone(process))
+        .or_default()
+        .entry(Arc::clone(app))
+        .or_default()
+        .entry(series)
+        .or_default();
     *value = to(*value);
 }
 
@@ -36,12 +46,24 @@ pub fn connections(process: &Arc<str>, app: &Arc<str>, count: u64) {
 
 /// Counts accepted events of a service or client.
 pub fn events(process: &Arc<str>, app: &Arc<str>, source: &'static str, count: usize) {
-    change(process, app, (EVENTS, Some(("source", source))), |sum| sum + count as u64);
+    change(process, app, (EVENTS, Some(("source", source))), |sum| {
+        sum + count as u64
+    });
 }
 
 /// Counts events for webhooks.
-pub(crate) fn webhook_events(process: &Arc<str>, app: &Arc<str>, result: &'static str, count: usize) {
-    change(process, app, (WEBHOOK_EVENTS, Some(("result", result))), |sum| sum + count as u64);
+pub(crate) fn webhook_events(
+    process: &Arc<str>,
+    app: &Arc<str>,
+    result: &'static str,
+    count: usize,
+) {
+    change(
+        process,
+        app,
+        (WEBHOOK_EVENTS, Some(("result", result))),
+        |sum| sum + count as u64,
+    );
 }
 
 /// Removes the series of the apps for which `stays` is false.
@@ -70,9 +92,15 @@ pub(crate) fn render() -> String {
         for (process, series) in &all {
             let process = gauge_sets::escaped(process);
             for (app, values) in series {
-                for ((_, label), value) in values.iter().filter(|((metric, _), _)| *metric == name) {
-                    let label = label.map(|(name, value)| format!(",{name}=\"{value}\"")).unwrap_or_default();
-                    let _ = writeln!(text, "{name}{{process=\"{process}\",app=\"{app}\"{label}}} {value}");
+                for ((_, label), value) in values.iter().filter(|((metric, _), _)| *metric == name)
+                {
+                    let label = label
+                        .map(|(name, value)| format!(",{name}=\"{value}\""))
+                        .unwrap_or_default();
+                    let _ = writeln!(
+                        text,
+                        "{name}{{process=\"{process}\",app=\"{app}\"{label}}} {value}"
+                    );
                 }
             }
         }

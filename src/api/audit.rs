@@ -87,21 +87,44 @@ impl AuditedRequest {
         }
         parts.extensions.insert(target.clone());
         let key = caller.and_then(Caller::key).map(|key| key_name(&key.name));
-        Some(Self { record: AuditRecord { key, ..record_of(api, rule.action, &parts.extensions) }, target })
+        Some(Self {
+            record: AuditRecord {
+                key,
+                ..record_of(api, rule.action, &parts.extensions)
+            },
+            target,
+        })
     }
 
     /// Collects the facts about a request that is signed with the secret of an app.
-    pub(super) fn of_app(api: &Api, action: &str, (app, name): (&str, &str), extensions: &Extensions) -> Self {
-        let target =
-            AuditTarget { name: Arc::new(Arc::<str>::from(name).into()), app: Arc::new(app.to_owned().into()) };
-        Self { record: record_of(api, action, extensions), target }
+    pub(super) fn of_app(
+        api: &Api,
+        action: &str,
+        (app, name): (&str, &str),
+        extensions: &Extensions,
+    ) -> Self {
+        let target = AuditTarget {
+            name: Arc::new(Arc::<str>::from(name).into()),
+            app: Arc::new(app.to_owned().into()),
+        };
+        Self {
+            record: record_of(api, action, extensions),
+            target,
+        }
     }
 
     /// Waits for the answer, also if the caller disconnects, and reports the request.
-    pub(super) async fn report(self, api: Api, answer: impl Future<Output = Response> + Send + 'static) -> Response {
+    pub(super) async fn report(
+        self,
+        api: Api,
+        answer: impl Future<Output = Response> + Send + 'static,
+    ) -> Response {
         let (answered, waits) = oneshot::channel();
         let (backend, process) = (Arc::clone(&api.backend), Arc::clone(&api.process));
-        let (strangers, losses) = (Arc::clone(&api.audit.strangers), Arc::clone(&api.audit.losses));
+        let (strangers, losses) = (
+            Arc::clone(&api.audit.strangers),
+            Arc::clone(&api.audit.losses),
+        );
         let has_keys = api.limits.access.keys != KeyPolicy::Ignored;
         api.audit.requests.run(async move {
             let answer = answer.await;
@@ -128,7 +151,8 @@ impl AuditedRequest {
             let _ = answered.send(answer);
         });
         waits.await.unwrap_or_else(|_| {
-            let why = "the request ended without an answer, because the process stops or has a defect";
+            let why =
+                "the request ended without an answer, because the process stops or has a defect";
             Error::new(ErrorCode::Unavailable, why).into_response()
         })
     }
@@ -136,7 +160,9 @@ impl AuditedRequest {
 
 /// Record without its key, target and status.
 fn record_of(api: &Api, action: &str, extensions: &Extensions) -> AuditRecord {
-    let from = extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0.ip().to_canonical().to_string());
+    let from = extensions
+        .get::<ConnectInfo<SocketAddr>>()
+        .map(|info| info.0.ip().to_canonical().to_string());
     AuditRecord {
         at_ms: clock::wall_ms(),
         key: None,
@@ -145,7 +171,11 @@ fn record_of(api: &Api, action: &str, extensions: &Extensions) -> AuditRecord {
         action: action.into(),
         target: Arc::default(),
         status: 0,
-        request_id: extensions.get::<RequestId>().map(RequestId::text).unwrap_or_default().into(),
+        request_id: extensions
+            .get::<RequestId>()
+            .map(RequestId::text)
+            .unwrap_or_default()
+            .into(),
     }
 }
 
@@ -160,7 +190,14 @@ fn key_name(stored: &str) -> Arc<str> {
 /// Writes the log line. The field `object` is the target of the record, because log lines have a
 /// `target` of their own. Texts are fields of the type `str`, which every format escapes.
 fn log(record: &AuditRecord) {
-    let AuditRecord { key, from, target, status, request_id, .. } = record;
+    let AuditRecord {
+        key,
+        from,
+        target,
+        status,
+        request_id,
+        ..
+    } = record;
     let (action, app) = record.action_and_app();
     let (key, from, object, request_id) = (key.as_deref(), &**from, &**target, &**request_id);
     tracing::info!(target: LOG, key, from, action, app, object, status, request_id, "request");
@@ -168,7 +205,12 @@ fn log(record: &AuditRecord) {
 
 /// Stores a record in the directory. A failure is logged and counted, and does not change the
 /// answer.
-async fn store(backend: &dyn Backend, process: &Arc<str>, record: AuditRecord, losses: &LogThrottle) {
+async fn store(
+    backend: &dyn Backend,
+    process: &Arc<str>,
+    record: AuditRecord,
+    losses: &LogThrottle,
+) {
     let stored = backend.ask(DirectoryRequest::RecordAudit(vec![record]));
     let why = match Deadline::after(RECORDED_WITHIN).limit(stored).await {
         Ok(Ok(Answer::Changed(Ok(_)))) => return,

@@ -9,7 +9,9 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::{BoxFuture, ready};
-use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
+use switchboard_directory::{
+    ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope,
+};
 use switchboard_push::carrier::Carrier;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
@@ -107,7 +109,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Retained changes of a user, at least up to `revision`, which [`Backend::view`] has reached
     /// already.
-    fn history<'a>(&'a self, user: &'a str, revision: Revision) -> BoxFuture<'a, Result<History, FeedError>>;
+    fn history<'a>(
+        &'a self,
+        user: &'a str,
+        revision: Revision,
+    ) -> BoxFuture<'a, Result<History, FeedError>>;
 
     /// Time of the last connection of each user, in milliseconds since 1970. All of these users are
     /// offline at `revision`.
@@ -123,8 +129,13 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Forwards a read to a directory node and returns its answer unchanged. Used by processes that
     /// lack the data; a directory node always has them.
-    fn pass_on<'a>(&'a self, _path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
-        Box::pin(ready(Err(FeedError::Unavailable("this process answers itself".to_owned()))))
+    fn pass_on<'a>(
+        &'a self,
+        _path: &'a str,
+    ) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
+        Box::pin(ready(Err(FeedError::Unavailable(
+            "this process answers itself".to_owned(),
+        ))))
     }
 
     /// Copy of the current state, including topics and bans. Only directory nodes have it.
@@ -135,13 +146,18 @@ pub trait Backend: Send + Sync + 'static {
     /// Members of at least these presence channels, as new as [`Self::view`]. `None` if this
     /// process does not hold them, and no node answers.
     fn members<'a>(&'a self, _topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
-        Box::pin(ready(Some(self.state().map(|state| state.members().clone()).unwrap_or_default())))
+        Box::pin(ready(Some(
+            self.state()
+                .map(|state| state.members().clone())
+                .unwrap_or_default(),
+        )))
     }
 
     /// Names of all topics with this prefix and with subscribers, as new as [`Self::view`]. `None`
     /// if this process does not hold all topics.
     fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
-        self.state().map(|state| state.topics(prefix).map(|topic| topic.topic).collect())
+        self.state()
+            .map(|state| state.topics(prefix).map(|topic| topic.topic).collect())
     }
 
     /// Sends a request about its own connections to a gateway. `None` if the gateway is unreachable
@@ -155,7 +171,10 @@ pub trait Backend: Send + Sync + 'static {
     ) -> BoxFuture<'a, Option<GatewayAnswer>>;
 
     /// Topics with subscribers on the most gateways. Only directory nodes know all topics.
-    fn topics(&self, _ask: TopicsRequest) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
+    fn topics(
+        &self,
+        _ask: TopicsRequest,
+    ) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
         Box::pin(ready(Err(StateError::NotHere)))
     }
 
@@ -212,7 +231,9 @@ pub struct Backup {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateError {
     /// This process is not a directory node.
-    #[error("a gateway holds no state of its own; ask a directory node: GET /v1/cluster names their APIs")]
+    #[error(
+        "a gateway holds no state of its own; ask a directory node: GET /v1/cluster names their APIs"
+    )]
     NotHere,
     /// The state is past the requested revision.
     #[error("the state is at revision {now} already; earlier states are not retained")]
@@ -262,7 +283,10 @@ impl FeedRequest {
 
     /// Prefix without its app, unless that leaves nothing.
     pub fn bare_prefix(&self) -> Option<&str> {
-        self.prefix.as_deref().map(scope::bare).filter(|prefix| !prefix.is_empty())
+        self.prefix
+            .as_deref()
+            .map(scope::bare)
+            .filter(|prefix| !prefix.is_empty())
     }
 }
 

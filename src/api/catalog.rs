@@ -10,9 +10,9 @@ use crate::compat::{goim, pusher};
 use crate::route::Group;
 use crate::route::{Route, Success};
 use crate::routes::{
-    apps, audit, bans, calls, connections, control, drain, gateways, keys, logout, members, message_backup,
-    message_rules, message_streams, messages, process, push, push_stats, rights, sessions, state, store_moves, sync,
-    topics, user_topics, users, watch, webhooks,
+    apps, audit, bans, calls, connections, control, drain, gateways, keys, logout, members,
+    message_backup, message_rules, message_streams, messages, process, push, push_stats, rights,
+    sessions, state, store_moves, sync, topics, user_topics, users, watch, webhooks,
 };
 use crate::rule::{Access, Rule};
 use crate::{Api, openapi, stream};
@@ -22,9 +22,18 @@ pub(crate) const GROUPS: &[Group] = &[
     Group {
         name: "Pushes",
         description: "Messages to clients",
-        routes: &[push::ROUTES, push::batch::ROUTES, push::users::ROUTES, push::targets::ROUTES],
+        routes: &[
+            push::ROUTES,
+            push::batch::ROUTES,
+            push::users::ROUTES,
+            push::targets::ROUTES,
+        ],
     },
-    Group { name: "Calls", description: "Requests to one client, with its answer", routes: &[calls::ROUTES] },
+    Group {
+        name: "Calls",
+        description: "Requests to one client, with its answer",
+        routes: &[calls::ROUTES],
+    },
     Group {
         name: "Users",
         description: "Lookups, disconnects and bans of users",
@@ -37,8 +46,16 @@ pub(crate) const GROUPS: &[Group] = &[
             bans::ROUTES,
         ],
     },
-    Group { name: "Connections", description: "Single connections", routes: &[connections::ROUTES, control::ROUTES] },
-    Group { name: "Topics", description: "Topics and their subscribers", routes: &[topics::ROUTES] },
+    Group {
+        name: "Connections",
+        description: "Single connections",
+        routes: &[connections::ROUTES, control::ROUTES],
+    },
+    Group {
+        name: "Topics",
+        description: "Topics and their subscribers",
+        routes: &[topics::ROUTES],
+    },
     Group {
         name: "Messages",
         description: "Stored messages of users and topics",
@@ -47,10 +64,22 @@ pub(crate) const GROUPS: &[Group] = &[
     Group {
         name: "Message rules",
         description: "Rules and store of stored messages",
-        routes: &[message_rules::ROUTES, store_moves::ROUTES, message_backup::ROUTES],
+        routes: &[
+            message_rules::ROUTES,
+            store_moves::ROUTES,
+            message_backup::ROUTES,
+        ],
     },
-    Group { name: "Gateways", description: "Gateways and totals", routes: &[gateways::ROUTES, drain::ROUTES] },
-    Group { name: "Events", description: "Watches and webhooks", routes: &[watch::ROUTES, webhooks::ROUTES] },
+    Group {
+        name: "Gateways",
+        description: "Gateways and totals",
+        routes: &[gateways::ROUTES, drain::ROUTES],
+    },
+    Group {
+        name: "Events",
+        description: "Watches and webhooks",
+        routes: &[watch::ROUTES, webhooks::ROUTES],
+    },
     Group {
         name: "Sessions",
         description: "Sessions of custom gateways",
@@ -64,18 +93,31 @@ pub(crate) const GROUPS: &[Group] = &[
     Group {
         name: "Cluster",
         description: "Directory nodes, snapshots and backups",
-        routes: &[process::OF_CLUSTER, push_stats::ROUTES, members::ROUTES, state::ROUTES],
+        routes: &[
+            process::OF_CLUSTER,
+            push_stats::ROUTES,
+            members::ROUTES,
+            state::ROUTES,
+        ],
     },
     Group {
         name: "Apps",
         description: "Tenants and their credentials",
         routes: &[apps::ROUTES, apps::deliveries::ROUTES],
     },
-    Group { name: "Keys", description: "Keys of services, and the audit log", routes: &[keys::ROUTES, audit::ROUTES] },
+    Group {
+        name: "Keys",
+        description: "Keys of services, and the audit log",
+        routes: &[keys::ROUTES, audit::ROUTES],
+    },
     Group {
         name: "goim",
         description: "HTTP API of goim's services",
-        routes: &[goim::push::ROUTES, goim::online::ROUTES, goim::nodes::ROUTES],
+        routes: &[
+            goim::push::ROUTES,
+            goim::online::ROUTES,
+            goim::nodes::ROUTES,
+        ],
     },
     Group {
         name: "Pusher",
@@ -87,14 +129,18 @@ pub(crate) const GROUPS: &[Group] = &[
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_process(Access::Open),
     answers: &[Success::of(&["application/json"], "OpenAPI description.")],
-    ..Route::new("GET", "/v1/openapi.json", |request, api| get.call(request, api))
-        .named("getOpenApi", "Describe the API")
+    ..Route::new("GET", "/v1/openapi.json", |request, api| {
+        get.call(request, api)
+    })
+    .named("getOpenApi", "Describe the API")
 }];
 
 /// `GET /v1/openapi.json`
 async fn get(State(api): State<Api>) -> Response {
     let text = api.description.get_or_init(|| {
-        serde_json::to_vec(&openapi::description(GROUPS, &api.limits)).expect("a JSON value has a JSON form").into()
+        serde_json::to_vec(&openapi::description(GROUPS, &api.limits))
+            .expect("a JSON value has a JSON form")
+            .into()
     });
     (StatusCode::OK, [(header::CONTENT_TYPE, JSON)], text.clone()).into_response()
 }

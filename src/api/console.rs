@@ -27,7 +27,10 @@ macro_rules! files {
 const PAGE: &str = include_str!("../web/console/index.html");
 
 /// Client for browsers, which the page uses as a test client.
-const CLIENT: (&str, &str) = ("switchboard.js", include_str!("../../clients/js/dist/switchboard.js"));
+const CLIENT: (&str, &str) = (
+    "switchboard.js",
+    include_str!("../../clients/js/dist/switchboard.js"),
+);
 
 const FILES: [(&str, &str); 37] = files![
     "access.js",
@@ -91,7 +94,9 @@ pub(super) fn routes(backend: Arc<dyn Backend>) -> Router {
         let send = move |headers: HeaderMap| async move { file(name, text, &headers) };
         routes = routes.route(&format!("/console/{name}"), get(send));
     }
-    routes.method_not_allowed_fallback(async |method: axum::http::Method, uri: Uri| Error::no_method(&method, &uri))
+    routes.method_not_allowed_fallback(async |method: axum::http::Method, uri: Uri| {
+        Error::no_method(&method, &uri)
+    })
 }
 
 /// `GET /`
@@ -101,10 +106,15 @@ async fn page(
     headers: HeaderMap,
 ) -> Response {
     let client = query.ok().and_then(|Query(query)| query.client);
-    let socket = client.and_then(|url| socket_source(&*backend, &url)).unwrap_or_default();
-    let policy = HeaderValue::try_from(format!("{POLICY}{socket}")).expect("a source has visible characters only");
+    let socket = client
+        .and_then(|url| socket_source(&*backend, &url))
+        .unwrap_or_default();
+    let policy = HeaderValue::try_from(format!("{POLICY}{socket}"))
+        .expect("a source has visible characters only");
     let mut response = file("index.html", PAGE, &headers);
-    response.headers_mut().insert(header::CONTENT_SECURITY_POLICY, policy);
+    response
+        .headers_mut()
+        .insert(header::CONTENT_SECURITY_POLICY, policy);
     response
 }
 
@@ -112,12 +122,19 @@ async fn page(
 /// the author of a link nor a stranger can choose another address.
 fn socket_source(backend: &dyn Backend, url: &str) -> Option<String> {
     let sessions = backend.view().sessions().value;
-    sessions.iter().find(|(_, session, _)| session.addresses.url.as_deref() == Some(url))?;
+    sessions
+        .iter()
+        .find(|(_, session, _)| session.addresses.url.as_deref() == Some(url))?;
     let uri: Uri = url.parse().ok()?;
-    let scheme = uri.scheme().filter(|scheme| ["ws", "wss"].contains(&scheme.as_str()))?;
+    let scheme = uri
+        .scheme()
+        .filter(|scheme| ["ws", "wss"].contains(&scheme.as_str()))?;
     let address = uri.authority()?.as_str();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".-:[]".contains(&byte);
-    address.bytes().all(is_plain).then(|| format!(" {scheme}://{address}"))
+    address
+        .bytes()
+        .all(is_plain)
+        .then(|| format!(" {scheme}://{address}"))
 }
 
 /// Response with an embedded file, or 304 if the browser has it. Browsers ask each time, so a new
@@ -131,16 +148,33 @@ fn file(name: &str, text: &'static str, request: &HeaderMap) -> Response {
         _ => "text/javascript; charset=utf-8",
     };
     let tag = format!("\"{:x}\"", Sha256::digest(text));
-    let is_known =
-        request.get_all(header::IF_NONE_MATCH).iter().any(|known| known.as_bytes().ends_with(tag.as_bytes()));
+    let is_known = request
+        .get_all(header::IF_NONE_MATCH)
+        .iter()
+        .any(|known| known.as_bytes().ends_with(tag.as_bytes()));
     let headers = [
         (header::CONTENT_TYPE, HeaderValue::from_static(kind)),
-        (header::ETAG, HeaderValue::try_from(tag).expect("hexadecimal digits")),
+        (
+            header::ETAG,
+            HeaderValue::try_from(tag).expect("hexadecimal digits"),
+        ),
         (header::CACHE_CONTROL, HeaderValue::from_static("no-cache")),
-        (header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff")),
-        (header::REFERRER_POLICY, HeaderValue::from_static("no-referrer")),
-        (HeaderName::from_static("cross-origin-opener-policy"), SAME_ORIGIN),
-        (HeaderName::from_static("cross-origin-resource-policy"), SAME_ORIGIN),
+        (
+            header::X_CONTENT_TYPE_OPTIONS,
+            HeaderValue::from_static("nosniff"),
+        ),
+        (
+            header::REFERRER_POLICY,
+            HeaderValue::from_static("no-referrer"),
+        ),
+        (
+            HeaderName::from_static("cross-origin-opener-policy"),
+            SAME_ORIGIN,
+        ),
+        (
+            HeaderName::from_static("cross-origin-resource-policy"),
+            SAME_ORIGIN,
+        ),
     ];
     match is_known {
         true => (StatusCode::NOT_MODIFIED, headers).into_response(),

@@ -94,7 +94,10 @@ impl Api {
         telemetry::start_counters(&process);
         Self(Arc::new(ApiState {
             backend,
-            watches: shares::Shares::within(limits.watches_max, limits.listener.connections_max / 2),
+            watches: shares::Shares::within(
+                limits.watches_max,
+                limits.listener.connections_max / 2,
+            ),
             calls: shares::Shares::within(limits.calls_max(), limits.listener.connections_max / 3),
             asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
             bodies: shares::Shares::new(limits.bodies_bytes_max),
@@ -119,7 +122,11 @@ impl Api {
             _ => Some(self.asks.try_acquire().map_err(|_| too_many_wait())?),
         };
         let is_change = matches!(request, DirectoryRequest::Change(_));
-        let within = if is_change { self.limits.change_timeout } else { self.limits.ask_timeout };
+        let within = if is_change {
+            self.limits.change_timeout
+        } else {
+            self.limits.ask_timeout
+        };
         self.answered(within, self.backend.ask(request)).await
     }
 
@@ -130,10 +137,13 @@ impl Api {
     ) -> Result<Answer, Error> {
         match Deadline::after(within).limit(asked).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(failure)) => Err(Error::of_write(&failure).leader(self.leader_api(&failure).await)),
-            Err(_) => {
-                Err(Error::new(ErrorCode::Timeout, "no answer from the leader in time").applied(Applied::Unknown))
+            Ok(Err(failure)) => {
+                Err(Error::of_write(&failure).leader(self.leader_api(&failure).await))
             }
+            Err(_) => Err(
+                Error::new(ErrorCode::Timeout, "no answer from the leader in time")
+                    .applied(Applied::Unknown),
+            ),
         }
     }
 
@@ -144,14 +154,28 @@ impl Api {
 
     /// Copy of the state, in a process that holds it.
     pub(crate) fn state(&self) -> Directory {
-        self.backend.state().expect("a process that holds the state goes on to")
+        self.backend
+            .state()
+            .expect("a process that holds the state goes on to")
     }
 
     /// API address of the leader that a failure names.
     async fn leader_api(&self, failure: &Failure) -> Option<String> {
-        let Failure::NotLeader { leader: Some((id, _)) } = failure else { return None };
-        match Deadline::after(self.limits.read_timeout).limit(self.backend.ask(DirectoryRequest::Cluster)).await {
-            Ok(Ok(Answer::Cluster(cluster))) => cluster.members.into_iter().find(|m| m.id == *id).map(|m| m.api),
+        let Failure::NotLeader {
+            leader: Some((id, _)),
+        } = failure
+        else {
+            return None;
+        };
+        match Deadline::after(self.limits.read_timeout)
+            .limit(self.backend.ask(DirectoryRequest::Cluster))
+            .await
+        {
+            Ok(Ok(Answer::Cluster(cluster))) => cluster
+                .members
+                .into_iter()
+                .find(|m| m.id == *id)
+                .map(|m| m.api),
             _ => None,
         }
     }
@@ -159,7 +183,9 @@ impl Api {
 
 fn too_many_wait() -> Error {
     let why = "too many requests wait for the leader; nothing was done, try again";
-    Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("leader_requests_max")
+    Error::new(ErrorCode::RateLimited, why)
+        .applied(Applied::No)
+        .beyond("leader_requests_max")
 }
 
 /// Error for an answer of the wrong type: the versions of the two processes are incompatible.

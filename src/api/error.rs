@@ -24,7 +24,10 @@ pub(super) struct Error {
 
 impl Error {
     pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
-        let temporary = matches!(code, ErrorCode::RateLimited | ErrorCode::Unavailable | ErrorCode::Timeout);
+        let temporary = matches!(
+            code,
+            ErrorCode::RateLimited | ErrorCode::Unavailable | ErrorCode::Timeout
+        );
         let error = ErrorDetail {
             code,
             message: shortened(message.into()),
@@ -33,8 +36,16 @@ impl Error {
             leader: None,
             owner: None,
         };
-        let body = Box::new(ErrorBody { error, more: Map::new() });
-        Self { status: status_of(code), body, revision: None, limit: None }
+        let body = Box::new(ErrorBody {
+            error,
+            more: Map::new(),
+        });
+        Self {
+            status: status_of(code),
+            body,
+            revision: None,
+            limit: None,
+        }
     }
 
     pub(super) fn bad_request(message: impl Into<String>) -> Self {
@@ -61,7 +72,10 @@ impl Error {
 
     /// Error for a method that a path does not have.
     pub(super) fn no_method(method: &axum::http::Method, uri: &axum::http::Uri) -> Self {
-        Self::new(ErrorCode::MethodNotAllowed, format!("{method} is not offered on {}", uri.path()))
+        Self::new(
+            ErrorCode::MethodNotAllowed,
+            format!("{method} is not offered on {}", uri.path()),
+        )
     }
 
     /// Replaces the default status of the error code.
@@ -90,7 +104,11 @@ impl Error {
 
     /// Says of a temporary refusal that no handler has seen the request.
     pub(super) fn repeatable(self) -> Self {
-        if self.body.error.temporary { self.applied(Applied::No) } else { self }
+        if self.body.error.temporary {
+            self.applied(Applied::No)
+        } else {
+            self
+        }
     }
 
     /// Adds the API address of the leader.
@@ -108,9 +126,10 @@ impl Error {
     pub(super) fn of_write(failure: &Failure) -> Self {
         let message = failure.to_string();
         let (code, applied) = match failure {
-            Failure::NotLeader { .. } | Failure::NoQuorum | Failure::NoSpace { .. } | Failure::ShutOut { .. } => {
-                (ErrorCode::Unavailable, Applied::No)
-            }
+            Failure::NotLeader { .. }
+            | Failure::NoQuorum
+            | Failure::NoSpace { .. }
+            | Failure::ShutOut { .. } => (ErrorCode::Unavailable, Applied::No),
             Failure::Overloaded => (ErrorCode::RateLimited, Applied::No),
             Failure::Ignored { .. } => (ErrorCode::Conflict, Applied::No),
             Failure::Refused { .. } => (ErrorCode::BadRequest, Applied::No),
@@ -128,7 +147,11 @@ impl Error {
 
     /// Error for a failed write to the message store.
     pub(super) fn of_store(failure: &StoreError) -> Self {
-        let applied = if matches!(failure, StoreError::Unknown(_)) { Applied::Unknown } else { Applied::No };
+        let applied = if matches!(failure, StoreError::Unknown(_)) {
+            Applied::Unknown
+        } else {
+            Applied::No
+        };
         Self::of_store_read(failure).applied(applied)
     }
 
@@ -141,7 +164,9 @@ impl Error {
     pub(super) fn of_op(refused: &OpRefused) -> ErrorDetail {
         let code = match refused {
             OpRefused::ConnectionLimit { .. } => ErrorCode::ConnectionLimit,
-            OpRefused::SerialReused | OpRefused::Conflict { .. } | OpRefused::Superseded { .. } => ErrorCode::Conflict,
+            OpRefused::SerialReused | OpRefused::Conflict { .. } | OpRefused::Superseded { .. } => {
+                ErrorCode::Conflict
+            }
             OpRefused::TopicLimit => ErrorCode::TooLarge,
             OpRefused::Banned(_) => ErrorCode::Forbidden,
             OpRefused::NotFound => ErrorCode::NotFound,
@@ -168,7 +193,10 @@ pub(super) fn shortened(message: String) -> String {
     if message.len() <= 2 * END_BYTES {
         return message;
     }
-    let (start, end) = (message.floor_char_boundary(END_BYTES), message.floor_char_boundary(message.len() - END_BYTES));
+    let (start, end) = (
+        message.floor_char_boundary(END_BYTES),
+        message.floor_char_boundary(message.len() - END_BYTES),
+    );
     format!("{}…{}", &message[..start], &message[end..])
 }
 
@@ -204,26 +232,52 @@ impl From<PushRefused> for Error {
     fn from(refused: PushRefused) -> Self {
         let message = refused.to_string();
         match refused {
-            PushRefused::Offline { as_of, is_stale: true, .. } => Self::offline(message, as_of).with("stale", true),
-            PushRefused::Offline { as_of, queued: 0, .. } => Self::offline(message, as_of),
+            PushRefused::Offline {
+                as_of,
+                is_stale: true,
+                ..
+            } => Self::offline(message, as_of).with("stale", true),
+            PushRefused::Offline {
+                as_of, queued: 0, ..
+            } => Self::offline(message, as_of),
             PushRefused::Offline { as_of, queued, .. } => {
-                let message = format!("{message}; the message is queued for disconnected clients, which may resume");
+                let message = format!(
+                    "{message}; the message is queued for disconnected clients, which may resume"
+                );
                 Self::offline(message, as_of).with("queued", queued)
             }
-            PushRefused::Fenced { epoch } => Self::new(ErrorCode::Fenced, message).with("epoch", epoch),
-            PushRefused::Unavailable(_) => Self::new(ErrorCode::Unavailable, message).applied(Applied::No),
-            PushRefused::Unreached { .. } => Self::new(ErrorCode::Unavailable, message).applied(Applied::No),
-            PushRefused::Busy { .. } => Self::new(ErrorCode::RateLimited, message).applied(Applied::No),
-            PushRefused::Timeout => Self::new(ErrorCode::Timeout, message).applied(Applied::Unknown),
-            PushRefused::NotStored(NotStored::Store(failure)) => Self::of_store(&failure),
-            PushRefused::NotStored(NotStored::NoRule) => Self::new(ErrorCode::Conflict, message).applied(Applied::No),
-            PushRefused::NotStored(NotStored::LimitedRate) => Self::bad_request(message),
-            PushRefused::NotStored(NotStored::LargeMessage { .. } | NotStored::LargeRequest { .. }) => {
-                Self::too_large(message)
+            PushRefused::Fenced { epoch } => {
+                Self::new(ErrorCode::Fenced, message).with("epoch", epoch)
             }
+            PushRefused::Unavailable(_) => {
+                Self::new(ErrorCode::Unavailable, message).applied(Applied::No)
+            }
+            PushRefused::Unreached { .. } => {
+                Self::new(ErrorCode::Unavailable, message).applied(Applied::No)
+            }
+            PushRefused::Busy { .. } => {
+                Self::new(ErrorCode::RateLimited, message).applied(Applied::No)
+            }
+            PushRefused::Timeout => {
+                Self::new(ErrorCode::Timeout, message).applied(Applied::Unknown)
+            }
+            PushRefused::NotStored(NotStored::Store(failure)) => Self::of_store(&failure),
+            PushRefused::NotStored(NotStored::NoRule) => {
+                Self::new(ErrorCode::Conflict, message).applied(Applied::No)
+            }
+            PushRefused::NotStored(NotStored::LimitedRate) => Self::bad_request(message),
+            PushRefused::NotStored(
+                NotStored::LargeMessage { .. } | NotStored::LargeRequest { .. },
+            ) => Self::too_large(message),
             PushRefused::KeyReused { partly } => {
-                let applied = if partly { Applied::Unknown } else { Applied::No };
-                Self::new(ErrorCode::Conflict, message).status(StatusCode::UNPROCESSABLE_ENTITY).applied(applied)
+                let applied = if partly {
+                    Applied::Unknown
+                } else {
+                    Applied::No
+                };
+                Self::new(ErrorCode::Conflict, message)
+                    .status(StatusCode::UNPROCESSABLE_ENTITY)
+                    .applied(applied)
             }
         }
     }
@@ -248,14 +302,24 @@ impl IntoResponse for Error {
     fn into_response(self) -> Response {
         let body = serde_json::to_vec(&self.body).expect("an error has a JSON form");
         let mut response = (self.status, [(header::CONTENT_TYPE, JSON)], body).into_response();
-        if matches!(self.body.error.code, ErrorCode::Unavailable | ErrorCode::RateLimited) {
-            response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        if matches!(
+            self.body.error.code,
+            ErrorCode::Unavailable | ErrorCode::RateLimited
+        ) {
+            response
+                .headers_mut()
+                .insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
         }
         if self.status == StatusCode::UNAUTHORIZED {
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            response
+                .headers_mut()
+                .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         if self.status == StatusCode::UNSUPPORTED_MEDIA_TYPE {
-            response.headers_mut().insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+            response.headers_mut().insert(
+                header::ACCEPT_ENCODING,
+                HeaderValue::from_static("identity"),
+            );
         }
         if let Some(revision) = self.revision {
             response.headers_mut().insert(X_REVISION, revision.into());

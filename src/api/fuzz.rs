@@ -48,38 +48,69 @@ pub fn requests(data: &[u8], directory: Directory) {
     let Some(request) = read(data) else { return };
     let method = request.method().clone();
     // All these routes read a body, except some about the cluster.
-    let is_read = matches!(method, Method::PUT | Method::POST) && !request.uri().path().starts_with("/v1/cluster/");
-    API.with(|Api { backend, router, runtime }| {
-        backend.begin_with(directory);
-        runtime.block_on(async {
-            let answer = router.clone().call(request).await.unwrap_or_else(|never| match never {});
-            let status = answer.status();
-            // Messages of goim's services are any bytes.
-            let is_for_goim = answer.headers().get(header::CONTENT_TYPE) == Some(&goim::envelope::JSON);
-            check(&method, answer).await;
-            let is_object = body(data).trim_ascii_start().first().is_none_or(|first| *first == b'{');
-            let may_be_taken = is_object || is_for_goim || !is_read;
-            assert!(may_be_taken || !status.is_success(), "a body that is no object was taken");
-        });
-        assert_eq!(backend.directory().check_invariants(), Ok(()), "after a request");
-    });
+    let is_read = matches!(method, Method::PUT | Method::POST)
+        && !request.uri().path().starts_with("/v1/cluster/");
+    API.with(
+        |Api {
+             backend,
+             router,
+             runtime,
+         }| {
+            backend.begin_with(directory);
+            runtime.block_on(async {
+                let answer = router
+                    .clone()
+                    .call(request)
+                    .await
+                    .unwrap_or_else(|never| match never {});
+                let status = answer.status();
+                // Messages of goim's services are any bytes.
+                let is_for_goim =
+                    answer.headers().get(header::CONTENT_TYPE) == Some(&goim::envelope::JSON);
+                check(&method, answer).await;
+                let is_object = body(data)
+                    .trim_ascii_start()
+                    .first()
+                    .is_none_or(|first| *first == b'{');
+                let may_be_taken = is_object || is_for_goim || !is_read;
+                assert!(
+                    may_be_taken || !status.is_success(),
+                    "a body that is no object was taken"
+                );
+            });
+            assert_eq!(
+                backend.directory().check_invariants(),
+                Ok(()),
+                "after a request"
+            );
+        },
+    );
 }
 
 /// Parses a request: a line with method and path, headers, an empty line, a body.
 fn read(data: &[u8]) -> Option<Request> {
     let mut lines = data[..end_of_head(data)].split(|byte| *byte == b'\n');
     let mut first = lines.next()?.splitn(2, |byte| *byte == b' ');
-    let mut request = Request::builder().method(Method::from_bytes(first.next()?).ok()?).uri(first.next()?);
+    let mut request = Request::builder()
+        .method(Method::from_bytes(first.next()?).ok()?)
+        .uri(first.next()?);
     for line in lines {
         let (name, value) = line.split_at(line.iter().position(|byte| *byte == b':')?);
         let value = value.get(1..)?.trim_ascii();
-        request = request.header(HeaderName::from_bytes(name).ok()?, HeaderValue::from_bytes(value).ok()?);
+        request = request.header(
+            HeaderName::from_bytes(name).ok()?,
+            HeaderValue::from_bytes(value).ok()?,
+        );
     }
-    request.body(Body::from(Bytes::copy_from_slice(body(data)))).ok()
+    request
+        .body(Body::from(Bytes::copy_from_slice(body(data))))
+        .ok()
 }
 
 fn end_of_head(data: &[u8]) -> usize {
-    data.windows(2).position(|two| two == b"\n\n").unwrap_or(data.len())
+    data.windows(2)
+        .position(|two| two == b"\n\n")
+        .unwrap_or(data.len())
 }
 
 /// Body of the request, after the empty line.
@@ -92,7 +123,12 @@ async fn check(method: &Method, answer: Response) {
     let kind = parts.headers.get(header::CONTENT_TYPE);
     // goim has this answer for a negative limit, without a body.
     assert!(parts.status != StatusCode::INTERNAL_SERVER_ERROR || kind.is_none());
-    assert!(parts.headers.contains_key(switchboard_push::trace::X_REQUEST_ID), "every answer names its request");
+    assert!(
+        parts
+            .headers
+            .contains_key(switchboard_push::trace::X_REQUEST_ID),
+        "every answer names its request"
+    );
     let is_json = kind == Some(&answer::JSON);
     if !is_json && parts.status.is_success() {
         // A watch does not end, and a backup is not text.
@@ -102,7 +138,9 @@ async fn check(method: &Method, answer: Response) {
         // Refusals of the interface of goim.
         return;
     }
-    let body = to_bytes(body, ANSWER_BYTES_MAX).await.expect("an answer is short");
+    let body = to_bytes(body, ANSWER_BYTES_MAX)
+        .await
+        .expect("an answer is short");
     if *method == Method::HEAD {
         return;
     }
@@ -116,7 +154,9 @@ async fn check(method: &Method, answer: Response) {
 
 /// Checks that parsed ids, marks, cursors, times and queries survive formatting and parsing.
 pub fn texts(data: &[u8]) {
-    let Ok(text) = std::str::from_utf8(data) else { return };
+    let Ok(text) = std::str::from_utf8(data) else {
+        return;
+    };
     if let Ok(id) = text.parse::<ConnectionId>() {
         assert_eq!(id.to_string(), text, "an id has one form");
     }
@@ -127,7 +167,10 @@ pub fn texts(data: &[u8]) {
         assert_eq!(bans::after(&bans::cursor(&user)).ok(), Some(user));
     }
     if let Some((mark, settled)) = marks::read(text) {
-        let form = settled.map_or_else(|| marks::text(mark), |settled| marks::text_with_absences(mark, Some(settled)));
+        let form = settled.map_or_else(
+            || marks::text(mark),
+            |settled| marks::text_with_absences(mark, Some(settled)),
+        );
         assert_eq!(marks::read(&form).map(|(mark, _)| mark), Some(mark));
     }
     if let Some(ms) = clock::wall_ms_of(text) {
@@ -137,7 +180,14 @@ pub fn texts(data: &[u8]) {
     if let Ok(value) = HeaderValue::from_str(text) {
         let headers = HeaderMap::from_iter([(header::IF_MATCH, value)]);
         if let Ok(Some(epoch)) = request::if_match::<Epoch>(&headers, "epoch") {
-            assert!(text.trim().trim_matches('"').trim_start_matches(['+', '0']).parse() == Ok(epoch) || epoch == 0);
+            assert!(
+                text.trim()
+                    .trim_matches('"')
+                    .trim_start_matches(['+', '0'])
+                    .parse()
+                    == Ok(epoch)
+                    || epoch == 0
+            );
         }
     }
     if let Ok(query) = format!("/?{text}").parse().map(|uri| Query::of(&uri)) {

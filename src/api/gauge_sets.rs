@@ -19,12 +19,23 @@ static GAUGES: LazyLock<Lock<BTreeMap<&'static str, ByProcess>>> = LazyLock::new
 
 /// Replaces all series that a process has of a gauge. Of series with equal labels the smallest
 /// value stays: the first end of two certificates with one name.
-pub fn replace(process: &Arc<str>, name: &'static str, series: impl IntoIterator<Item = (Labels, f64)>) {
+pub fn replace(
+    process: &Arc<str>,
+    name: &'static str,
+    series: impl IntoIterator<Item = (Labels, f64)>,
+) {
     let mut values = BTreeMap::new();
     for (labels, value) in series {
-        values.entry(labels).and_modify(|known: &mut f64| *known = known.min(value)).or_insert(value);
+        values
+            .entry(labels)
+            .and_modify(|known: &mut f64| *known = known.min(value))
+            .or_insert(value);
     }
-    GAUGES.lock().entry(name).or_default().insert(Arc::clone(process), values);
+    GAUGES
+        .lock()
+        .entry(name)
+        .or_default()
+        .insert(Arc::clone(process), values);
 }
 
 /// Series of all processes, in the text format of Prometheus.
@@ -48,5 +59,8 @@ pub(crate) fn render() -> String {
 
 /// Value of a label as it stands between its quotes.
 pub(crate) fn escaped(value: &str) -> String {
-    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+    value
+        .replace('\\', "\\\\")
+        .replace('"', "\\\"")
+        .replace('\n', "\\n")
 }

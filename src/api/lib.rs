@@ -44,8 +44,14 @@ mod spelling;
 mod stream;
 pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
-#[cfg_attr(not(test), expect(dead_code, reason = "tests use all of it, fuzzing does not"))]
-#[expect(clippy::unwrap_used, reason = "it is for tests, which end where what they believe is wrong")]
+#[cfg_attr(
+    not(test),
+    expect(dead_code, reason = "tests use all of it, fuzzing does not")
+)]
+#[expect(
+    clippy::unwrap_used,
+    reason = "it is for tests, which end where what they believe is wrong"
+)]
 mod testing;
 #[cfg(test)]
 mod tests;
@@ -56,8 +62,8 @@ pub use switchboard_push::shares;
 pub use switchboard_runtime::signature;
 
 pub use backend::{
-    Backend, Backup, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError, StateHashRequest,
-    TopicsRequest,
+    Backend, Backup, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History,
+    StateError, StateHashRequest, TopicsRequest,
 };
 pub use courier::is_over as webhook_is_over;
 pub use limits::{ApiLimits, DefaultTtls, PUSH_BYTES_CEILING};

@@ -16,7 +16,10 @@ pub const PUSH_BYTES_CEILING: usize = FRAME_BYTES_MAX / 4 * 3;
 
 /// Request targets of goim's services, which send lists of keys and mids in the query: about 4,000
 /// mids. Longer targets can't be parsed.
-const GOIM_TARGETS: LongTargets = LongTargets { prefix: "/goim/", bytes_max: u16::MAX as usize - 1 };
+const GOIM_TARGETS: LongTargets = LongTargets {
+    prefix: "/goim/",
+    bytes_max: u16::MAX as usize - 1,
+};
 
 /// Limits of API requests. Larger requests are refused with 413, 429 or 400.
 #[derive(Debug, Clone)]
@@ -98,7 +101,12 @@ pub struct DefaultTtls(pub Vec<(Option<String>, Duration)>);
 impl DefaultTtls {
     /// Default of an app; `None` names the default app.
     pub(crate) fn of(&self, app: Option<&str>) -> Option<Duration> {
-        let named = |wanted| self.0.iter().rfind(|(app, _)| app.as_deref() == wanted).map(|(_, ttl)| *ttl);
+        let named = |wanted| {
+            self.0
+                .iter()
+                .rfind(|(app, _)| app.as_deref() == wanted)
+                .map(|(_, ttl)| *ttl)
+        };
         named(Some(app.unwrap_or(DEFAULT_APP))).or_else(|| named(None))
     }
 }
@@ -167,16 +175,34 @@ impl ApiLimits {
         self.listener.connections_max = connections;
 
         let shortages = [
-            file_shortage("api-connections-max", "API connections", wanted_connections, connections),
-            file_shortage("api-connections-max", "open calls of an app", wanted.calls_max(), self.calls_max()),
-            file_shortage("watches-max", "watches and session streams", wanted.watches_max, self.watches_max),
+            file_shortage(
+                "api-connections-max",
+                "API connections",
+                wanted_connections,
+                connections,
+            ),
+            file_shortage(
+                "api-connections-max",
+                "open calls of an app",
+                wanted.calls_max(),
+                self.calls_max(),
+            ),
+            file_shortage(
+                "watches-max",
+                "watches and session streams",
+                wanted.watches_max,
+                self.watches_max,
+            ),
         ];
         shortages.into_iter().flatten().collect()
     }
 
     /// Whether another request may keep its connection for long, and others still find a file.
     pub(crate) fn has_headroom(&self) -> bool {
-        self.listener.files.as_deref().is_none_or(FileShare::has_headroom)
+        self.listener
+            .files
+            .as_deref()
+            .is_none_or(FileShare::has_headroom)
     }
 
     /// Maximum open calls of one app. Each occupies a connection. All apps have a third of the

@@ -27,14 +27,24 @@ pub fn text(mark: Mark) -> String {
 /// are pending, if there are any.
 pub fn text_with_absences(mark: Mark, settled: Option<Mark>) -> String {
     let settled = settled.filter(|settled| FeedPlace::after(*settled) < FeedPlace::after(mark));
-    format!("{}{WAITS}{}", text(mark), settled.map(text).unwrap_or_default())
+    format!(
+        "{}{WAITS}{}",
+        text(mark),
+        settled.map(text).unwrap_or_default()
+    )
 }
 
 /// Parses a mark, and the one after which offline users are pending if the text contains it.
 pub fn read(text: &str) -> Option<(Mark, Option<Mark>)> {
-    let Some((mark, settled)) = text.split_once(WAITS) else { return Some((plain(text)?, None)) };
+    let Some((mark, settled)) = text.split_once(WAITS) else {
+        return Some((plain(text)?, None));
+    };
     let mark = plain(mark)?;
-    let settled = if settled.is_empty() { mark } else { plain(settled)? };
+    let settled = if settled.is_empty() {
+        mark
+    } else {
+        plain(settled)?
+    };
     Some((mark, Some(settled)))
 }
 
@@ -47,7 +57,11 @@ fn plain(text: &str) -> Option<Mark> {
 
 /// Like [`read`], for the parameter `name`.
 pub(super) fn parse(name: &str, text: &str) -> Result<(Mark, Option<Mark>), Error> {
-    let why = || Error::bad_request(format!("{name}: {text:?} is not of the form <revision> or <revision>.<n>"));
+    let why = || {
+        Error::bad_request(format!(
+            "{name}: {text:?} is not of the form <revision> or <revision>.<n>"
+        ))
+    };
     read(text).ok_or_else(why)
 }
 
@@ -60,12 +74,24 @@ mod tests {
         for mark in [(910, Some(3)), (910, None)] {
             assert_eq!(read(&text(mark)), Some((mark, None)));
             for settled in [(880, Some(0)), (909, None)] {
-                assert_eq!(read(&text_with_absences(mark, Some(settled))), Some((mark, Some(settled))));
+                assert_eq!(
+                    read(&text_with_absences(mark, Some(settled))),
+                    Some((mark, Some(settled)))
+                );
             }
-            assert_eq!(read(&text_with_absences(mark, None)), Some((mark, Some(mark))));
+            assert_eq!(
+                read(&text_with_absences(mark, None)),
+                Some((mark, Some(mark)))
+            );
         }
-        assert_eq!(text_with_absences((910, Some(3)), Some((880, Some(0)))), "910.3~880.0");
-        assert_eq!(text_with_absences((910, Some(3)), Some((910, Some(3)))), "910.3~");
+        assert_eq!(
+            text_with_absences((910, Some(3)), Some((880, Some(0)))),
+            "910.3~880.0"
+        );
+        assert_eq!(
+            text_with_absences((910, Some(3)), Some((910, Some(3)))),
+            "910.3~"
+        );
         for bad in ["", "x", "1.", ".1", "~", "1~x", "1~2~3", "-1"] {
             assert_eq!(read(bad), None, "{bad}");
         }

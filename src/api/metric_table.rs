@@ -40,15 +40,28 @@ pub(crate) struct Metric {
 }
 
 const fn counter(roles: Roles, name: &'static str, help: &'static str) -> Metric {
-    Metric { kind: Kind::Counter, name, help, has_process: true, roles, labels: &[""] }
+    Metric {
+        kind: Kind::Counter,
+        name,
+        help,
+        has_process: true,
+        roles,
+        labels: &[""],
+    }
 }
 
 const fn gauge(name: &'static str, help: &'static str) -> Metric {
-    Metric { kind: Kind::Gauge, ..counter(&[], name, help) }
+    Metric {
+        kind: Kind::Gauge,
+        ..counter(&[], name, help)
+    }
 }
 
 const fn histogram(name: &'static str, help: &'static str) -> Metric {
-    Metric { kind: Kind::Histogram, ..counter(&[], name, help) }
+    Metric {
+        kind: Kind::Histogram,
+        ..counter(&[], name, help)
+    }
 }
 
 impl Metric {
@@ -57,23 +70,38 @@ impl Metric {
     }
 
     const fn without_process(self) -> Self {
-        Self { has_process: false, ..self }
+        Self {
+            has_process: false,
+            ..self
+        }
     }
 
     /// Labels of each series that a process of this role has from its start.
     pub(crate) fn first_series(&self, role: &str) -> Vec<Vec<Label>> {
-        let patterns = if self.roles.contains(&role) { self.labels } else { &[] };
+        let patterns = if self.roles.contains(&role) {
+            self.labels
+        } else {
+            &[]
+        };
         patterns.iter().copied().flat_map(expand).collect()
     }
 }
 
 /// All combinations of the values in a pattern of labels.
 fn expand(pattern: &'static str) -> Vec<Vec<Label>> {
-    pattern.split_whitespace().fold(vec![Vec::new()], |series, label| {
-        let (name, values) = label.split_once('=').expect("a pattern consists of NAME=VALUES");
-        let with = |value| series.iter().map(move |labels| [&labels[..], &[Label::new(name, value)]].concat());
-        values.split('|').flat_map(with).collect()
-    })
+    pattern
+        .split_whitespace()
+        .fold(vec![Vec::new()], |series, label| {
+            let (name, values) = label
+                .split_once('=')
+                .expect("a pattern consists of NAME=VALUES");
+            let with = |value| {
+                series
+                    .iter()
+                    .map(move |labels| [&labels[..], &[Label::new(name, value)]].concat())
+            };
+            values.split('|').flat_map(with).collect()
+        })
 }
 
 /// The comments that precede the samples of a metric in the text format of Prometheus.
@@ -81,7 +109,10 @@ fn expand(pattern: &'static str) -> Vec<Vec<Label>> {
 /// # Panics
 /// If the table lacks the metric.
 pub(crate) fn head(name: &str) -> String {
-    let metric = METRICS.iter().find(|metric| metric.name == name).expect("every metric is in the table");
+    let metric = METRICS
+        .iter()
+        .find(|metric| metric.name == name)
+        .expect("every metric is in the table");
     let kind = match metric.kind {
         Kind::Counter => "counter",
         Kind::Gauge => "gauge",
@@ -327,8 +358,15 @@ mod tests {
     #[test]
     fn names_are_unique_and_tell_counters_from_the_rest() {
         for (at, metric) in METRICS.iter().enumerate() {
-            assert!(METRICS[..at].iter().all(|other| other.name != metric.name), "{metric:?}");
-            assert_eq!(metric.name.ends_with("_total"), metric.kind == Kind::Counter, "{metric:?}");
+            assert!(
+                METRICS[..at].iter().all(|other| other.name != metric.name),
+                "{metric:?}"
+            );
+            assert_eq!(
+                metric.name.ends_with("_total"),
+                metric.kind == Kind::Counter,
+                "{metric:?}"
+            );
             assert!(metric.help.ends_with('.'), "{metric:?}");
         }
     }

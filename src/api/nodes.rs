@@ -45,7 +45,12 @@ impl NodeClients {
     pub fn new(routes: &Routes) -> Self {
         let accepts_plain = routes.tls().is_none_or(|tls| tls.accepts_plain());
         let plain = Client::new().limit_attempts(PeerKind::Process);
-        Self { plain, routes: routes.clone(), trusted: Lock::default(), accepts_plain }
+        Self {
+            plain,
+            routes: routes.clone(),
+            trusted: Lock::default(),
+            accepts_plain,
+        }
     }
 
     /// Client over the authenticated streams to one node, if this process has credentials.
@@ -59,7 +64,11 @@ impl NodeClients {
             let routes = self.routes.clone();
             Client::dialing(Arc::new(move |address: String| {
                 let routes = routes.clone();
-                Box::pin(async move { routes.connect_http(node, &address, Deadline::after(CONNECT_TIMEOUT)).await })
+                Box::pin(async move {
+                    routes
+                        .connect_http(node, &address, Deadline::after(CONNECT_TIMEOUT))
+                        .await
+                })
             }))
             .limit_attempts(PeerKind::Process)
         });
@@ -71,10 +80,15 @@ impl NodeClients {
         let trusted = self.trusted(member.id);
         let trusted = trusted.iter().map(|http| (&member.peer, http));
         let plain = self.accepts_plain.then_some((&member.api, &self.plain));
-        let ways = trusted.chain(plain).filter(|(address, _)| !address.is_empty());
+        let ways = trusted
+            .chain(plain)
+            .filter(|(address, _)| !address.is_empty());
         ways.map(|(address, http)| {
             let host = address.strip_prefix("http://").unwrap_or(address);
-            NodeApi { url: format!("http://{host}"), http: http.clone() }
+            NodeApi {
+                url: format!("http://{host}"),
+                http: http.clone(),
+            }
         })
         .collect()
     }

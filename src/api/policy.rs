@@ -32,7 +32,11 @@ pub struct AccessPolicy {
 
 impl Default for AccessPolicy {
     fn default() -> Self {
-        Self { keys: KeyPolicy::default(), open_health: true, open_metrics: true }
+        Self {
+            keys: KeyPolicy::default(),
+            open_health: true,
+            open_metrics: true,
+        }
     }
 }
 
@@ -55,10 +59,14 @@ impl FromStr for Origin {
         }
         let is_origin = |uri: &Uri| {
             let web = uri.scheme() == Some(&Scheme::HTTP) || uri.scheme() == Some(&Scheme::HTTPS);
-            web && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
+            web && uri
+                .authority()
+                .is_some_and(|authority| !authority.as_str().contains('@'))
         };
         let given = text.parse::<Uri>().is_ok_and(|uri| is_origin(&uri)) && !text.ends_with('/');
-        let value = HeaderValue::from_str(text).ok().filter(|_| given && text.matches('/').count() == 2);
+        let value = HeaderValue::from_str(text)
+            .ok()
+            .filter(|_| given && text.matches('/').count() == 2);
         value.map(Self::One).ok_or_else(|| {
             format!("{text:?} is no origin: a scheme, a host and perhaps a port, such as https://app.example.com, or *")
         })
@@ -79,6 +87,10 @@ pub struct GoimNodes {
 impl Default for GoimNodes {
     /// Heartbeats of goim's own configuration.
     fn default() -> Self {
-        Self { tcp_port: 0, heartbeat: Duration::from_secs(4 * 60), heartbeat_max: 2 }
+        Self {
+            tcp_port: 0,
+            heartbeat: Duration::from_secs(4 * 60),
+            heartbeat_max: 2,
+        }
     }
 }

@@ -24,24 +24,46 @@ pub fn router(backend: Arc<dyn Backend>, limits: ApiLimits) -> Router {
 
 /// Like [`router`], and beside it the routes of the Pusher protocol for a listener of clients, on
 /// which some paths are `taken`.
-pub fn routers(backend: Arc<dyn Backend>, limits: ApiLimits, taken: &[String]) -> (ApiRouter, Router) {
-    let (cors, console) = (cors::layer(&limits.cors_origins), console::routes(Arc::clone(&backend)));
+pub fn routers(
+    backend: Arc<dyn Backend>,
+    limits: ApiLimits,
+    taken: &[String],
+) -> (ApiRouter, Router) {
+    let (cors, console) = (
+        cors::layer(&limits.cors_origins),
+        console::routes(Arc::clone(&backend)),
+    );
     let api = Api::new(backend, limits);
     let observed = || from_fn_with_state(api.clone(), observe::observe);
     let all = catalog::GROUPS.iter().flat_map(Group::routes);
-    let (of_pusher, own): (Vec<&Route>, Vec<&Route>) = all.partition(|route| route.rule.access == Access::Pusher);
+    let (of_pusher, own): (Vec<&Route>, Vec<&Route>) =
+        all.partition(|route| route.rule.access == Access::Pusher);
     let pusher_without = |taken: &[String]| {
-        let free = of_pusher.iter().filter(|route| taken.iter().all(|path| path != route.path));
-        let routes = free.fold(Router::new(), |all, route| all.merge(router_of(route).route_layer(Extension(*route))));
+        let free = of_pusher
+            .iter()
+            .filter(|route| taken.iter().all(|path| path != route.path));
+        let routes = free.fold(Router::new(), |all, route| {
+            all.merge(router_of(route).route_layer(Extension(*route)))
+        });
         routes.route_layer(observed()).with_state(api.clone())
     };
-    let own = Arc::new(OwnRoutes { api: api.clone(), table: RouteTable::new(&own) });
+    let own = Arc::new(OwnRoutes {
+        api: api.clone(),
+        table: RouteTable::new(&own),
+    });
     let last = Arc::clone(&own);
     let others = console.layer(observed()).merge(pusher_without(&[]));
-    let others = others.fallback(async move |request: Request| last.guard(last.find(&request), request).await);
-    let mut router = ApiRouter { own: Some(own), others: respell::in_every_spelling(others) };
+    let others = others
+        .fallback(async move |request: Request| last.guard(last.find(&request), request).await);
+    let mut router = ApiRouter {
+        own: Some(own),
+        others: respell::in_every_spelling(others),
+    };
     if let Some(cors) = cors {
-        router = ApiRouter { own: None, others: Router::from(router).layer(cors) };
+        router = ApiRouter {
+            own: None,
+            others: Router::from(router).layer(cors),
+        };
     }
     (router, pusher_without(taken))
 }
@@ -64,7 +86,11 @@ impl std::fmt::Debug for ApiRouter {
 
 impl Responder for ApiRouter {
     async fn respond(&self, request: Request) -> Response {
-        match self.own.as_ref().and_then(|own| Some((own, own.find(&request)?))) {
+        match self
+            .own
+            .as_ref()
+            .and_then(|own| Some((own, own.find(&request)?)))
+        {
             Some((own, routes)) => own.guard(Some(routes), request).await,
             None => self.others.respond(request).await,
         }
@@ -89,16 +115,32 @@ impl OwnRoutes {
 
     /// All steps around a handler.
     async fn guard(&self, routes: Option<&PathRoutes>, mut request: Request) -> Response {
-        let observation = Observation::begin(&self.api, routes.map(|routes| routes.path), &mut request);
+        let observation =
+            Observation::begin(&self.api, routes.map(|routes| routes.path), &mut request);
         let is_for_goim = is_goim_path(request.uri().path());
-        let response = access::check((&self.api, &self.table), routes, &observation.id, request).await;
-        observation.end(&self.api, if is_for_goim { compat::goim::envelope::enclose_error(response) } else { response })
+        let response =
+            access::check((&self.api, &self.table), routes, &observation.id, request).await;
+        observation.end(
+            &self.api,
+            if is_for_goim {
+                compat::goim::envelope::enclose_error(response)
+            } else {
+                response
+            },
+        )
     }
 }
 
 fn router_of(route: &Route) -> Router<Api> {
-    let method = route.method.parse::<Method>().ok().and_then(|method| MethodFilter::try_from(method).ok());
+    let method = route
+        .method
+        .parse::<Method>()
+        .ok()
+        .and_then(|method| MethodFilter::try_from(method).ok());
     let handler = route.handler;
     let call = move |State(api): State<Api>, request: Request| handler(request, api);
-    Router::new().route(route.path, on(method.expect("a route has a method of HTTP"), call))
+    Router::new().route(
+        route.path,
+        on(method.expect("a route has a method of HTTP"), call),
+    )
 }

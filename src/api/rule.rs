@@ -78,17 +78,27 @@ impl Rule {
 
     /// Rule of a route that serves the app of the request.
     pub(crate) const fn of_app(role: Role, reach: Reach) -> Self {
-        Self { reach, tenancy: Tenancy::App, ..Self::of_process(Access::Role(role)) }
+        Self {
+            reach,
+            tenancy: Tenancy::App,
+            ..Self::of_process(Access::Role(role))
+        }
     }
 
     /// Rule of a route that concerns the whole cluster.
     pub(crate) const fn of_cluster(role: Role) -> Self {
-        Self { tenancy: Tenancy::Cluster, ..Self::of_app(role, Reach::All) }
+        Self {
+            tenancy: Tenancy::Cluster,
+            ..Self::of_app(role, Reach::All)
+        }
     }
 
     /// Rule of a route that manages objects of all apps.
     pub(crate) const fn of_all_apps(role: Role) -> Self {
-        Self { tenancy: Tenancy::AllApps, ..Self::of_cluster(role) }
+        Self {
+            tenancy: Tenancy::AllApps,
+            ..Self::of_cluster(role)
+        }
     }
 
     /// Records the requests in the audit log.
@@ -98,12 +108,18 @@ impl Rule {
 
     /// Serves the route also on a node that runs alone.
     pub(crate) const fn for_recovery(self) -> Self {
-        Self { serves_recovery: true, ..self }
+        Self {
+            serves_recovery: true,
+            ..self
+        }
     }
 
     /// Leaves the end of the caller's key or app to the handler.
     pub(crate) const fn minding_its_end(self) -> Self {
-        Self { minds_its_end: true, ..self }
+        Self {
+            minds_its_end: true,
+            ..self
+        }
     }
 
     /// Whether a request can select an app.
@@ -114,5 +130,6 @@ impl Rule {
 
 /// Whether a path belongs to the interface of goim, with or without a route.
 pub(crate) fn is_goim_path(path: &str) -> bool {
-    path.strip_prefix("/goim").is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    path.strip_prefix("/goim")
+        .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }

@@ -29,7 +29,10 @@ pub(super) fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
     let name = letters(name);
     let miss = |known: &&'k str| {
         let meant = letters(known);
-        let errors = if meant.strip_prefix(&name).is_some_and(|unit| UNITS.contains(&unit)) {
+        let errors = if meant
+            .strip_prefix(&name)
+            .is_some_and(|unit| UNITS.contains(&unit))
+        {
             0
         } else {
             distance(&name, &meant)
@@ -57,7 +60,9 @@ fn distance(from: &str, to: &str) -> usize {
     for (i, a) in from.iter().enumerate() {
         let mut row = vec![i + 1];
         for (j, b) in to.iter().enumerate() {
-            let mut least = (last[j] + usize::from(a != b)).min(last[j + 1] + 1).min(row[j] + 1);
+            let mut least = (last[j] + usize::from(a != b))
+                .min(last[j + 1] + 1)
+                .min(row[j] + 1);
             if i > 0 && j > 0 && *a == to[j - 1] && from[i - 1] == *b {
                 least = least.min(before[j - 1] + 1);
             }
@@ -74,7 +79,14 @@ mod tests {
 
     #[test]
     fn a_misspelt_name_is_taken_for_the_nearest_one() {
-        let known = ["until", "reason", "timeout_ms", "ttl_ms", "data", "data_b64"];
+        let known = [
+            "until",
+            "reason",
+            "timeout_ms",
+            "ttl_ms",
+            "data",
+            "data_b64",
+        ];
         for (name, near) in [
             ("untill", Some("until")),
             ("utnil", Some("until")),

@@ -24,11 +24,25 @@ use crate::metric_table::{self, Kind, Metric};
 use crate::{app_metrics, gauge_sets, process_metrics};
 
 /// Upper bounds of durations in seconds, from a memory read to a stalled disk.
-const SECONDS: &[f64] =
-    &[0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0];
+const SECONDS: &[f64] = &[
+    0.0001, 0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5,
+    5.0, 10.0, 30.0,
+];
 
 /// Upper bounds of sizes and counts.
-const COUNTS: &[f64] = &[1.0, 4.0, 16.0, 64.0, 256.0, 1024.0, 4096.0, 16_384.0, 65_536.0, 262_144.0, 1_048_576.0];
+const COUNTS: &[f64] = &[
+    1.0,
+    4.0,
+    16.0,
+    64.0,
+    256.0,
+    1024.0,
+    4096.0,
+    16_384.0,
+    65_536.0,
+    262_144.0,
+    1_048_576.0,
+];
 
 /// Interval for condensing histograms when no scrape does it.
 const UPKEEP: Duration = Duration::from_secs(5);
@@ -76,7 +90,9 @@ fn by_package(filter: &str) -> String {
     let mut parts = filter.split("switchboard::");
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
-        let end = part.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(part.len());
+        let end = part
+            .find(|c: char| !c.is_ascii_alphanumeric() && c != '_')
+            .unwrap_or(part.len());
         match PACKAGES.iter().find(|(module, _)| *module == &part[..end]) {
             Some((_, package)) => text.extend(["switchboard_", package, &part[end..]]),
             None => text.extend(["switchboard::", part]),
@@ -120,7 +136,10 @@ pub fn install_metrics() {
             .install_recorder()
             .expect("no other recorder is installed");
         process_metrics::describe();
-        for &Metric { kind, name, help, .. } in metric_table::METRICS {
+        for &Metric {
+            kind, name, help, ..
+        } in metric_table::METRICS
+        {
             match kind {
                 Kind::Counter => describe_counter!(name, help),
                 Kind::Gauge => describe_gauge!(name, help),
@@ -135,7 +154,11 @@ pub fn install_metrics() {
 /// Condenses histograms periodically until `stop`, so that they stay small without scrapes. Run it
 /// once per process.
 pub async fn upkeep(stop: CancellationToken) {
-    while stop.run_until_cancelled(tokio::time::sleep(UPKEEP)).await.is_some() {
+    while stop
+        .run_until_cancelled(tokio::time::sleep(UPKEEP))
+        .await
+        .is_some()
+    {
         if let Some(handle) = METRICS.get() {
             handle.run_upkeep();
         }
@@ -174,7 +197,12 @@ pub fn process_state(process: &Arc<str>, is_ready: bool, cluster: &str, cluster_
         ("role", role.to_owned()),
         ("name", name.to_owned()),
         ("switchboard_cluster", cluster.to_owned()),
-        ("switchboard_cluster_id", cluster_id.map(switchboard_wire::http::cluster_id).unwrap_or_default()),
+        (
+            "switchboard_cluster_id",
+            cluster_id
+                .map(switchboard_wire::http::cluster_id)
+                .unwrap_or_default(),
+        ),
     ];
     gauge_sets::replace(process, "switchboard_process_info", [(labels, 1.0)]);
 }
@@ -182,10 +210,17 @@ pub fn process_state(process: &Arc<str>, is_ready: bool, cluster: &str, cluster_
 /// Records that a process has read the files of its credentials, and which of these have `failed`.
 pub fn credentials_read(process: &Arc<str>, failed: &[&str]) {
     for credential in ["cluster_secret", "peer", "listener"] {
-        let labels = [Label::new(PROCESS_LABEL, Arc::clone(process)), Label::new("credential", credential)];
+        let labels = [
+            Label::new(PROCESS_LABEL, Arc::clone(process)),
+            Label::new("credential", credential),
+        ];
         let failures = u8::from(failed.contains(&credential));
         gauge!("switchboard_credentials_reload_failing", labels.iter()).set(failures);
-        counter!("switchboard_credentials_reload_failures_total", labels.iter()).increment(failures.into());
+        counter!(
+            "switchboard_credentials_reload_failures_total",
+            labels.iter()
+        )
+        .increment(failures.into());
     }
 }
 
@@ -203,10 +238,15 @@ pub fn show_all_roles() {
 /// Metrics of `process`, and those without a role, in the text format of Prometheus. Empty before
 /// [`install_metrics`].
 pub fn render(process: &str) -> String {
-    let Some(handle) = METRICS.get() else { return String::new() };
+    let Some(handle) = METRICS.get() else {
+        return String::new();
+    };
     process_metrics::collect();
     let all = [handle.render(), gauge_sets::render(), app_metrics::render()].concat();
-    own_part(&all, Some(process).filter(|_| !SHOWS_ALL_ROLES.load(Ordering::Relaxed)))
+    own_part(
+        &all,
+        Some(process).filter(|_| !SHOWS_ALL_ROLES.load(Ordering::Relaxed)),
+    )
 }
 
 /// Creates the counters of a role at 0. Counters that exist keep their values.
@@ -227,7 +267,8 @@ pub fn start_counters(process: &Arc<str>) {
 fn own_part(text: &str, process: Option<&str>) -> String {
     let mut own = String::with_capacity(text.len());
     let mut comments = String::new();
-    let label = process.map(|process| format!("{PROCESS_LABEL}=\"{}\"", gauge_sets::escaped(process)));
+    let label =
+        process.map(|process| format!("{PROCESS_LABEL}=\"{}\"", gauge_sets::escaped(process)));
     let any_label = format!("{PROCESS_LABEL}=\"");
     for line in text.lines() {
         if line.is_empty() {
@@ -244,16 +285,25 @@ fn own_part(text: &str, process: Option<&str>) -> String {
 
 fn own_sample(line: &str, label: Option<&str>, any_label: &str) -> Option<String> {
     let begins = |at: usize| matches!(line.as_bytes().get(at.wrapping_sub(1)), Some(b'{' | b','));
-    let found = line.match_indices(any_label).map(|(at, _)| at).find(|at| begins(*at));
+    let found = line
+        .match_indices(any_label)
+        .map(|(at, _)| at)
+        .find(|at| begins(*at));
     let Some((at, label)) = found.zip(label) else {
         return Some(line.to_owned());
     };
     let rest = line[at..].strip_prefix(label)?;
-    Some(match (line.as_bytes()[at - 1], rest.strip_prefix(','), rest.strip_prefix('}')) {
-        (_, Some(more), _) => format!("{}{more}", &line[..at]),
-        (b'{', None, Some(value)) => format!("{}{value}", &line[..at - 1]),
-        _ => format!("{}{rest}", &line[..at - 1]),
-    })
+    Some(
+        match (
+            line.as_bytes()[at - 1],
+            rest.strip_prefix(','),
+            rest.strip_prefix('}'),
+        ) {
+            (_, Some(more), _) => format!("{}{more}", &line[..at]),
+            (b'{', None, Some(value)) => format!("{}{value}", &line[..at - 1]),
+            _ => format!("{}{rest}", &line[..at - 1]),
+        },
+    )
 }
 
 #[cfg(test)]
@@ -263,10 +313,8 @@ mod tests {
 
     #[test]
     fn log_filters_name_modules_whatever_package_they_are_in() {
-        let filter =
-            "switchboard::api=debug,switchboard::net::http=trace,switchboard::roles=info,switchboard=warn,info";
-        let meant =
-            "switchboard_api=debug,switchboard_runtime::net::http=trace,switchboard::roles=info,switchboard=warn,info";
+        let filter = "switchboard::api=debug,switchboard::net::http=trace,switchboard::roles=info,switchboard=warn,info";
+        let meant = "switchboard_api=debug,switchboard_runtime::net::http=trace,switchboard::roles=info,switchboard=warn,info";
         assert_eq!(by_package(filter), meant);
     }
 
@@ -274,7 +322,8 @@ mod tests {
     fn a_listener_shows_its_own_part_without_the_label() {
         let text = "# TYPE a counter\na{process=\"gateway/g\",code=\"200\"} 1\na{process=\"directory/1\"} 2\n\n\
                     # TYPE b gauge\nb{process=\"directory/1\"} 3\n\n# TYPE c gauge\nc 4\nc{x=\"1\",process=\"gateway/g\"} 5\nd{process=\"gateway/g\"} 6\n";
-        let expected = "# TYPE a counter\na{code=\"200\"} 1\n# TYPE c gauge\nc 4\nc{x=\"1\"} 5\nd 6\n";
+        let expected =
+            "# TYPE a counter\na{code=\"200\"} 1\n# TYPE c gauge\nc 4\nc{x=\"1\"} 5\nd 6\n";
         assert_eq!(own_part(text, Some("gateway/g")), expected);
         assert_eq!(own_part(text, None), text.replace("\n\n", "\n"));
     }
@@ -286,9 +335,16 @@ mod tests {
         let process = process_name("gateway", "sets-test");
         let series = |name: &str, value| (vec![("certificate", name.to_owned())], value);
         gauge_sets::replace(&process, NAME, [series("former", 1.0)]);
-        gauge_sets::replace(&process, NAME, [series("CN=a\\,\"b\"\n", 2.0), series("CN=a\\,\"b\"\n", 3.0)]);
+        gauge_sets::replace(
+            &process,
+            NAME,
+            [series("CN=a\\,\"b\"\n", 2.0), series("CN=a\\,\"b\"\n", 3.0)],
+        );
         let text = render(&process);
-        let samples: Vec<_> = text.lines().filter_map(|line| line.strip_prefix(NAME)).collect();
+        let samples: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix(NAME))
+            .collect();
         assert_eq!(samples, [r#"{certificate="CN=a\\,\"b\"\n"} 2"#]);
         gauge_sets::replace(&process, NAME, []);
         assert!(!render(&process).contains(NAME));
@@ -299,15 +355,25 @@ mod tests {
         install_metrics();
         install_metrics();
         let process = process_name("gateway", "telemetry-test");
-        RequestMetrics::new(Arc::clone(&process)).http_request("/v1/info", 200, Duration::from_millis(3));
+        RequestMetrics::new(Arc::clone(&process)).http_request(
+            "/v1/info",
+            200,
+            Duration::from_millis(3),
+        );
         let text = render(&process);
-        assert!(text.contains("switchboard_http_requests_total{route=\"/v1/info\",code=\"200\"} 1"), "{text}");
+        assert!(
+            text.contains("switchboard_http_requests_total{route=\"/v1/info\",code=\"200\"} 1"),
+            "{text}"
+        );
         assert!(
             text.contains("switchboard_http_request_duration_seconds_bucket{route=\"/v1/info\",le=\"0.005\"} 1"),
             "{text}"
         );
         assert!(text.contains("switchboard_build_info{version="), "{text}");
-        assert!(text.contains("\nprocess_threads ") && text.contains("\nswitchboard_process_threads "), "{text}");
+        assert!(
+            text.contains("\nprocess_threads ") && text.contains("\nswitchboard_process_threads "),
+            "{text}"
+        );
         assert!(!render("gateway/another").contains("route=\"/v1/info\""));
     }
 }

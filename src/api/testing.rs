@@ -12,23 +12,28 @@ use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{self, StreamExt};
 use switchboard_directory::{
-    ApiKey, AppCommand, Apps, AuditRecord, Command, ConnectionId, Directory, Entry, Epoch, KeyHash, KeyRefused,
-    LiveConnection, MessageRules, OpenRefused, Outcome, Revision, RuleCommand, Session, StoreChoice, Topic,
+    ApiKey, AppCommand, Apps, AuditRecord, Command, ConnectionId, Directory, Entry, Epoch, KeyHash,
+    KeyRefused, LiveConnection, MessageRules, OpenRefused, Outcome, Revision, RuleCommand, Session,
+    StoreChoice, Topic,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, Reachability,
-    View, Waiters,
+    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection,
+    Outage, Reachability, View, Waiters,
 };
 use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, Target};
 use switchboard_wire::delivery::{Batch, BroadcastTotals, Receipt};
 use switchboard_wire::http::{Cluster, Info, Member};
 use switchboard_wire::peer::{
-    Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, TargetStatus,
+    Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange,
+    TargetStatus,
 };
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use tokio::sync::watch;
 
-use crate::{Backend, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError, TopicsRequest};
+use crate::{
+    Backend, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError,
+    TopicsRequest,
+};
 
 /// Settings that change the behaviour of the backend.
 #[derive(Debug, Default)]
@@ -86,7 +91,11 @@ pub(super) struct TestBackend {
 pub(super) struct TestView {
     directory: Mutex<Directory>,
     revision: watch::Sender<Revision>,
-    told: Mutex<(Option<FreshnessError>, Option<Duration>, Option<FreshnessError>)>,
+    told: Mutex<(
+        Option<FreshnessError>,
+        Option<Duration>,
+        Option<FreshnessError>,
+    )>,
     departed: FormerConnections,
     reachability: Reachability,
     waiters: Waiters,
@@ -151,22 +160,44 @@ impl TestBackend {
             Target::User(user) => self.view.look(user),
             Target::Connection(id) => {
                 let AtRevision { value, revision } = self.view.look_for(*id);
-                AtRevision { value: value.into_iter().collect(), revision }
+                AtRevision {
+                    value: value.into_iter().collect(),
+                    revision,
+                }
             }
             // All connections of a gateway count as subscribed to its topics.
             Target::Topic(topic) => {
-                let epochs: Vec<Epoch> =
-                    self.view.subscribed(topic).unwrap().value.iter().map(|(epoch, _)| *epoch).collect();
-                let AtRevision { mut value, revision } = self.view.scan(None, 1000);
+                let epochs: Vec<Epoch> = self
+                    .view
+                    .subscribed(topic)
+                    .unwrap()
+                    .value
+                    .iter()
+                    .map(|(epoch, _)| *epoch)
+                    .collect();
+                let AtRevision {
+                    mut value,
+                    revision,
+                } = self.view.scan(None, 1000);
                 value.retain(|found| epochs.contains(&found.id.epoch));
                 AtRevision { value, revision }
             }
-            Target::All | Target::Topics(_) | Target::Session(_) | Target::Processes(_) => self.view.scan(None, 1000),
+            Target::All | Target::Topics(_) | Target::Session(_) | Target::Processes(_) => {
+                self.view.scan(None, 1000)
+            }
         };
         if value.is_empty() {
-            return Err(PushRefused::Offline { as_of: revision, queued: 0, is_stale: false });
+            return Err(PushRefused::Offline {
+                as_of: revision,
+                queued: 0,
+                is_stale: false,
+            });
         }
-        if let Some(epoch) = value.iter().map(|f| f.id.epoch).find(|e| push.if_match.is_some_and(|m| m != *e)) {
+        if let Some(epoch) = value
+            .iter()
+            .map(|f| f.id.epoch)
+            .find(|e| push.if_match.is_some_and(|m| m != *e))
+        {
             return Err(PushRefused::Fenced { epoch });
         }
         let status = told.status.unwrap_or(TargetStatus::Written);
@@ -174,13 +205,24 @@ impl TestBackend {
             gateway: found.session.gateway.clone(),
             ..Receipt::new(found.id, status)
         };
-        let meant = value.iter().filter(|found| !push.except.contains(&found.id));
+        let meant = value
+            .iter()
+            .filter(|found| !push.except.contains(&found.id));
         let results: Batch<_> = meant.map(result).collect();
-        let totals = push
-            .target
-            .is_many()
-            .then(|| Box::new(BroadcastTotals { delivered: results.len() as u64, ..BroadcastTotals::default() }));
-        Ok(PushReport { revision, results, totals, ack: push.message.ack, is_stale: false, ..PushReport::default() })
+        let totals = push.target.is_many().then(|| {
+            Box::new(BroadcastTotals {
+                delivered: results.len() as u64,
+                ..BroadcastTotals::default()
+            })
+        });
+        Ok(PushReport {
+            revision,
+            results,
+            totals,
+            ack: push.message.ack,
+            is_stale: false,
+            ..PushReport::default()
+        })
     }
 }
 
@@ -188,18 +230,30 @@ impl TestView {
     fn look(&self, user: &str) -> AtRevision<Vec<LocatedConnection>> {
         let directory = self.directory.lock().unwrap();
         let value = directory.connections_of(user).iter().map(found).collect();
-        AtRevision { value, revision: directory.revision() }
+        AtRevision {
+            value,
+            revision: directory.revision(),
+        }
     }
 
     fn look_for(&self, id: ConnectionId) -> AtRevision<Option<LocatedConnection>> {
         let directory = self.directory.lock().unwrap();
-        AtRevision { value: directory.connection(id).as_ref().map(found), revision: directory.revision() }
+        AtRevision {
+            value: directory.connection(id).as_ref().map(found),
+            revision: directory.revision(),
+        }
     }
 
     pub(super) fn apply(&self, command: Command) -> (Revision, Outcome) {
         let mut directory = self.directory.lock().unwrap();
         let revision = directory.revision() + 1;
-        let mut applied = directory.apply(revision, &Entry { at_ms: 0, commands: vec![command] });
+        let mut applied = directory.apply(
+            revision,
+            &Entry {
+                at_ms: 0,
+                commands: vec![command],
+            },
+        );
         self.revision.send_replace(revision);
         (revision, applied.outcomes.remove(0))
     }
@@ -208,14 +262,27 @@ impl TestView {
 impl TestView {
     fn renew(&self, epoch: Epoch) -> Answer {
         let directory = self.directory.lock().unwrap();
-        let Some(live) = directory.session(epoch) else { return Answer::Gone };
-        let release = directory.asked(epoch).map(|asked| (asked.id, asked.release.clone())).collect();
-        Answer::Renewed { lease_ms: live.session.lease_ms, release, revision: directory.revision() }
+        let Some(live) = directory.session(epoch) else {
+            return Answer::Gone;
+        };
+        let release = directory
+            .asked(epoch)
+            .map(|asked| (asked.id, asked.release.clone()))
+            .collect();
+        Answer::Renewed {
+            lease_ms: live.session.lease_ms,
+            release,
+            revision: directory.revision(),
+        }
     }
 }
 
 fn found(live: &LiveConnection<'_>) -> LocatedConnection {
-    LocatedConnection { id: live.id, connection: Arc::clone(&live.connection), session: Arc::clone(live.session) }
+    LocatedConnection {
+        id: live.id,
+        connection: Arc::clone(&live.connection),
+        session: Arc::clone(live.session),
+    }
 }
 
 impl View for TestView {
@@ -246,21 +313,43 @@ impl View for TestView {
         self.told.lock().unwrap().2.is_none()
     }
 
-    fn scan(&self, after: Option<ConnectionId>, limit: usize) -> AtRevision<Vec<LocatedConnection>> {
+    fn scan(
+        &self,
+        after: Option<ConnectionId>,
+        limit: usize,
+    ) -> AtRevision<Vec<LocatedConnection>> {
         let directory = self.directory.lock().unwrap();
-        let value = directory.scan(after).take(limit).map(|live| found(&live)).collect();
-        AtRevision { value, revision: directory.revision() }
+        let value = directory
+            .scan(after)
+            .take(limit)
+            .map(|live| found(&live))
+            .collect();
+        AtRevision {
+            value,
+            revision: directory.revision(),
+        }
     }
 
     fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
         let directory = self.directory.lock().unwrap();
-        let value = directory.sessions().map(|live| (live.epoch, Arc::clone(live.session), live.connections)).collect();
-        AtRevision { value, revision: directory.revision() }
+        let value = directory
+            .sessions()
+            .map(|live| (live.epoch, Arc::clone(live.session), live.connections))
+            .collect();
+        AtRevision {
+            value,
+            revision: directory.revision(),
+        }
     }
 
     fn drains(&self) -> Drains {
         let directory = self.directory.lock().unwrap();
-        Arc::new(directory.drains().map(|(gateway, mark)| (Arc::clone(gateway), mark.clone())).collect())
+        Arc::new(
+            directory
+                .drains()
+                .map(|(gateway, mark)| (Arc::clone(gateway), mark.clone()))
+                .collect(),
+        )
     }
 
     fn departed(&self) -> &FormerConnections {
@@ -279,7 +368,11 @@ impl View for TestView {
         let directory = self.directory.lock().unwrap();
         let session = |epoch| Some((epoch, Arc::clone(directory.session(epoch)?.session)));
         Some(AtRevision {
-            value: directory.sessions_of(topic).into_iter().filter_map(session).collect(),
+            value: directory
+                .sessions_of(topic)
+                .into_iter()
+                .filter_map(session)
+                .collect(),
             revision: directory.revision(),
         })
     }
@@ -291,8 +384,14 @@ impl View for TestView {
     fn counts(&self) -> AtRevision<ConnectionCounts> {
         let directory = self.directory.lock().unwrap();
         let stats = directory.stats();
-        let value = ConnectionCounts { connections: stats.connections, users: stats.users };
-        AtRevision { value, revision: directory.revision() }
+        let value = ConnectionCounts {
+            connections: stats.connections,
+            users: stats.users,
+        };
+        AtRevision {
+            value,
+            revision: directory.revision(),
+        }
     }
 
     fn revision(&self) -> Revision {
@@ -307,7 +406,11 @@ impl View for TestView {
         Box::pin(ready(self.told.lock().unwrap().0.map_or(Ok(()), Err)))
     }
 
-    fn reach(&self, revision: Revision, within: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {
+    fn reach(
+        &self,
+        revision: Revision,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<(), FreshnessError>> {
         Box::pin(async move {
             let mut now = self.revision.subscribe();
             let reached = tokio::time::timeout(within, now.wait_for(|now| *now >= revision)).await;
@@ -320,7 +423,10 @@ impl TestBackend {
     fn asked(&self, command: Command) -> Answer {
         match self.view.apply(command) {
             (revision, Outcome::Asked(connections) | Outcome::Banned(Ok(connections))) => {
-                Answer::Asked { connections, revision }
+                Answer::Asked {
+                    connections,
+                    revision,
+                }
             }
             other => panic!("{other:?}"),
         }
@@ -330,43 +436,69 @@ impl TestBackend {
 impl TestBackend {
     fn changed(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let command = match request {
-            DirectoryRequest::RevokeTokens { user, revocation } => Command::RevokeTokens { user, revocation },
-            DirectoryRequest::PutDelayedWebhook { webhook, offline_after_ms } => {
-                Command::PutPatientWebhook { webhook, offline_after_ms }
+            DirectoryRequest::RevokeTokens { user, revocation } => {
+                Command::RevokeTokens { user, revocation }
             }
+            DirectoryRequest::PutDelayedWebhook {
+                webhook,
+                offline_after_ms,
+            } => Command::PutPatientWebhook {
+                webhook,
+                offline_after_ms,
+            },
             DirectoryRequest::PutApp(app) => Command::App(AppCommand::Put(app)),
             DirectoryRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
             DirectoryRequest::Rule(request) => Command::Rule(match request {
-                RuleRequest::Put(rule) => RuleCommand::Put { rule, generation: 1, store: StoreChoice::new(1, false) },
+                RuleRequest::Put(rule) => RuleCommand::Put {
+                    rule,
+                    generation: 1,
+                    store: StoreChoice::new(1, false),
+                },
                 RuleRequest::Remove(name) => RuleCommand::Remove(name),
                 RuleRequest::MoveStore(node) | RuleRequest::MoveKeepingStore(node) => {
-                    RuleCommand::ChooseStore { store: StoreChoice::new(node, false), former: None }
+                    RuleCommand::ChooseStore {
+                        store: StoreChoice::new(node, false),
+                        former: None,
+                    }
                 }
             }),
             DirectoryRequest::PutKey(key) => Command::PutKey(key),
             DirectoryRequest::RemoveKey { name } => Command::RemoveKey { name },
-            DirectoryRequest::RecordAudit(records) => {
-                Command::RecordAudit(records.into_iter().map(AuditRecord::within_limits).collect())
-            }
+            DirectoryRequest::RecordAudit(records) => Command::RecordAudit(
+                records
+                    .into_iter()
+                    .map(AuditRecord::within_limits)
+                    .collect(),
+            ),
             other => panic!("{other:?}"),
         };
-        let refused = |kind, why: &str| Answer::Changed(Err(ChangeRefused { kind, why: why.to_owned() }));
+        let refused = |kind, why: &str| {
+            Answer::Changed(Err(ChangeRefused {
+                kind,
+                why: why.to_owned(),
+            }))
+        };
         Ok(match self.view.apply(command) {
             (_, Outcome::WebhookPut(id)) => Answer::WebhookPut(id),
             (_, Outcome::KeyPut(Err(why @ KeyRefused::Invalid))) => {
-                return Err(Failure::Refused { why: why.to_string() });
+                return Err(Failure::Refused {
+                    why: why.to_string(),
+                });
             }
             (_, Outcome::KeyPut(Err(why))) => refused(ChangeRefusal::Conflict, &why.to_string()),
-            (_, Outcome::KeyRemoved(false)) => refused(ChangeRefusal::NoMember, "there is no key with this name"),
+            (_, Outcome::KeyRemoved(false)) => {
+                refused(ChangeRefusal::NoMember, "there is no key with this name")
+            }
             (revision, _) => Answer::Changed(Ok(revision)),
         })
     }
 
     fn drained(&self, command: Command) -> Answer {
         match self.view.apply(command) {
-            (revision, Outcome::Drained(marked)) => {
-                Answer::Drained { revision, changed: marked.map(|since| since == revision) }
-            }
+            (revision, Outcome::Drained(marked)) => Answer::Drained {
+                revision,
+                changed: marked.map(|since| since == revision),
+            },
             (revision, Outcome::Undrained(changed)) => Answer::Drained { revision, changed },
             other => panic!("{other:?}"),
         }
@@ -391,7 +523,11 @@ impl Backend for TestBackend {
     }
 
     fn ready(&self) -> Result<(), String> {
-        if self.ready.load(Ordering::Relaxed) { Ok(()) } else { Err("it is still catching up".into()) }
+        if self.ready.load(Ordering::Relaxed) {
+            Ok(())
+        } else {
+            Err("it is still catching up".into())
+        }
     }
 
     fn shut_out(&self) -> Option<String> {
@@ -418,10 +554,13 @@ impl Backend for TestBackend {
         self.access_changes.subscribe()
     }
 
+    #[expect(clippy::too_many_lines, reason = "one arm for each variant")]
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
             if request.since() > 0 {
-                return self.changed(request).inspect(|_| self.access_changes.send_replace(()));
+                return self
+                    .changed(request)
+                    .inspect(|_| self.access_changes.send_replace(()));
             }
             if !matches!(request, DirectoryRequest::Cluster)
                 && let Some(failure) = self.told.lock().unwrap().failure.clone()
@@ -433,29 +572,57 @@ impl Backend for TestBackend {
                     let lease_ms = open.lease_ms;
                     match self.view.apply(Command::OpenSession(open)).1 {
                         Outcome::Opened(Ok(epoch)) => Answer::Opened { epoch, lease_ms },
-                        Outcome::Opened(Err(OpenRefused::Conflict { epoch, .. })) => Answer::Taken { epoch },
-                        Outcome::Opened(Err(why)) => Answer::NotOpened { why: why.to_string() },
+                        Outcome::Opened(Err(OpenRefused::Conflict { epoch, .. })) => {
+                            Answer::Taken { epoch }
+                        }
+                        Outcome::Opened(Err(why)) => Answer::NotOpened {
+                            why: why.to_string(),
+                        },
                         other => panic!("{other:?}"),
                     }
                 }
-                DirectoryRequest::Disconnect(disconnect) => self.asked(Command::Disconnect(disconnect)),
+                DirectoryRequest::Disconnect(disconnect) => {
+                    self.asked(Command::Disconnect(disconnect))
+                }
                 DirectoryRequest::Ban { user, ban } => self.asked(Command::Ban { user, ban }),
-                DirectoryRequest::Unban { user } => match self.view.apply(Command::Unban { user, made: None }) {
-                    (revision, Outcome::Unbanned(existed)) => Answer::Unbanned { existed, revision },
-                    other => panic!("{other:?}"),
-                },
+                DirectoryRequest::Unban { user } => {
+                    match self.view.apply(Command::Unban { user, made: None }) {
+                        (revision, Outcome::Unbanned(existed)) => {
+                            Answer::Unbanned { existed, revision }
+                        }
+                        other => panic!("{other:?}"),
+                    }
+                }
                 DirectoryRequest::Drain(drain) => self.drained(Command::Drain(drain)),
                 DirectoryRequest::Undrain { gateway } => self.drained(Command::Undrain { gateway }),
-                DirectoryRequest::PutWebhook(webhook) => match self.view.apply(Command::PutWebhook(webhook)).1 {
-                    Outcome::WebhookPut(id) => Answer::WebhookPut(id),
-                    other => panic!("{other:?}"),
-                },
-                DirectoryRequest::RemoveWebhook(id) => match self.view.apply(Command::RemoveWebhook { id }) {
-                    (revision, Outcome::WebhookRemoved(existed)) => Answer::WebhookRemoved(existed, revision),
-                    other => panic!("{other:?}"),
-                },
-                DirectoryRequest::EndSession { epoch, reason, fenced } => {
-                    match self.view.apply(Command::EndSession { epoch, reason, fenced }).1 {
+                DirectoryRequest::PutWebhook(webhook) => {
+                    match self.view.apply(Command::PutWebhook(webhook)).1 {
+                        Outcome::WebhookPut(id) => Answer::WebhookPut(id),
+                        other => panic!("{other:?}"),
+                    }
+                }
+                DirectoryRequest::RemoveWebhook(id) => {
+                    match self.view.apply(Command::RemoveWebhook { id }) {
+                        (revision, Outcome::WebhookRemoved(existed)) => {
+                            Answer::WebhookRemoved(existed, revision)
+                        }
+                        other => panic!("{other:?}"),
+                    }
+                }
+                DirectoryRequest::EndSession {
+                    epoch,
+                    reason,
+                    fenced,
+                } => {
+                    match self
+                        .view
+                        .apply(Command::EndSession {
+                            epoch,
+                            reason,
+                            fenced,
+                        })
+                        .1
+                    {
                         Outcome::Ended(existed) => Answer::Ended { existed },
                         other => panic!("{other:?}"),
                     }
@@ -465,9 +632,14 @@ impl Backend for TestBackend {
                     other => panic!("{other:?}"),
                 },
                 DirectoryRequest::Renew { epoch, .. } => self.view.renew(epoch),
-                DirectoryRequest::Leases => {
-                    Answer::Leases(self.view.sessions().value.iter().map(|(epoch, _, _)| (*epoch, 2411)).collect())
-                }
+                DirectoryRequest::Leases => Answer::Leases(
+                    self.view
+                        .sessions()
+                        .value
+                        .iter()
+                        .map(|(epoch, _, _)| (*epoch, 2411))
+                        .collect(),
+                ),
                 DirectoryRequest::Find(_) | DirectoryRequest::LastSeen { .. } => {
                     panic!("the API asks the view and the backend")
                 }
@@ -479,7 +651,11 @@ impl Backend for TestBackend {
                 DirectoryRequest::Cluster | DirectoryRequest::Members => Answer::Cluster(Cluster {
                     cluster: "test".into(),
                     leader: Some(1),
-                    members: vec![Member { id: 1, api: "127.0.0.1:7101".into(), ..Member::default() }],
+                    members: vec![Member {
+                        id: 1,
+                        api: "127.0.0.1:7101".into(),
+                        ..Member::default()
+                    }],
                     applied: self.revision(),
                     ..Cluster::default()
                 }),
@@ -490,7 +666,9 @@ impl Backend for TestBackend {
 
     fn state(&self) -> Option<Directory> {
         let told = self.told.lock().unwrap();
-        told.passed_on.is_none().then(|| self.view.directory.lock().unwrap().clone())
+        told.passed_on
+            .is_none()
+            .then(|| self.view.directory.lock().unwrap().clone())
     }
 
     fn ask_gateway<'a>(
@@ -501,16 +679,29 @@ impl Backend for TestBackend {
         _within: Duration,
     ) -> BoxFuture<'a, Option<GatewayAnswer>> {
         Box::pin(async move {
-            self.asked.lock().unwrap().push((session.gateway.to_string(), ask.clone()));
-            self.told.lock().unwrap().of_gateways.and_then(|answer| answer(&session.gateway, &ask))
+            self.asked
+                .lock()
+                .unwrap()
+                .push((session.gateway.to_string(), ask.clone()));
+            self.told
+                .lock()
+                .unwrap()
+                .of_gateways
+                .and_then(|answer| answer(&session.gateway, &ask))
         })
     }
 
-    fn topics(&self, ask: TopicsRequest) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
+    fn topics(
+        &self,
+        ask: TopicsRequest,
+    ) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
         Box::pin(async move {
             let directory = self.view.directory.lock().unwrap();
             let value = directory.topics(&ask.prefix).take(ask.limit).collect();
-            Ok(AtRevision { value, revision: directory.revision() })
+            Ok(AtRevision {
+                value,
+                revision: directory.revision(),
+            })
         })
     }
 
@@ -522,45 +713,81 @@ impl Backend for TestBackend {
         &self.tally
     }
 
-    fn call<'a>(&'a self, _: &'a switchboard_push::CallRequest) -> BoxFuture<'a, switchboard_push::CallResult> {
-        Box::pin(ready(Err(switchboard_push::CallFailure::Offline { as_of: self.view.revision() })))
+    fn call<'a>(
+        &'a self,
+        _: &'a switchboard_push::CallRequest,
+    ) -> BoxFuture<'a, switchboard_push::CallResult> {
+        Box::pin(ready(Err(switchboard_push::CallFailure::Offline {
+            as_of: self.view.revision(),
+        })))
     }
 
     fn push<'a>(&'a self, pushes: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
-        Box::pin(ready(pushes.iter().map(|push| self.resolve(push)).collect()))
+        Box::pin(ready(
+            pushes.iter().map(|push| self.resolve(push)).collect(),
+        ))
     }
 
     fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
         Box::pin(async move {
             let told = self.told.lock().unwrap().passed_on;
-            let headers =
-                HeaderMap::from_iter([(HeaderName::from_static("x-revision"), HeaderValue::from_static("77"))]);
+            let headers = HeaderMap::from_iter([(
+                HeaderName::from_static("x-revision"),
+                HeaderValue::from_static("77"),
+            )]);
             let (status, body) = match told {
                 Some("") => (StatusCode::OK, path),
                 Some(body) => (StatusCode::OK, body),
                 None => (StatusCode::IM_A_TEAPOT, path),
             };
-            Ok(ForwardedResponse { status, headers, body: Bytes::copy_from_slice(body.as_bytes()) })
+            Ok(ForwardedResponse {
+                status,
+                headers,
+                body: Bytes::copy_from_slice(body.as_bytes()),
+            })
         })
     }
 
-    fn history<'a>(&'a self, user: &'a str, revision: Revision) -> BoxFuture<'a, Result<History, FeedError>> {
+    fn history<'a>(
+        &'a self,
+        user: &'a str,
+        revision: Revision,
+    ) -> BoxFuture<'a, Result<History, FeedError>> {
         Box::pin(async move {
             let told = self.told.lock().unwrap();
             if let Some(refused) = told.feed_refused.clone() {
                 return Err(refused);
             }
-            assert!(revision <= self.revision(), "it is asked for what the view shows");
-            let lines =
-                told.history.iter().filter(|(of, _)| *of == user).map(|(_, line)| Bytes::from_static(line.as_bytes()));
-            Ok(History { lines: lines.collect(), oldest_revision: 3 })
+            assert!(
+                revision <= self.revision(),
+                "it is asked for what the view shows"
+            );
+            let lines = told
+                .history
+                .iter()
+                .filter(|(of, _)| *of == user)
+                .map(|(_, line)| Bytes::from_static(line.as_bytes()));
+            Ok(History {
+                lines: lines.collect(),
+                oldest_revision: 3,
+            })
         })
     }
 
-    fn last_seen<'a>(&'a self, users: &'a [&'a str], _: Revision, _: bool) -> BoxFuture<'a, Vec<Option<u64>>> {
+    fn last_seen<'a>(
+        &'a self,
+        users: &'a [&'a str],
+        _: Revision,
+        _: bool,
+    ) -> BoxFuture<'a, Vec<Option<u64>>> {
         Box::pin(async move {
             let told = self.told.lock().unwrap();
-            let seen = |user: &&str| told.last_seen.iter().find(|(of, _)| of == user).map(|(_, at)| *at);
+            let seen = |user: &&str| {
+                told.last_seen
+                    .iter()
+                    .find(|(of, _)| of == user)
+                    .map(|(_, at)| *at)
+            };
             users.iter().map(seen).collect()
         })
     }
@@ -570,7 +797,9 @@ impl Backend for TestBackend {
             self.feeds.lock().unwrap().push(request);
             match self.told.lock().unwrap().feed_refused.clone() {
                 Some(refused) => Err(refused),
-                None => Ok(stream::iter(self.lines.lock().unwrap().clone()).chain(stream::pending()).boxed()),
+                None => Ok(stream::iter(self.lines.lock().unwrap().clone())
+                    .chain(stream::pending())
+                    .boxed()),
             }
         })
     }
@@ -578,5 +807,9 @@ impl Backend for TestBackend {
 
 /// Creates a line of a feed.
 pub(super) fn line(revision: Revision, n: Option<u32>, json: &'static str) -> FeedItem {
-    FeedItem { mark: (revision, n), resume: None, json: Bytes::from_static(json.as_bytes()) }
+    FeedItem {
+        mark: (revision, n),
+        resume: None,
+        json: Bytes::from_static(json.as_bytes()),
+    }
 }

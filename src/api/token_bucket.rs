@@ -21,7 +21,10 @@ pub struct TokenBucket {
 impl TokenBucket {
     /// Creates a full bucket.
     pub fn new(burst: u32, now_ms: u64) -> Self {
-        Self { left: u64::from(burst) * 1000, at_ms: now_ms }
+        Self {
+            left: u64::from(burst) * 1000,
+            at_ms: now_ms,
+        }
     }
 
     /// Takes the token for one message or request. Returns `false` if there is none.
@@ -37,8 +40,13 @@ impl TokenBucket {
     /// Takes all of these tokens, or none.
     fn take_many(&mut self, tokens: u32, per_second: u32, burst: u32, now_ms: u64) -> bool {
         let cost = u64::from(tokens) * 1000;
-        let refill = now_ms.saturating_sub(self.at_ms).saturating_mul(u64::from(per_second));
-        self.left = self.left.saturating_add(refill).min(u64::from(burst) * 1000);
+        let refill = now_ms
+            .saturating_sub(self.at_ms)
+            .saturating_mul(u64::from(per_second));
+        self.left = self
+            .left
+            .saturating_add(refill)
+            .min(u64::from(burst) * 1000);
         self.at_ms = now_ms;
         let allowed = self.left >= cost;
         if allowed {
@@ -57,7 +65,10 @@ pub(crate) struct Rates<K> {
 
 impl<K> Default for Rates<K> {
     fn default() -> Self {
-        Self { began: Instant::now(), buckets: Lock::default() }
+        Self {
+            began: Instant::now(),
+            buckets: Lock::default(),
+        }
     }
 }
 
@@ -69,7 +80,10 @@ impl<K: Clone + Eq + Hash> Rates<K> {
             return true;
         }
         let mut buckets = self.buckets.lock();
-        let (now_ms, count) = (clock::millis(self.began.elapsed()), u32::try_from(count).unwrap_or(u32::MAX));
+        let (now_ms, count) = (
+            clock::millis(self.began.elapsed()),
+            u32::try_from(count).unwrap_or(u32::MAX),
+        );
         if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(owner) {
             buckets.clear();
         }
@@ -87,12 +101,18 @@ mod tests {
     #[test]
     fn a_burst_passes_and_then_the_steady_rate() {
         let mut rate = TokenBucket::new(200, 0);
-        let passed = |rate: &mut TokenBucket, now| (0..1000).take_while(|_| rate.take(100, 200, now)).count();
+        let passed = |rate: &mut TokenBucket, now| {
+            (0..1000).take_while(|_| rate.take(100, 200, now)).count()
+        };
         assert_eq!(passed(&mut rate, 0), 200);
         assert_eq!(passed(&mut rate, 0), 0);
         assert_eq!(passed(&mut rate, 1000), 100);
         assert_eq!(passed(&mut rate, 1005), 0, "half a message is none");
         assert_eq!(passed(&mut rate, 1010), 1);
-        assert_eq!(passed(&mut rate, 1_000_000), 200, "idle time is not saved beyond one burst");
+        assert_eq!(
+            passed(&mut rate, 1_000_000),
+            200,
+            "idle time is not saved beyond one burst"
+        );
     }
 }

@@ -8,7 +8,9 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use serde_json::Value;
 use switchboard_client::apis::{Failover, query};
-use switchboard_client::gathering::{self, BATCH_PATH, Gatherer, Item, NoAnswer, Place, Reply, Route, Target};
+use switchboard_client::gathering::{
+    self, BATCH_PATH, Gatherer, Item, NoAnswer, Place, Reply, Route, Target,
+};
 use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream, without_secrets};
 use switchboard_wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
 use switchboard_wire::peer::TargetStatus;
@@ -100,7 +102,12 @@ impl Api {
     pub fn new(targets: Vec<ApiTarget>, health: PartHealth) -> Self {
         assert!(!targets.is_empty(), "a bridge has an API");
         let client = Client::new().limit_attempts(PeerKind::Process);
-        Self { client, targets: Failover::new(targets), health, gatherer: Gatherer::default() }
+        Self {
+            client,
+            targets: Failover::new(targets),
+            health,
+            gatherer: Gatherer::default(),
+        }
     }
 
     /// Target in use, and its turn.
@@ -131,7 +138,13 @@ impl Api {
     async fn check(&self, target: &ApiTarget, roles: &[&str]) -> Result<(), String> {
         let get = async |path: &str| {
             let url = format!("{}{path}", target.url);
-            let asked = self.client.request(Method::GET, &url, target.headers.clone(), Bytes::new(), WITHIN);
+            let asked = self.client.request(
+                Method::GET,
+                &url,
+                target.headers.clone(),
+                Bytes::new(),
+                WITHIN,
+            );
             asked.await.map_err(|error| error.to_string())
         };
         let ready = get("/readyz").await?;
@@ -139,7 +152,9 @@ impl Api {
             return Err(problem(ready.status, &ready.body));
         }
         let access = get("/v1/access").await?;
-        if access.status == StatusCode::UNAUTHORIZED && serde_json::from_slice::<ErrorBody>(&access.body).is_ok() {
+        if access.status == StatusCode::UNAUTHORIZED
+            && serde_json::from_slice::<ErrorBody>(&access.body).is_ok()
+        {
             return Err(problem(access.status, &access.body));
         }
         // An older API, or a proxy, may not have the route.
@@ -148,7 +163,12 @@ impl Api {
             Some(given) => !given.iter().any(|given| given == role || given == "admin"),
             None => access["keys"] == "required",
         };
-        roles.iter().find(|role| lacks(role)).map_or(Ok(()), |role| Err(format!("it needs a key with the role {role}")))
+        roles
+            .iter()
+            .find(|role| lacks(role))
+            .map_or(Ok(()), |role| {
+                Err(format!("it needs a key with the role {role}"))
+            })
     }
 
     /// Attempts to push a message. Concurrent attempts may share a request.
@@ -160,19 +180,38 @@ impl Api {
             None => Route::Alone(Place::default()),
         };
         let Reply { api: turn, answer } = match route {
-            Route::Alone(place) => place.hold(self.post(&push.path, Some(&push.idempotency_key), push.body)).await,
+            Route::Alone(place) => {
+                place
+                    .hold(self.post(&push.path, Some(&push.idempotency_key), push.body))
+                    .await
+            }
             Route::Gathered(reply) => reply,
         };
         let attempt = match answer {
-            Ok(gathering::Response { status, headers, body }) => {
-                let meaning = if push.path.starts_with("/goim/") { goim_attempt } else { attempt };
-                meaning(&Response { status, headers, body })
+            Ok(gathering::Response {
+                status,
+                headers,
+                body,
+            }) => {
+                let meaning = if push.path.starts_with("/goim/") {
+                    goim_attempt
+                } else {
+                    attempt
+                };
+                meaning(&Response {
+                    status,
+                    headers,
+                    body,
+                })
             }
             Err(missing) => Attempt::Unavailable(missing.why),
         };
         match &attempt {
             Attempt::Unavailable(problem) => {
-                self.avoid(turn, &format!("{}: {problem}", without_secrets(&self.targets.at(turn).url)));
+                self.avoid(
+                    turn,
+                    &format!("{}: {problem}", without_secrets(&self.targets.at(turn).url)),
+                );
             }
             _ => self.health.works(),
         }
@@ -189,10 +228,25 @@ impl Api {
             headers.insert(HeaderName::from_static("idempotency-key"), key);
         }
         let url = format!("{}{path}", target.url);
-        let answer = match self.client.request(Method::POST, &url, headers, body, WITHIN).await {
-            Ok(Response { status, headers, body }) => Ok(gathering::Response { status, headers, body }),
+        let answer = match self
+            .client
+            .request(Method::POST, &url, headers, body, WITHIN)
+            .await
+        {
+            Ok(Response {
+                status,
+                headers,
+                body,
+            }) => Ok(gathering::Response {
+                status,
+                headers,
+                body,
+            }),
             // Every push has a key, so a retry is safe whether or not the request was sent.
-            Err(error) => Err(NoAnswer { why: error.to_string(), was_sent: true }),
+            Err(error) => Err(NoAnswer {
+                why: error.to_string(),
+                was_sent: true,
+            }),
         };
         Reply { api: turn, answer }
     }
@@ -204,7 +258,16 @@ impl Api {
     pub async fn cluster(&self) -> Result<ClusterState, String> {
         let (turn, target) = self.target();
         let url = format!("{}/v1/info", target.url);
-        let answer = self.client.request(Method::GET, &url, target.headers.clone(), Bytes::new(), WITHIN).await;
+        let answer = self
+            .client
+            .request(
+                Method::GET,
+                &url,
+                target.headers.clone(),
+                Bytes::new(),
+                WITHIN,
+            )
+            .await;
         let state = match answer {
             Ok(answer) if answer.status.is_success() => cluster_state(&answer),
             Ok(answer) => Err(problem(answer.status, &answer.body)),
@@ -221,7 +284,11 @@ impl Api {
     ///
     /// # Errors
     /// When the changes are gone, or the API can't serve them now.
-    pub async fn watch(&self, filter: &WatchFilter, after: &str) -> Result<ResponseStream, WatchError> {
+    pub async fn watch(
+        &self,
+        filter: &WatchFilter,
+        after: &str,
+    ) -> Result<ResponseStream, WatchError> {
         let (turn, target) = self.target();
         let mut headers = target.headers.clone();
         headers.insert(ACCEPT, HeaderValue::from_static("application/x-ndjson"));
@@ -250,12 +317,21 @@ fn item(push: &Push) -> Option<Item<'_>> {
         Receiver::Topic(topic) => Target::Topic(topic),
         Receiver::Everybody => return None,
     };
-    Some(Item { target, body: &push.body, idempotency_key: Some(&push.idempotency_key), waits: push.gathering? })
+    Some(Item {
+        target,
+        body: &push.body,
+        idempotency_key: Some(&push.idempotency_key),
+        waits: push.gathering?,
+    })
 }
 
 fn cluster_state(answer: &Response) -> Result<ClusterState, String> {
-    let info: Info = serde_json::from_slice(&answer.body).map_err(|_| String::from("it is no API of Switchboard"))?;
-    let revision = answer.headers.get("x-revision").and_then(|revision| revision.to_str().ok()?.parse().ok());
+    let info: Info = serde_json::from_slice(&answer.body)
+        .map_err(|_| String::from("it is no API of Switchboard"))?;
+    let revision = answer
+        .headers
+        .get("x-revision")
+        .and_then(|revision| revision.to_str().ok()?.parse().ok());
     match (info.cluster_id, revision) {
         (Some(id), Some(revision)) if revision > 0 => Ok(ClusterState { id, revision }),
         _ => Err(String::from("it does not know its cluster yet")),
@@ -265,7 +341,10 @@ fn cluster_state(answer: &Response) -> Result<ClusterState, String> {
 fn oldest_revision(answer: &Response) -> Option<u64> {
     let body: ErrorBody = serde_json::from_slice(&answer.body).ok()?;
     let is_compacted = body.error.code == ErrorCode::Compacted;
-    body.more.get("oldest_revision").filter(|_| is_compacted)?.as_u64()
+    body.more
+        .get("oldest_revision")
+        .filter(|_| is_compacted)?
+        .as_u64()
 }
 
 /// Text of a refusal.
@@ -288,7 +367,11 @@ fn attempt(answer: &Response) -> Attempt {
     let Ok(ErrorBody { error, more }) = serde_json::from_slice(&answer.body) else {
         // A proxy can have a limit of its own.
         let is_too_large = answer.status == StatusCode::PAYLOAD_TOO_LARGE;
-        return if is_too_large { Attempt::Refused(why) } else { Attempt::Unavailable(why) };
+        return if is_too_large {
+            Attempt::Refused(why)
+        } else {
+            Attempt::Unavailable(why)
+        };
     };
     match error.code {
         ErrorCode::Offline => Attempt::Done(Outcome::Offline),
@@ -302,7 +385,10 @@ fn attempt(answer: &Response) -> Attempt {
 /// Meaning of the answer of goim's routes.
 fn goim_attempt(answer: &Response) -> Attempt {
     let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
-    let (why, data) = (format!("code {} {}", body["code"], body["message"]), &body["data"]);
+    let (why, data) = (
+        format!("code {} {}", body["code"], body["message"]),
+        &body["data"],
+    );
     let count = |name: &str| data[name].as_u64().unwrap_or(0);
     match answer.status {
         StatusCode::BAD_REQUEST => Attempt::Refused(why),
@@ -325,12 +411,23 @@ fn attempt_of(pushed: &PushAnswer) -> Attempt {
         PushOutcome::Accepted => Attempt::Done(Outcome::Accepted),
         PushOutcome::Failed => {
             let is_refused = |status: TargetStatus| status == TargetStatus::Refused;
-            if !pushed.results.is_empty() && pushed.results.iter().all(|target| is_refused(target.status)) {
+            if !pushed.results.is_empty()
+                && pushed
+                    .results
+                    .iter()
+                    .all(|target| is_refused(target.status))
+            {
                 return Attempt::Refused(String::from("the client rejects this message"));
             }
-            let statuses = pushed.results.iter().map(|target| format!("{:?}", target.status).to_lowercase());
+            let statuses = pushed
+                .results
+                .iter()
+                .map(|target| format!("{:?}", target.status).to_lowercase());
             let statuses: Vec<String> = statuses.chain(pushed.unanswered.iter().cloned()).collect();
-            Attempt::Unreached(format!("no connection was reached: {}", statuses.join(", ")))
+            Attempt::Unreached(format!(
+                "no connection was reached: {}",
+                statuses.join(", ")
+            ))
         }
     }
 }
@@ -341,24 +438,55 @@ mod tests {
 
     fn answered(status: u16, body: &str) -> Attempt {
         let status = StatusCode::from_u16(status).unwrap();
-        attempt(&Response { status, headers: HeaderMap::new(), body: Bytes::copy_from_slice(body.as_bytes()) })
+        attempt(&Response {
+            status,
+            headers: HeaderMap::new(),
+            body: Bytes::copy_from_slice(body.as_bytes()),
+        })
     }
 
     fn refused(status: u16, code: &str, more: &str) -> Attempt {
-        answered(status, &format!(r#"{{"error":{{"code":"{code}","message":"why","temporary":false}}{more}}}"#))
+        answered(
+            status,
+            &format!(r#"{{"error":{{"code":"{code}","message":"why","temporary":false}}{more}}}"#),
+        )
     }
 
     #[test]
     fn only_a_fault_of_the_message_makes_a_dead_letter() {
         let why = String::from("why");
-        assert_eq!(refused(404, "offline", r#","as_of_revision":9"#), Attempt::Done(Outcome::Offline));
-        for (status, code) in [(400, "bad_request"), (413, "too_large"), (422, "conflict"), (403, "forbidden")] {
-            assert_eq!(refused(status, code, ""), Attempt::Refused(why.clone()), "{code}");
+        assert_eq!(
+            refused(404, "offline", r#","as_of_revision":9"#),
+            Attempt::Done(Outcome::Offline)
+        );
+        for (status, code) in [
+            (400, "bad_request"),
+            (413, "too_large"),
+            (422, "conflict"),
+            (403, "forbidden"),
+        ] {
+            assert_eq!(
+                refused(status, code, ""),
+                Attempt::Refused(why.clone()),
+                "{code}"
+            );
         }
-        for (status, code) in [(401, "unauthorized"), (404, "not_found"), (429, "rate_limited"), (503, "unavailable")] {
-            assert_eq!(refused(status, code, ""), Attempt::Unavailable(why.clone()), "{code}");
+        for (status, code) in [
+            (401, "unauthorized"),
+            (404, "not_found"),
+            (429, "rate_limited"),
+            (503, "unavailable"),
+        ] {
+            assert_eq!(
+                refused(status, code, ""),
+                Attempt::Unavailable(why.clone()),
+                "{code}"
+            );
         }
-        assert_eq!(refused(403, "forbidden", r#","role":"push""#), Attempt::Unavailable(why));
+        assert_eq!(
+            refused(403, "forbidden", r#","role":"push""#),
+            Attempt::Unavailable(why)
+        );
         assert!(matches!(answered(502, "<html>"), Attempt::Unavailable(_)));
         assert!(matches!(answered(413, "<html>"), Attempt::Refused(_)));
         assert!(matches!(answered(200, "<html>"), Attempt::Unavailable(_)));
@@ -367,7 +495,8 @@ mod tests {
     #[test]
     fn a_client_that_was_not_reached_may_be_reached_later() {
         let failed = |status: &str| {
-            let result = format!(r#"{{"connection":"c-1-1","gateway":"g","epoch":1,"status":"{status}"}}"#);
+            let result =
+                format!(r#"{{"connection":"c-1-1","gateway":"g","epoch":1,"status":"{status}"}}"#);
             answered(
                 200,
                 &format!(
@@ -375,16 +504,26 @@ mod tests {
                 ),
             )
         };
-        assert_eq!(failed("timeout"), Attempt::Unreached(String::from("no connection was reached: timeout")));
+        assert_eq!(
+            failed("timeout"),
+            Attempt::Unreached(String::from("no connection was reached: timeout"))
+        );
         assert!(matches!(failed("refused"), Attempt::Refused(_)));
     }
 
     #[test]
     fn filters_are_parameters_of_the_watch() {
         let offline_after = Some(Duration::from_secs(30));
-        let filter =
-            WatchFilter { types: Some("user.online".into()), prefix: Some("a&b".into()), offline_after, user: None };
+        let filter = WatchFilter {
+            types: Some("user.online".into()),
+            prefix: Some("a&b".into()),
+            offline_after,
+            user: None,
+        };
         let path = filter.path("9.1~8.0");
-        assert_eq!(path, "/v1/watch?from_revision=9.1~8.0&types=user.online&prefix=a%26b&offline_after_ms=30000");
+        assert_eq!(
+            path,
+            "/v1/watch?from_revision=9.1~8.0&types=user.online&prefix=a%26b&offline_after_ms=30000"
+        );
     }
 }

@@ -44,8 +44,13 @@ impl FromStr for Position {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (cluster, mark) = text.split_once(' ').ok_or_else(|| format!("{text:?} is no position in changes"))?;
-        Ok(Self { cluster: cluster.to_owned(), mark: mark.to_owned() })
+        let (cluster, mark) = text
+            .split_once(' ')
+            .ok_or_else(|| format!("{text:?} is no position in changes"))?;
+        Ok(Self {
+            cluster: cluster.to_owned(),
+            mark: mark.to_owned(),
+        })
     }
 }
 
@@ -78,9 +83,15 @@ impl Change {
     /// # Panics
     /// If the change is no JSON object, which its reader has checked.
     pub fn fields(&self) -> Vec<(String, String)> {
-        let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&self.json).expect("a change is an object");
-        let text = |value: &RawValue| serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned());
-        fields.into_iter().map(|(name, value)| (name, text(value))).collect()
+        let fields: BTreeMap<String, &RawValue> =
+            serde_json::from_slice(&self.json).expect("a change is an object");
+        let text = |value: &RawValue| {
+            serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned())
+        };
+        fields
+            .into_iter()
+            .map(|(name, value)| (name, text(value)))
+            .collect()
     }
 
     /// Record of changes that the log lacks.
@@ -95,7 +106,11 @@ impl Change {
         });
         tracing::warn!(%after, %now, reason, "changes are missing; readers have to read the current state");
         counter!("switchboard_bridge_gaps_total").increment(1);
-        Self { json: gap.to_string().into(), identity: (0, 0), subject: None }
+        Self {
+            json: gap.to_string().into(),
+            identity: (0, 0),
+            subject: None,
+        }
     }
 }
 
@@ -108,7 +123,11 @@ pub trait ChangeLog: Send {
     fn has_entries(&self) -> bool;
 
     /// Stores changes and the new position. After an error, the position has to be read again.
-    fn store(&mut self, changes: &[Change], position: &Position) -> impl Future<Output = Result<(), String>> + Send;
+    fn store(
+        &mut self,
+        changes: &[Change],
+        position: &Position,
+    ) -> impl Future<Output = Result<(), String>> + Send;
 }
 
 /// Changes to copy, and their beginning in a new log.
@@ -128,7 +147,13 @@ pub async fn copy(
     health: PartHealth,
     stop: CancellationToken,
 ) {
-    let mut copier = Copier { log, api, request, health, last: None };
+    let mut copier = Copier {
+        log,
+        api,
+        request,
+        health,
+        last: None,
+    };
     let mut backoff = Backoff::default();
     while !stop.is_cancelled() {
         match copier.follow(&stop, &mut backoff).await {
@@ -152,20 +177,31 @@ struct Copier<'a, L> {
 
 impl<L: ChangeLog> Copier<'_, L> {
     /// Copies changes until the watch ends.
-    async fn follow(&mut self, stop: &CancellationToken, backoff: &mut Backoff) -> Result<(), String> {
+    async fn follow(
+        &mut self,
+        stop: &CancellationToken,
+        backoff: &mut Backoff,
+    ) -> Result<(), String> {
         let mut position = self.begin().await?;
         let mut stream = match self.api.watch(&self.request.filter, &position.mark).await {
             Ok(stream) => stream,
             Err(WatchError::Unavailable(why)) => return Err(why),
             Err(WatchError::Compacted { oldest }) => {
-                let now = Position { mark: oldest.to_string(), ..position.clone() };
-                return self.store(&[Change::gap(&position, &now, "compacted")], &now).await;
+                let now = Position {
+                    mark: oldest.to_string(),
+                    ..position.clone()
+                };
+                return self
+                    .store(&[Change::gap(&position, &now, "compacted")], &now)
+                    .await;
             }
         };
         self.health.works();
         // Storing is never cancelled in the middle.
         while let Some(batch) = stop.run_until_cancelled(batch(&mut stream)).await {
-            let Some((changes, mark)) = batch? else { return Ok(()) };
+            let Some((changes, mark)) = batch? else {
+                return Ok(());
+            };
             if mark != position.mark || !changes.is_empty() {
                 position.mark = mark;
                 self.store(&changes, &position).await?;
@@ -178,7 +214,10 @@ impl<L: ChangeLog> Copier<'_, L> {
     /// Position from which to go on in the present cluster.
     async fn begin(&mut self) -> Result<Position, String> {
         let cluster = self.api.cluster().await?;
-        let now = Position { mark: cluster.revision.to_string(), cluster: cluster.id };
+        let now = Position {
+            mark: cluster.revision.to_string(),
+            cluster: cluster.id,
+        };
         let stored = self.log.position().await?;
         let (position, gap) = match stored.clone().or_else(|| self.last.clone()) {
             Some(position) if position.cluster == now.cluster => (position, None),
@@ -188,10 +227,23 @@ impl<L: ChangeLog> Copier<'_, L> {
             }
             // Kafka deletes the offsets of a group that has been idle for a week.
             None if self.log.has_entries() && self.request.from.is_none() => {
-                let gap = Change::gap(&Position { mark: String::new(), ..now.clone() }, &now, "position_lost");
+                let gap = Change::gap(
+                    &Position {
+                        mark: String::new(),
+                        ..now.clone()
+                    },
+                    &now,
+                    "position_lost",
+                );
                 (now, Some(gap))
             }
-            None => (Position { mark: self.request.from.clone().unwrap_or(now.mark), ..now }, None),
+            None => (
+                Position {
+                    mark: self.request.from.clone().unwrap_or(now.mark),
+                    ..now
+                },
+                None,
+            ),
         };
         if stored.as_ref() != Some(&position) {
             self.store(gap.as_slice(), &position).await?;
@@ -223,20 +275,37 @@ async fn batch(stream: &mut ResponseStream) -> Result<Option<(Vec<Change>, Strin
             mark = Some(read(line, &mut changes)?);
         }
         // An error comes again with the next batch.
-        next =
-            if changes.len() < BATCH_MAX { stream.line().now_or_never().and_then(Result::ok).flatten() } else { None };
+        next = if changes.len() < BATCH_MAX {
+            stream.line().now_or_never().and_then(Result::ok).flatten()
+        } else {
+            None
+        };
     }
     Ok(mark.map(|mark| (changes, mark)))
 }
 
 /// Reads a line of a watch, and returns the mark after it.
 fn read(json: Bytes, changes: &mut Vec<Change>) -> Result<String, String> {
-    let line: Line = serde_json::from_slice(&json).map_err(|error| format!("a change can't be read: {error}"))?;
-    let Line { revision, n, mark, user, topic, gateway } = line;
-    let Some(n) = n else { return Ok(mark.unwrap_or_else(|| revision.to_string())) };
+    let line: Line = serde_json::from_slice(&json)
+        .map_err(|error| format!("a change can't be read: {error}"))?;
+    let Line {
+        revision,
+        n,
+        mark,
+        user,
+        topic,
+        gateway,
+    } = line;
+    let Some(n) = n else {
+        return Ok(mark.unwrap_or_else(|| revision.to_string()));
+    };
     let mark = mark.unwrap_or_else(|| format!("{revision}.{n}"));
     let subject = user.or(topic).or(gateway);
-    changes.push(Change { json, identity: (revision, n), subject });
+    changes.push(Change {
+        json,
+        identity: (revision, n),
+        subject,
+    });
     Ok(mark)
 }
 
@@ -247,12 +316,25 @@ mod tests {
     #[test]
     fn a_line_is_a_change_with_its_mark_or_progress() {
         let mut changes = Vec::new();
-        let mut mark = |line: &'static str| read(Bytes::from_static(line.as_bytes()), &mut changes).unwrap();
-        assert_eq!(mark(r#"{"revision":9,"n":1,"type":"user.online","user":"ann","at":"…"}"#), "9.1");
-        assert_eq!(mark(r#"{"revision":8,"n":0,"type":"user.offline","user":"bob","mark":"11~"}"#), "11~");
+        let mut mark =
+            |line: &'static str| read(Bytes::from_static(line.as_bytes()), &mut changes).unwrap();
+        assert_eq!(
+            mark(r#"{"revision":9,"n":1,"type":"user.online","user":"ann","at":"…"}"#),
+            "9.1"
+        );
+        assert_eq!(
+            mark(r#"{"revision":8,"n":0,"type":"user.offline","user":"bob","mark":"11~"}"#),
+            "11~"
+        );
         assert_eq!(mark(r#"{"revision":12,"type":"progress"}"#), "12");
-        assert_eq!(mark(r#"{"revision":13,"type":"progress","mark":"13~9.1"}"#), "13~9.1");
-        let identities: Vec<_> = changes.iter().map(|change| (change.identity, change.subject.as_deref())).collect();
+        assert_eq!(
+            mark(r#"{"revision":13,"type":"progress","mark":"13~9.1"}"#),
+            "13~9.1"
+        );
+        let identities: Vec<_> = changes
+            .iter()
+            .map(|change| (change.identity, change.subject.as_deref()))
+            .collect();
         assert_eq!(identities, [((9, 1), Some("ann")), ((8, 0), Some("bob"))]);
         let fields = changes[1].fields();
         assert_eq!(fields[0], (String::from("mark"), String::from("11~")));
@@ -261,7 +343,10 @@ mod tests {
 
     #[test]
     fn a_position_survives_its_text() {
-        let position = Position { cluster: "60b3".into(), mark: "940.1~931.0".into() };
+        let position = Position {
+            cluster: "60b3".into(),
+            mark: "940.1~931.0".into(),
+        };
         assert_eq!(position.to_string().parse(), Ok(position));
         assert!("940".parse::<Position>().is_err());
     }

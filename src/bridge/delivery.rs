@@ -122,7 +122,10 @@ impl DeliveryLimits {
     /// a second, and little memory.
     pub fn shared(sources: usize) -> Self {
         let sources = sources.max(1);
-        Self { messages: (10_000 / sources).max(1), bytes: (64 << 20) / sources }
+        Self {
+            messages: (10_000 / sources).max(1),
+            bytes: (64 << 20) / sources,
+        }
     }
 }
 
@@ -167,7 +170,12 @@ impl<R> Deliveries<R> {
     /// Creates the deliveries of a source.
     pub fn new(outlet: Outlet, limits: DeliveryLimits) -> Self {
         let [first, retries, burials] = [PARALLEL; 3].map(Semaphore::new);
-        let lanes = Arc::new(Lanes { outlet, first, retries, burials });
+        let lanes = Arc::new(Lanes {
+            outlet,
+            first,
+            retries,
+            burials,
+        });
         Self {
             lanes,
             limits,
@@ -181,7 +189,8 @@ impl<R> Deliveries<R> {
 
     /// Whether the source may take another message from its broker.
     pub fn has_room(&self) -> bool {
-        self.queue.item_count() + self.tasks.len() < self.limits.messages && self.bytes < self.limits.bytes
+        self.queue.item_count() + self.tasks.len() < self.limits.messages
+            && self.bytes < self.limits.bytes
     }
 
     /// Number of messages that are not settled.
@@ -194,13 +203,26 @@ impl<R> Deliveries<R> {
         let (message, number) = (message.into(), self.next);
         let pushes = self.lanes.outlet.rules.pushes(&message);
         // All pushes of a message share their body.
-        let (parts, body) = pushes.as_ref().map_or((1, 0), |pushes| (pushes.len(), pushes[0].body.len()));
+        let (parts, body) = pushes
+            .as_ref()
+            .map_or((1, 0), |pushes| (pushes.len(), pushes[0].body.len()));
         let bytes = message.size() + body;
-        self.open.insert(number, OpenMessage { message, receipt, parts, bytes, since: Instant::now() });
+        self.open.insert(
+            number,
+            OpenMessage {
+                message,
+                receipt,
+                parts,
+                bytes,
+                since: Instant::now(),
+            },
+        );
         (self.next, self.bytes) = (number + 1, self.bytes + bytes);
         gauge!("switchboard_bridge_waiting").increment(1);
         match pushes {
-            Ok(pushes) => pushes.into_iter().for_each(|push| self.queue.push(push.receiver.clone(), (number, push))),
+            Ok(pushes) => pushes
+                .into_iter()
+                .for_each(|push| self.queue.push(push.receiver.clone(), (number, push))),
             Err(reason) => self.bury(number, reason),
         }
         self.start();
@@ -209,12 +231,17 @@ impl<R> Deliveries<R> {
     fn start(&mut self) {
         while let Some((receiver, (number, push))) = self.queue.pop() {
             let lanes = Arc::clone(&self.lanes);
-            self.tasks.spawn(async move { Progress::Pushed(number, receiver, lanes.deliver(push).await) });
+            self.tasks.spawn(async move {
+                Progress::Pushed(number, receiver, lanes.deliver(push).await)
+            });
         }
     }
 
     fn bury(&mut self, number: u64, reason: String) {
-        let (lanes, message) = (Arc::clone(&self.lanes), Arc::clone(&self.open[&number].message));
+        let (lanes, message) = (
+            Arc::clone(&self.lanes),
+            Arc::clone(&self.open[&number].message),
+        );
         self.tasks.spawn(async move {
             lanes.bury(DeadLetter { message, reason }).await;
             Progress::Buried(number)
@@ -228,16 +255,19 @@ impl<R> Deliveries<R> {
     /// If a delivery panicked.
     pub async fn settled(&mut self) -> R {
         loop {
-            let Some(progress) = self.tasks.join_next().await else { return std::future::pending().await };
-            let (number, outcome) = match progress.expect("deliveries are only aborted with their source") {
-                Progress::Buried(number) => (number, Ok(Outcome::Dead)),
-                Progress::Pushed(number, receiver, outcome) => {
-                    let outcome = outcome.map_err(|reason| format!("{receiver}: {reason}"));
-                    self.queue.end_turn(receiver);
-                    self.start();
-                    (number, outcome)
-                }
+            let Some(progress) = self.tasks.join_next().await else {
+                return std::future::pending().await;
             };
+            let (number, outcome) =
+                match progress.expect("deliveries are only aborted with their source") {
+                    Progress::Buried(number) => (number, Ok(Outcome::Dead)),
+                    Progress::Pushed(number, receiver, outcome) => {
+                        let outcome = outcome.map_err(|reason| format!("{receiver}: {reason}"));
+                        self.queue.end_turn(receiver);
+                        self.start();
+                        (number, outcome)
+                    }
+                };
             match outcome.map(|outcome| self.complete(number, outcome)) {
                 Ok(Some(receipt)) => return receipt,
                 Ok(None) => {}
@@ -254,7 +284,12 @@ impl<R> Deliveries<R> {
         if open.parts > 0 {
             return None;
         }
-        let OpenMessage { receipt, bytes, since, .. } = self.open.remove(&number)?;
+        let OpenMessage {
+            receipt,
+            bytes,
+            since,
+            ..
+        } = self.open.remove(&number)?;
         self.bytes -= bytes;
         gauge!("switchboard_bridge_waiting").decrement(1);
         histogram!("switchboard_bridge_delivery_duration_seconds").record(since.elapsed());
@@ -264,7 +299,8 @@ impl<R> Deliveries<R> {
 
 impl<R> Drop for Deliveries<R> {
     fn drop(&mut self) {
-        gauge!("switchboard_bridge_waiting").decrement(u32::try_from(self.open.len()).unwrap_or(u32::MAX));
+        gauge!("switchboard_bridge_waiting")
+            .decrement(u32::try_from(self.open.len()).unwrap_or(u32::MAX));
     }
 }
 
@@ -272,19 +308,25 @@ impl Lanes {
     /// Pushes until there is an outcome. The error is the reason for a dead letter.
     async fn deliver(&self, mut push: Push) -> Result<Outcome, String> {
         let (mut backoff, mut unreached) = (Backoff::default(), None);
-        let (mut permit, mut is_first, mut _obstacle) = (self.first.acquire().await.ok(), true, None);
+        let (mut permit, mut is_first, mut _obstacle) =
+            (self.first.acquire().await.ok(), true, None);
         loop {
             match (self.outlet.push)(push.clone()).await {
                 Attempt::Done(outcome) => return Ok(outcome),
                 Attempt::Refused(why) => return Err(why),
                 Attempt::Unreached(why) => {
-                    if unreached.get_or_insert_with(|| Deadline::after(UNREACHED_FOR)).has_passed() {
+                    if unreached
+                        .get_or_insert_with(|| Deadline::after(UNREACHED_FOR))
+                        .has_passed()
+                    {
                         return Err(why);
                     }
                     (permit, _obstacle) = (None, None);
                 }
                 // A retry keeps its place, which limits the attempts during an outage.
-                Attempt::Unavailable(why) => _obstacle = Some(self.outlet.health.obstacle("pushes wait", why)),
+                Attempt::Unavailable(why) => {
+                    _obstacle = Some(self.outlet.health.obstacle("pushes wait", why))
+                }
             }
             if std::mem::take(&mut is_first) {
                 permit = None;
@@ -301,9 +343,18 @@ impl Lanes {
 
     /// Stores a dead letter, however long that takes.
     async fn bury(&self, letter: DeadLetter) {
-        let (DeadLetter { message, reason }, Outlet { bury, burials, health, .. }) = (&letter, &self.outlet);
+        let (
+            DeadLetter { message, reason },
+            Outlet {
+                bury,
+                burials,
+                health,
+                ..
+            },
+        ) = (&letter, &self.outlet);
         if let Some(bury) = bury {
-            let (_permit, mut backoff, mut _obstacle) = (self.burials.acquire().await, Backoff::default(), None);
+            let (_permit, mut backoff, mut _obstacle) =
+                (self.burials.acquire().await, Backoff::default(), None);
             while let Err(error) = bury(letter.clone()).await {
                 if burials[1].is_due() {
                     tracing::error!(%message, reason, error, "a dead letter can't be stored; the bridge tries again");

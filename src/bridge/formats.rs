@@ -16,8 +16,8 @@ const DEPTH_MAX: usize = 256;
 /// `namespace`.
 pub(crate) fn socket_io(mut bytes: &[u8]) -> Result<Value, String> {
     let odd = |why: &str| format!("it is no packet of socket.io's emitter: {why}");
-    let packed =
-        rmpv::decode::read_value_with_max_depth(&mut bytes, DEPTH_MAX).map_err(|error| odd(&error.to_string()))?;
+    let packed = rmpv::decode::read_value_with_max_depth(&mut bytes, DEPTH_MAX)
+        .map_err(|error| odd(&error.to_string()))?;
     let envelope = unpacked(packed).map_err(odd)?;
     let (packet, options) = (&envelope[1], &envelope[2]);
     let (event, data) = match packet["data"].as_array().map(Vec::as_slice) {
@@ -27,7 +27,9 @@ pub(crate) fn socket_io(mut bytes: &[u8]) -> Result<Value, String> {
         _ => return Err(odd("it has no event")),
     };
     let (rooms, except) = (&options["rooms"], &options["except"]);
-    Ok(json!({ "event": event, "data": data, "rooms": rooms, "except": except, "namespace": packet["nsp"] }))
+    Ok(
+        json!({ "event": event, "data": data, "rooms": rooms, "except": except, "namespace": packet["nsp"] }),
+    )
 }
 
 fn unpacked(value: Packed) -> Result<Value, &'static str> {
@@ -36,9 +38,13 @@ fn unpacked(value: Packed) -> Result<Value, &'static str> {
         // The extension 0 is JavaScript's `undefined` in some versions of the encoder.
         Packed::Nil => Value::Null,
         Packed::Ext(0, bytes) if bytes == [0] => Value::Null,
-        Packed::Ext(..) => return Err("it has an extension type, such as a Date; send it as a text"),
+        Packed::Ext(..) => {
+            return Err("it has an extension type, such as a Date; send it as a text");
+        }
         Packed::Boolean(value) => json!(value),
-        Packed::Integer(value) => value.as_i64().map_or_else(|| json!(value.as_u64()), Value::from),
+        Packed::Integer(value) => value
+            .as_i64()
+            .map_or_else(|| json!(value.as_u64()), Value::from),
         Packed::F32(value) => json!(value),
         Packed::F64(value) => json!(value),
         Packed::String(value) => json!(text(value)?),
@@ -80,20 +86,43 @@ pub(crate) struct GoimPushes {
 }
 
 pub(crate) fn goim(bytes: &[u8]) -> Result<GoimPushes, String> {
-    let record = GoimRecord::decode(bytes).map_err(|error| format!("it is no PushMsg of goim: {error}"))?;
-    let path =
-        |route: &str, query: &str| format!("/goim/push/{route}?outcome=1&operation={}&{query}", record.operation);
-    let to_key = |key: &String| (Receiver::User(key.as_str().into()), path("keys", &format!("keys={}", encoded(key))));
+    let record =
+        GoimRecord::decode(bytes).map_err(|error| format!("it is no PushMsg of goim: {error}"))?;
+    let path = |route: &str, query: &str| {
+        format!(
+            "/goim/push/{route}?outcome=1&operation={}&{query}",
+            record.operation
+        )
+    };
+    let to_key = |key: &String| {
+        (
+            Receiver::User(key.as_str().into()),
+            path("keys", &format!("keys={}", encoded(key))),
+        )
+    };
     let paths = match (record.kind, record.room.split_once("://")) {
         (0, _) if !record.keys.is_empty() => record.keys.iter().map(to_key).collect(),
         (1, Some((kind, room))) => {
             let query = format!("type={}&room={}", encoded(kind), encoded(room));
-            vec![(Receiver::Topic(record.room.as_str().into()), path("room", &query))]
+            vec![(
+                Receiver::Topic(record.room.as_str().into()),
+                path("room", &query),
+            )]
         }
-        (2, _) => vec![(Receiver::Everybody, path("all", &format!("speed={}", record.speed)))],
-        _ => return Err(String::from("it is a PushMsg of goim without keys, or without a room such as live://1000")),
+        (2, _) => vec![(
+            Receiver::Everybody,
+            path("all", &format!("speed={}", record.speed)),
+        )],
+        _ => {
+            return Err(String::from(
+                "it is a PushMsg of goim without keys, or without a room such as live://1000",
+            ));
+        }
     };
-    Ok(GoimPushes { paths, body: record.message })
+    Ok(GoimPushes {
+        paths,
+        body: record.message,
+    })
 }
 
 #[cfg(test)]
@@ -102,15 +131,31 @@ mod tests {
 
     #[test]
     fn a_record_of_goim_becomes_requests_to_its_routes() {
-        let paths =
-            |bytes: &[u8]| goim(bytes).map(|pushes| pushes.paths.into_iter().map(|(_, path)| path).collect::<Vec<_>>());
+        let paths = |bytes: &[u8]| {
+            goim(bytes).map(|pushes| {
+                pushes
+                    .paths
+                    .into_iter()
+                    .map(|(_, path)| path)
+                    .collect::<Vec<_>>()
+            })
+        };
         let keys = b"\x10\xe8\x07\x22\x02c1\x32\x01a\x32\x03b&c\x3a\x02hi";
         let start = "/goim/push/keys?outcome=1&operation=1000";
-        assert_eq!(paths(keys).unwrap(), [format!("{start}&keys=a"), format!("{start}&keys=b%26c")]);
+        assert_eq!(
+            paths(keys).unwrap(),
+            [format!("{start}&keys=a"), format!("{start}&keys=b%26c")]
+        );
         assert_eq!(goim(keys).unwrap().body, b"hi");
         let room = paths(b"\x08\x01\x10\x07\x2a\x08live://1").unwrap();
-        assert_eq!(room, ["/goim/push/room?outcome=1&operation=7&type=live&room=1"]);
-        assert_eq!(paths(b"\x08\x02\x10\x07\x18\x05").unwrap(), ["/goim/push/all?outcome=1&operation=7&speed=5"]);
+        assert_eq!(
+            room,
+            ["/goim/push/room?outcome=1&operation=7&type=live&room=1"]
+        );
+        assert_eq!(
+            paths(b"\x08\x02\x10\x07\x18\x05").unwrap(),
+            ["/goim/push/all?outcome=1&operation=7&speed=5"]
+        );
         assert!(paths(b"{\"a\":1}").unwrap_err().contains("no PushMsg") && paths(b"").is_err());
     }
 
@@ -122,6 +167,10 @@ mod tests {
             assert!(socket_io(&bytes).is_err());
             drop(goim(&bytes));
         }
-        assert!(socket_io(&vec![0x91; 100_000]).unwrap_err().contains("depth"));
+        assert!(
+            socket_io(&vec![0x91; 100_000])
+                .unwrap_err()
+                .contains("depth")
+        );
     }
 }

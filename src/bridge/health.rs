@@ -46,8 +46,14 @@ impl Health {
     /// Adds a part, which is not ready until its first success.
     pub fn part(&self, name: impl Into<Arc<str>>) -> PartHealth {
         let name = name.into();
-        self.problems.lock().insert(Arc::clone(&name), String::from("has not started yet"));
-        PartHealth { health: self.clone(), name, logs_success: AtomicBool::new(true) }
+        self.problems
+            .lock()
+            .insert(Arc::clone(&name), String::from("has not started yet"));
+        PartHealth {
+            health: self.clone(),
+            name,
+            logs_success: AtomicBool::new(true),
+        }
     }
 
     /// Reports that one piece of this work has failed, and is repeated.
@@ -55,7 +61,10 @@ impl Health {
         let mut obstacles = self.obstacles.lock();
         let (count, last) = obstacles.entry(work).or_default();
         (*count, *last) = (*count + 1, cause);
-        Obstacle { health: self.clone(), work }
+        Obstacle {
+            health: self.clone(),
+            work,
+        }
     }
 
     /// Whether all parts work.
@@ -63,17 +72,31 @@ impl Health {
     /// # Errors
     /// The problems.
     pub fn check(&self) -> Result<(), String> {
-        let mut problems: Vec<String> =
-            self.problems.lock().iter().map(|(name, problem)| format!("{name}: {problem}")).collect();
-        problems.extend(self.obstacles.lock().iter().map(|(work, (_, cause))| format!("{work}: {cause}")));
-        if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
+        let mut problems: Vec<String> = self
+            .problems
+            .lock()
+            .iter()
+            .map(|(name, problem)| format!("{name}: {problem}"))
+            .collect();
+        problems.extend(
+            self.obstacles
+                .lock()
+                .iter()
+                .map(|(work, (_, cause))| format!("{work}: {cause}")),
+        );
+        if problems.is_empty() {
+            Ok(())
+        } else {
+            Err(problems.join("; "))
+        }
     }
 }
 
 impl PartHealth {
     /// Reports a success.
     pub fn works(&self) {
-        if self.health.problems.lock().remove(&self.name).is_some() && self.logs_success.swap(false, Ordering::Relaxed)
+        if self.health.problems.lock().remove(&self.name).is_some()
+            && self.logs_success.swap(false, Ordering::Relaxed)
         {
             tracing::info!(part = %self.name, "the bridge works");
         }
@@ -81,7 +104,10 @@ impl PartHealth {
 
     /// Reports a problem, after which the part tries again.
     pub fn fails(&self, problem: &str) {
-        self.health.problems.lock().insert(Arc::clone(&self.name), problem.to_owned());
+        self.health
+            .problems
+            .lock()
+            .insert(Arc::clone(&self.name), problem.to_owned());
         if self.health.warnings.is_due() {
             self.logs_success.store(true, Ordering::Relaxed);
             tracing::warn!(part = %self.name, problem, "the bridge tries again");
@@ -104,7 +130,12 @@ mod tests {
     fn a_bridge_is_ready_when_all_its_parts_work() {
         let health = Health::default();
         let [api, stream] = ["API", "stream"].map(|name| health.part(name));
-        assert!(health.check().unwrap_err().contains("API: has not started yet"));
+        assert!(
+            health
+                .check()
+                .unwrap_err()
+                .contains("API: has not started yet")
+        );
         api.works();
         stream.fails("no answer");
         assert_eq!(health.check(), Err(String::from("stream: no answer")));

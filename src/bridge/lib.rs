@@ -61,7 +61,12 @@ impl Bridge {
     pub fn new(apis: Vec<ApiTarget>, rules: Rules, changes: ChangesRequest) -> Self {
         let health = Health::default();
         let api = Arc::new(Api::new(apis, health.part("API")));
-        Self { api, rules: Arc::new(rules), changes: Arc::new(changes), health }
+        Self {
+            api,
+            rules: Arc::new(rules),
+            changes: Arc::new(changes),
+            health,
+        }
     }
 
     /// Readiness of the bridge.
@@ -76,11 +81,18 @@ impl Bridge {
     pub async fn run(self, broker: Broker, stop: CancellationToken) -> Result<(), String> {
         let api = Arc::clone(&self.api);
         let (pushes, watches) = match &broker {
-            Broker::Redis(redis) => (redis.channels.len() + redis.streams.len() > 0, redis.changes_to.is_some()),
+            Broker::Redis(redis) => (
+                redis.channels.len() + redis.streams.len() > 0,
+                redis.changes_to.is_some(),
+            ),
             #[cfg(feature = "kafka")]
             Broker::Kafka(kafka) => (!kafka.topics.is_empty(), kafka.changes_to.is_some()),
         };
-        let roles: Vec<&str> = pushes.then_some("push").into_iter().chain(watches.then_some("read")).collect();
+        let roles: Vec<&str> = pushes
+            .then_some("push")
+            .into_iter()
+            .chain(watches.then_some("read"))
+            .collect();
         let work = async {
             match broker {
                 Broker::Redis(settings) => {
@@ -104,6 +116,12 @@ impl Bridge {
             let api = Arc::clone(&api);
             async move { api.push(push).await }.boxed()
         });
-        Outlet { rules: Arc::clone(&self.rules), push, bury, burials: Arc::default(), health: self.health.clone() }
+        Outlet {
+            rules: Arc::clone(&self.rules),
+            push,
+            bury,
+            burials: Arc::default(),
+            health: self.health.clone(),
+        }
     }
 }

@@ -30,7 +30,9 @@ impl MetricsListener {
     /// # Errors
     /// When the address can't be used.
     pub async fn bind(address: &str) -> io::Result<Self> {
-        Listener::bind_setting("--listen-metrics", address).await.map(Self)
+        Listener::bind_setting("--listen-metrics", address)
+            .await
+            .map(Self)
     }
 
     /// Address with the actual port.
@@ -46,8 +48,16 @@ impl MetricsListener {
             .route("/livez", get(async || Json(json!({"live": true}))))
             .route("/readyz", get(readyz))
             .with_state(health.clone())
-            .merge(Router::new().route("/metrics", get(metrics)).with_state((Arc::clone(&process), health)));
-        let limits = ServeLimits { connections_max: CONNECTIONS_MAX, process, ..ServeLimits::default() };
+            .merge(
+                Router::new()
+                    .route("/metrics", get(metrics))
+                    .with_state((Arc::clone(&process), health)),
+            );
+        let limits = ServeLimits {
+            connections_max: CONNECTIONS_MAX,
+            process,
+            ..ServeLimits::default()
+        };
         serve(self.0, router, limits, stop).await;
     }
 }
@@ -55,12 +65,23 @@ impl MetricsListener {
 async fn readyz(State(health): State<Health>) -> Response {
     match health.check() {
         Ok(()) => Json(json!({"ready": true})).into_response(),
-        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({"ready": false, "reason": why}))).into_response(),
+        Err(why) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            Json(json!({"ready": false, "reason": why})),
+        )
+            .into_response(),
     }
 }
 
 async fn metrics(State((process, health)): State<(Arc<str>, Health)>) -> Response {
     telemetry::process_state(&process, health.check().is_ok(), "", None);
     let text = telemetry::render(&process);
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+    (
+        [(
+            header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )],
+        text,
+    )
+        .into_response()
 }

@@ -41,7 +41,12 @@ pub enum Content {
 impl Message {
     /// Memory that the message takes, in bytes.
     pub fn size(&self) -> usize {
-        let pairs = |pairs: &[(String, Vec<u8>)]| pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let pairs = |pairs: &[(String, Vec<u8>)]| {
+            pairs
+                .iter()
+                .map(|(name, value)| name.len() + value.len())
+                .sum()
+        };
         let content = match &self.content {
             Content::Payload(bytes) => bytes.len(),
             Content::Fields(fields) => pairs(fields),
@@ -59,8 +64,13 @@ impl Message {
 
     /// Field of an entry with this name, unchanged.
     fn named(&self, name: &str) -> Option<&[u8]> {
-        let Content::Fields(fields) = &self.content else { return None };
-        fields.iter().find(|(field, _)| field == name).map(|(_, value)| &**value)
+        let Content::Fields(fields) = &self.content else {
+            return None;
+        };
+        fields
+            .iter()
+            .find(|(field, _)| field == name)
+            .map(|(_, value)| &**value)
     }
 
     /// Value at a path of field names, separated by dots.
@@ -90,14 +100,23 @@ impl fmt::Display for Message {
 fn object(fields: &[(String, Vec<u8>)]) -> Box<RawValue> {
     let value = |bytes: &Vec<u8>| {
         let Some(text) = text_of(bytes) else {
-            return RawValue::from_string(format!(r#"{{"data_b64":"{}"}}"#, STANDARD.encode(bytes)))
-                .expect("it is JSON");
+            return RawValue::from_string(format!(
+                r#"{{"data_b64":"{}"}}"#,
+                STANDARD.encode(bytes)
+            ))
+            .expect("it is JSON");
         };
         let is_nested = text.trim_start().starts_with(['{', '[']);
-        let json = if is_nested { RawValue::from_string(text.trim().to_owned()).ok() } else { None };
+        let json = if is_nested {
+            RawValue::from_string(text.trim().to_owned()).ok()
+        } else {
+            None
+        };
         json.unwrap_or_else(|| string(&text))
     };
-    let pairs = fields.iter().map(|(name, bytes)| format!("{}:{}", string(name), value(bytes)));
+    let pairs = fields
+        .iter()
+        .map(|(name, bytes)| format!("{}:{}", string(name), value(bytes)));
     let pairs: Vec<String> = pairs.collect();
     RawValue::from_string(format!("{{{}}}", pairs.join(","))).expect("names and values are JSON")
 }
@@ -159,7 +178,10 @@ impl Part {
             Self::Binary(_) => "",
         };
         let items = serde_json::from_str::<Vec<Box<RawValue>>>(json);
-        items.map_or_else(|_| vec![self], |items| items.into_iter().map(Self::Json).collect())
+        items.map_or_else(
+            |_| vec![self],
+            |items| items.into_iter().map(Self::Json).collect(),
+        )
     }
 
     /// Name of a user, topic or event; `None` for null and for an empty text.
@@ -174,7 +196,9 @@ impl Part {
             },
             // Some serializers of keys write a JSON string.
             Self::Text(text) => quoted(&text).unwrap_or(text),
-            Self::Binary(_) => return Err("is no text; a binary number of 4 or 8 bytes is key:integer"),
+            Self::Binary(_) => {
+                return Err("is no text; a binary number of 4 or 8 bytes is key:integer");
+            }
         };
         Ok(Some(name).filter(|name| !name.is_empty()))
     }
@@ -201,14 +225,16 @@ pub enum Selector {
 }
 
 /// Forms of a selector, for errors.
-const FORMS: &str =
-    "key, key:integer, header:NAME, field:NAME, field:OUTER.INNER, channel, or channel:PATTERN with one *";
+const FORMS: &str = "key, key:integer, header:NAME, field:NAME, field:OUTER.INNER, channel, or channel:PATTERN with one *";
 
 impl FromStr for Selector {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let (kind, name) = text.trim().split_once(':').map_or((text.trim(), None), |(kind, name)| (kind, Some(name)));
+        let (kind, name) = text
+            .trim()
+            .split_once(':')
+            .map_or((text.trim(), None), |(kind, name)| (kind, Some(name)));
         match (kind.to_ascii_lowercase().as_str(), name) {
             ("key", None) => Ok(Self::Key),
             ("key", Some("integer")) => Ok(Self::IntegerKey),
@@ -216,10 +242,16 @@ impl FromStr for Selector {
             ("field", Some(path)) if !path.is_empty() => Ok(Self::Field(path.to_owned())),
             ("channel", None) => Ok(Self::Channel(String::new(), String::new())),
             ("channel", Some(pattern)) => match pattern.split_once('*') {
-                Some((before, after)) if !after.contains('*') => Ok(Self::Channel(before.to_owned(), after.to_owned())),
-                _ => Err(format!("{pattern:?} needs one *, which stands for the name, as in channel:user:*")),
+                Some((before, after)) if !after.contains('*') => {
+                    Ok(Self::Channel(before.to_owned(), after.to_owned()))
+                }
+                _ => Err(format!(
+                    "{pattern:?} needs one *, which stands for the name, as in channel:user:*"
+                )),
             },
-            _ => Err(format!("{text:?} names no part of a message; there are {FORMS}")),
+            _ => Err(format!(
+                "{text:?} names no part of a message; there are {FORMS}"
+            )),
         }
     }
 }
@@ -231,7 +263,9 @@ impl fmt::Display for Selector {
             Self::IntegerKey => f.write_str("key:integer"),
             Self::Header(name) => write!(f, "header:{name}"),
             Self::Field(path) => write!(f, "field:{path}"),
-            Self::Channel(before, after) if before.is_empty() && after.is_empty() => f.write_str("channel"),
+            Self::Channel(before, after) if before.is_empty() && after.is_empty() => {
+                f.write_str("channel")
+            }
             Self::Channel(before, after) => write!(f, "channel:{before}*{after}"),
         }
     }
@@ -245,12 +279,17 @@ impl Selector {
             Self::IntegerKey => {
                 let key = message.key.as_deref()?;
                 let number = <[u8; 8]>::try_from(key).map(i64::from_be_bytes);
-                let number = number.or_else(|_| <[u8; 4]>::try_from(key).map(|bytes| i32::from_be_bytes(bytes).into()));
+                let number = number.or_else(|_| {
+                    <[u8; 4]>::try_from(key).map(|bytes| i32::from_be_bytes(bytes).into())
+                });
                 number.ok().map(|number| Part::Text(number.to_string()))
             }
             Self::Field(path) => message.field(path),
             Self::Channel(before, after) => {
-                let name = message.channel.strip_prefix(before.as_str())?.strip_suffix(after.as_str())?;
+                let name = message
+                    .channel
+                    .strip_prefix(before.as_str())?
+                    .strip_suffix(after.as_str())?;
                 Some(Part::Text(name.to_owned()))
             }
         }
@@ -262,7 +301,9 @@ impl Selector {
             Self::Key => message.key.as_deref(),
             Self::Header(name) => {
                 let mut headers = message.headers.iter();
-                headers.find(|(header, _)| header.eq_ignore_ascii_case(name)).map(|(_, value)| &**value)
+                headers
+                    .find(|(header, _)| header.eq_ignore_ascii_case(name))
+                    .map(|(_, value)| &**value)
             }
             Self::Field(name) => message.named(name),
             Self::IntegerKey | Self::Channel(..) => None,
@@ -308,13 +349,26 @@ pub(crate) mod tests {
     }
 
     fn entry(fields: &[(&str, &str)]) -> Message {
-        let fields = fields.iter().map(|(name, value)| ((*name).to_owned(), value.as_bytes().to_vec())).collect();
-        Message { content: Content::Fields(fields), ..message("") }
+        let fields = fields
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), value.as_bytes().to_vec()))
+            .collect();
+        Message {
+            content: Content::Fields(fields),
+            ..message("")
+        }
     }
 
     fn name(selector: &str, message: &Message) -> Result<Option<String>, String> {
         let selector: Selector = selector.parse().unwrap();
-        assert_eq!(selector.to_string(), selector.to_string().parse::<Selector>().unwrap().to_string());
+        assert_eq!(
+            selector.to_string(),
+            selector
+                .to_string()
+                .parse::<Selector>()
+                .unwrap()
+                .to_string()
+        );
         selector.name(message)
     }
 
@@ -322,10 +376,18 @@ pub(crate) mod tests {
     fn a_field_names_a_user_in_every_usual_form() {
         for (payload, path, user) in [
             (r#"{"userId":123,"event":"x"}"#, "userId", Some("123")),
-            (r#"{"userId":12345678901234567890}"#, "userId", Some("12345678901234567890")),
+            (
+                r#"{"userId":12345678901234567890}"#,
+                "userId",
+                Some("12345678901234567890"),
+            ),
             (r#"{"user":{"id":"ann"}}"#, "user.id", Some("ann")),
             (r#"{"user.id":"ann"}"#, "user.id", Some("ann")),
-            (r#"{"body":"{\"user\":\"b\\u00f6b\"}"}"#, "body.user", Some("böb")),
+            (
+                r#"{"body":"{\"user\":\"b\\u00f6b\"}"}"#,
+                "body.user",
+                Some("böb"),
+            ),
             ("\u{feff}{\"user\":\"ann\"}\n", "user", Some("ann")),
             (r#"{"user":""}"#, "user", None),
             (r#"{"user":null}"#, "user", None),
@@ -333,39 +395,111 @@ pub(crate) mod tests {
             ("[1]", "user", None),
             ("hello", "user", None),
         ] {
-            assert_eq!(name(&format!("field:{path}"), &message(payload)).unwrap().as_deref(), user, "{payload}");
+            assert_eq!(
+                name(&format!("field:{path}"), &message(payload))
+                    .unwrap()
+                    .as_deref(),
+                user,
+                "{payload}"
+            );
         }
         for payload in [r#"{"user":[1]}"#, r#"{"user":1.5}"#, r#"{"user":true}"#] {
-            assert!(name("field:user", &message(payload)).unwrap_err().contains("field:user is neither"), "{payload}");
+            assert!(
+                name("field:user", &message(payload))
+                    .unwrap_err()
+                    .contains("field:user is neither"),
+                "{payload}"
+            );
         }
-        let utf16: Vec<u8> = "\u{feff}{\"user\":\"ann\"}".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        let message = Message { content: Content::Payload(utf16), ..message("") };
-        assert_eq!(name("field:user", &message).unwrap().as_deref(), Some("ann"));
+        let utf16: Vec<u8> = "\u{feff}{\"user\":\"ann\"}"
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
+        let message = Message {
+            content: Content::Payload(utf16),
+            ..message("")
+        };
+        assert_eq!(
+            name("field:user", &message).unwrap().as_deref(),
+            Some("ann")
+        );
     }
 
     #[test]
     fn fields_of_an_entry_are_texts_or_json() {
         let entry = entry(&[("user", "007"), ("payload", r#" {"to":{"id":8}} "#)]);
         assert_eq!(name("field:user", &entry).unwrap().as_deref(), Some("007"));
-        assert_eq!(name("field:payload.to.id", &entry).unwrap().as_deref(), Some("8"));
-        let Part::Json(whole) = entry.whole() else { panic!("an entry is an object") };
+        assert_eq!(
+            name("field:payload.to.id", &entry).unwrap().as_deref(),
+            Some("8")
+        );
+        let Part::Json(whole) = entry.whole() else {
+            panic!("an entry is an object")
+        };
         assert_eq!(whole.get(), r#"{"user":"007","payload":{"to":{"id":8}}}"#);
     }
 
     #[test]
     fn keys_headers_and_channels_name_users() {
-        let record = |key: &[u8]| Message { key: Some(key.to_vec()), ..message("") };
-        assert_eq!(name("key", &record(b"ann")).unwrap().as_deref(), Some("ann"));
-        assert_eq!(name("key", &record(b"\"ann\"")).unwrap().as_deref(), Some("ann"));
-        assert_eq!(name("key:integer", &record(&123_i64.to_be_bytes())).unwrap().as_deref(), Some("123"));
-        assert_eq!(name("KEY:integer", &record(&(-1_i32).to_be_bytes())).unwrap().as_deref(), Some("-1"));
-        assert!(name("key", &record(&123_i64.to_be_bytes())).unwrap_err().contains("key:integer"));
+        let record = |key: &[u8]| Message {
+            key: Some(key.to_vec()),
+            ..message("")
+        };
+        assert_eq!(
+            name("key", &record(b"ann")).unwrap().as_deref(),
+            Some("ann")
+        );
+        assert_eq!(
+            name("key", &record(b"\"ann\"")).unwrap().as_deref(),
+            Some("ann")
+        );
+        assert_eq!(
+            name("key:integer", &record(&123_i64.to_be_bytes()))
+                .unwrap()
+                .as_deref(),
+            Some("123")
+        );
+        assert_eq!(
+            name("KEY:integer", &record(&(-1_i32).to_be_bytes()))
+                .unwrap()
+                .as_deref(),
+            Some("-1")
+        );
+        assert!(
+            name("key", &record(&123_i64.to_be_bytes()))
+                .unwrap_err()
+                .contains("key:integer")
+        );
         let headers = vec![(String::from("User-Id"), b"ann".to_vec())];
-        assert_eq!(name("header:user-id", &Message { headers, ..message("") }).unwrap().as_deref(), Some("ann"));
-        assert_eq!(name("channel:user:*", &message("")).unwrap().as_deref(), Some("7"));
-        assert_eq!(name("channel", &message("")).unwrap().as_deref(), Some("user:7"));
+        assert_eq!(
+            name(
+                "header:user-id",
+                &Message {
+                    headers,
+                    ..message("")
+                }
+            )
+            .unwrap()
+            .as_deref(),
+            Some("ann")
+        );
+        assert_eq!(
+            name("channel:user:*", &message("")).unwrap().as_deref(),
+            Some("7")
+        );
+        assert_eq!(
+            name("channel", &message("")).unwrap().as_deref(),
+            Some("user:7")
+        );
         assert_eq!(name("channel:room:*", &message("")), Ok(None));
-        for wrong in ["", "user", "field:", "channel:user", "channel:*:*", "key:text"] {
+        for wrong in [
+            "",
+            "user",
+            "field:",
+            "channel:user",
+            "channel:*:*",
+            "key:text",
+        ] {
             assert!(wrong.parse::<Selector>().is_err(), "{wrong}");
         }
     }

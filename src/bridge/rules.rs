@@ -105,25 +105,47 @@ impl Rules {
     /// When the message can't be read, or names no receiver.
     pub fn pushes(&self, message: &Message) -> Result<Vec<Push>, String> {
         let (paths, body) = match self.format {
-            Format::Goim => formats::goim(envelope(message)?).map(|pushes| (pushes.paths, pushes.body))?,
+            Format::Goim => {
+                formats::goim(envelope(message)?).map(|pushes| (pushes.paths, pushes.body))?
+            }
             Format::SocketIo => {
-                let content = Content::Payload(formats::socket_io(envelope(message)?)?.to_string().into());
-                let message = Message { content, ..message.clone() };
+                let content =
+                    Content::Payload(formats::socket_io(envelope(message)?)?.to_string().into());
+                let message = Message {
+                    content,
+                    ..message.clone()
+                };
                 (self.paths(&message)?, self.body(&message)?)
             }
             _ => (self.paths(message)?, self.body(message)?),
         };
         if paths.len() > RECEIVERS_MAX {
-            return Err(format!("it names {} receivers, and may name {RECEIVERS_MAX}", paths.len()));
+            return Err(format!(
+                "it names {} receivers, and may name {RECEIVERS_MAX}",
+                paths.len()
+            ));
         }
         // A key has at most 128 bytes, and names of channels can be longer.
         let key = format!("bridge-{}", hex(&Sha256::digest(&message.identity)[..16]));
         let (body, has_many) = (Bytes::from(body), paths.len() > 1);
         // A batch can't express the routes of goim.
-        let gathering = (self.format != Format::Goim).then_some(Waits { ack: self.ack, store: self.store });
+        let gathering = (self.format != Format::Goim).then_some(Waits {
+            ack: self.ack,
+            store: self.store,
+        });
         let push = |(n, (receiver, path))| {
-            let idempotency_key = if has_many { format!("{key}-{n}") } else { key.clone() };
-            Push { receiver, path, body: body.clone(), idempotency_key, gathering }
+            let idempotency_key = if has_many {
+                format!("{key}-{n}")
+            } else {
+                key.clone()
+            };
+            Push {
+                receiver,
+                path,
+                body: body.clone(),
+                idempotency_key,
+                gathering,
+            }
         };
         Ok(paths.into_iter().enumerate().map(push).collect())
     }
@@ -131,30 +153,67 @@ impl Rules {
     /// Receivers, each with the path of its request.
     fn paths(&self, message: &Message) -> Result<Vec<(Receiver, String)>, String> {
         let user: fn(Arc<str>) -> Receiver = Receiver::User;
-        let kinds = [(&self.users, "users", user), (&self.topics, "topics", Receiver::Topic)];
+        let kinds = [
+            (&self.users, "users", user),
+            (&self.topics, "topics", Receiver::Topic),
+        ];
         for (selectors, route, receiver) in kinds {
             for selector in selectors {
                 let names = selector.names(message)?;
-                let path =
-                    |name: &String| (receiver(name.as_str().into()), format!("/v1/{route}/{}/push", encoded(name)));
+                let path = |name: &String| {
+                    (
+                        receiver(name.as_str().into()),
+                        format!("/v1/{route}/{}/push", encoded(name)),
+                    )
+                };
                 if !names.is_empty() {
                     return Ok(names.iter().map(path).collect());
                 }
             }
         }
-        let places: Vec<String> = self.users.iter().chain(&self.topics).map(ToString::to_string).collect();
+        let places: Vec<String> = self
+            .users
+            .iter()
+            .chain(&self.topics)
+            .map(ToString::to_string)
+            .collect();
         Err(format!("it names no receiver in {}", places.join(" or ")))
     }
 
     fn body(&self, message: &Message) -> Result<Vec<u8>, String> {
-        let event = self.event.as_ref().map_or(Ok(None), |selector| selector.name(message))?;
-        let except = self.except.as_ref().map_or(Ok(BTreeSet::new()), |selector| selector.names(message))?;
+        let event = self
+            .event
+            .as_ref()
+            .map_or(Ok(None), |selector| selector.name(message))?;
+        let except = self
+            .except
+            .as_ref()
+            .map_or(Ok(BTreeSet::new()), |selector| selector.names(message))?;
         // Other ids are those of another server's clients.
-        let connection = |id: &String| id.parse::<ConnectionId>().ok().or_else(|| connection_of(id).ok()?);
-        let except = except.iter().filter_map(connection).map(|id| id.to_string()).collect();
+        let connection = |id: &String| {
+            id.parse::<ConnectionId>()
+                .ok()
+                .or_else(|| connection_of(id).ok()?)
+        };
+        let except = except
+            .iter()
+            .filter_map(connection)
+            .map(|id| id.to_string())
+            .collect();
         let (data, data_b64) = self.payload(message);
-        let Self { ack, ttl_ms, store, .. } = *self;
-        let body = PushBody { data, data_b64, event, except, ack, ttl_ms, store, ..PushBody::default() };
+        let Self {
+            ack, ttl_ms, store, ..
+        } = *self;
+        let body = PushBody {
+            data,
+            data_b64,
+            event,
+            except,
+            ack,
+            ttl_ms,
+            store,
+            ..PushBody::default()
+        };
         Ok(serde_json::to_vec(&body).expect("a push has a JSON form"))
     }
 
@@ -165,20 +224,32 @@ impl Rules {
             (None, Content::Payload(bytes)) => Some(&**bytes),
             (None, Content::Fields(_)) => None,
         };
-        let string = |text: &str| serde_json::value::to_raw_value(text).expect("a text has a JSON form");
-        match (self.format, bytes.map(|bytes| (bytes, str::from_utf8(bytes)))) {
+        let string =
+            |text: &str| serde_json::value::to_raw_value(text).expect("a text has a JSON form");
+        match (
+            self.format,
+            bytes.map(|bytes| (bytes, str::from_utf8(bytes))),
+        ) {
             (Format::Binary, Some((bytes, _))) => return (None, Some(STANDARD.encode(bytes))),
             (Format::Text, Some((_, Ok(text)))) => return (Some(string(text)), None),
             _ => {}
         }
-        let json = match self.data.as_ref().map_or_else(|| Some(message.whole()), |selector| selector.part(message)) {
+        let json = match self
+            .data
+            .as_ref()
+            .map_or_else(|| Some(message.whole()), |selector| selector.part(message))
+        {
             // An event without a payload is an ordinary message.
             None => RawValue::from_string(String::from("null")).expect("it is JSON"),
             Some(Part::Json(json)) => json,
             Some(Part::Binary(bytes)) => return (None, Some(STANDARD.encode(bytes))),
-            Some(Part::Text(text)) if self.format == Format::Binary => return (None, Some(STANDARD.encode(text))),
+            Some(Part::Text(text)) if self.format == Format::Binary => {
+                return (None, Some(STANDARD.encode(text)));
+            }
             Some(Part::Text(text)) if self.format == Format::Text => string(&text),
-            Some(Part::Text(text)) => RawValue::from_string(text.trim().to_owned()).unwrap_or_else(|_| string(&text)),
+            Some(Part::Text(text)) => {
+                RawValue::from_string(text.trim().to_owned()).unwrap_or_else(|_| string(&text))
+            }
         };
         (Some(json), None)
     }
@@ -187,7 +258,9 @@ impl Rules {
 fn envelope(message: &Message) -> Result<&[u8], String> {
     match &message.content {
         Content::Payload(bytes) => Ok(bytes),
-        Content::Fields(_) => Err(String::from("this --message-format is for channels and topics, not for streams")),
+        Content::Fields(_) => Err(String::from(
+            "this --message-format is for channels and topics, not for streams",
+        )),
     }
 }
 
@@ -200,7 +273,12 @@ mod tests {
 
     fn rules(users: &str, event: Option<&str>, data: Option<&str>) -> Rules {
         let selector = |text: &str| text.parse::<Selector>().unwrap();
-        Rules { users: vec![selector(users)], event: event.map(selector), data: data.map(selector), ..Rules::default() }
+        Rules {
+            users: vec![selector(users)],
+            event: event.map(selector),
+            data: data.map(selector),
+            ..Rules::default()
+        }
     }
 
     fn body(rules: &Rules, payload: &str) -> Value {
@@ -208,56 +286,125 @@ mod tests {
     }
 
     fn body_of(rules: &Rules, content: Content) -> Value {
-        serde_json::from_slice(&rules.pushes(&Message { content, ..message("") }).unwrap()[0].body).unwrap()
+        serde_json::from_slice(
+            &rules
+                .pushes(&Message {
+                    content,
+                    ..message("")
+                })
+                .unwrap()[0]
+                .body,
+        )
+        .unwrap()
     }
 
     #[test]
     fn payloads_arrive_unchanged() {
         let whole = rules("channel", None, None);
-        assert_eq!(body(&whole, "{\"a\":\"\u{7f}\u{85}\"}")["data"], json!({"a": "\u{7f}\u{85}"}));
+        assert_eq!(
+            body(&whole, "{\"a\":\"\u{7f}\u{85}\"}")["data"],
+            json!({"a": "\u{7f}\u{85}"})
+        );
         let entry = |value: &[u8]| Content::Fields(vec![(String::from("body"), value.to_vec())]);
-        assert_eq!(body_of(&whole, entry(b"\x08\x96\x01\xff"))["data"], json!({"body": {"data_b64": "CJYB/w=="}}));
-        let field = |format| Rules { format, ..rules("channel", None, Some("field:body")) };
+        assert_eq!(
+            body_of(&whole, entry(b"\x08\x96\x01\xff"))["data"],
+            json!({"body": {"data_b64": "CJYB/w=="}})
+        );
+        let field = |format| Rules {
+            format,
+            ..rules("channel", None, Some("field:body"))
+        };
         for text in ["42", "null", "\"q\"", " 1\n", "\u{1}"] {
-            assert_eq!(body_of(&field(Format::Text), entry(text.as_bytes()))["data"], text);
+            assert_eq!(
+                body_of(&field(Format::Text), entry(text.as_bytes()))["data"],
+                text
+            );
         }
-        assert_eq!(body_of(&field(Format::Binary), entry(b"\xff\xfea\0"))["data_b64"], "//5hAA==");
+        assert_eq!(
+            body_of(&field(Format::Binary), entry(b"\xff\xfea\0"))["data_b64"],
+            "//5hAA=="
+        );
     }
 
     #[test]
     fn a_message_may_name_several_receivers_and_leave_its_sender_out() {
-        let rules = Rules { except: Some("field:socket".parse().unwrap()), ..rules("field:to", None, None) };
+        let rules = Rules {
+            except: Some("field:socket".parse().unwrap()),
+            ..rules("field:to", None, None)
+        };
         let content = Content::Fields(vec![(String::from("to"), br#"["bob",7]"#.to_vec())]);
-        let pushes = rules.pushes(&Message { content, ..message("") }).unwrap();
-        assert_eq!([&pushes[0].path, &pushes[1].path], ["/v1/users/7/push", "/v1/users/bob/push"]);
+        let pushes = rules
+            .pushes(&Message {
+                content,
+                ..message("")
+            })
+            .unwrap();
+        assert_eq!(
+            [&pushes[0].path, &pushes[1].path],
+            ["/v1/users/7/push", "/v1/users/bob/push"]
+        );
         assert_ne!(pushes[0].idempotency_key, pushes[1].idempotency_key);
-        let id = ConnectionId { epoch: 5, serial: 12 };
-        for socket in [id.to_string(), switchboard_api::pusher::names::socket_id(id)] {
+        let id = ConnectionId {
+            epoch: 5,
+            serial: 12,
+        };
+        for socket in [
+            id.to_string(),
+            switchboard_api::pusher::names::socket_id(id),
+        ] {
             assert_eq!(
                 body(&rules, &json!({"to": "a", "socket": socket}).to_string())["except"],
                 json!([id.to_string()])
             );
         }
-        assert_eq!(body(&rules, r#"{"to":"a","socket":null}"#)["except"], Value::Null);
+        assert_eq!(
+            body(&rules, r#"{"to":"a","socket":null}"#)["except"],
+            Value::Null
+        );
     }
 
     #[test]
     fn a_packet_of_socket_io_has_rooms_an_event_and_data() {
-        let rules = Rules { format: Format::SocketIo, ..rules("field:rooms", Some("field:event"), Some("field:data")) };
-        let packet = b"\x93\xa7emitter\x83\xa4type\x02\xa4data\x92\xa4chat\x81\xa1n\x01\xa3nsp\xa1/\
+        let rules = Rules {
+            format: Format::SocketIo,
+            ..rules("field:rooms", Some("field:event"), Some("field:data"))
+        };
+        let packet =
+            b"\x93\xa7emitter\x83\xa4type\x02\xa4data\x92\xa4chat\x81\xa1n\x01\xa3nsp\xa1/\
                        \x83\xa5rooms\x92\xa1a\xa1b\xa5flags\x80\xa6except\x90";
         let content = Content::Payload(packet.to_vec());
-        assert_eq!(rules.pushes(&Message { content: content.clone(), ..message("") }).unwrap().len(), 2);
+        assert_eq!(
+            rules
+                .pushes(&Message {
+                    content: content.clone(),
+                    ..message("")
+                })
+                .unwrap()
+                .len(),
+            2
+        );
         let pushed = body_of(&rules, content);
-        assert_eq!((&pushed["event"], &pushed["data"]), (&json!("chat"), &json!({"n": 1})));
+        assert_eq!(
+            (&pushed["event"], &pushed["data"]),
+            (&json!("chat"), &json!({"n": 1}))
+        );
     }
 
     #[test]
     fn a_message_becomes_the_push_that_its_publisher_means() {
         let usual = rules("field:userId", Some("field:event"), Some("field:payload"));
-        let pushed = body(&usual, r#"{"userId":123,"event":"chat","payload":{"text":"hi"}}"#);
-        assert_eq!((&pushed["event"], &pushed["data"]), (&json!("chat"), &json!({"text": "hi"})));
-        assert_eq!(body(&usual, r#"{"userId":123,"event":"logout"}"#)["data"], Value::Null);
+        let pushed = body(
+            &usual,
+            r#"{"userId":123,"event":"chat","payload":{"text":"hi"}}"#,
+        );
+        assert_eq!(
+            (&pushed["event"], &pushed["data"]),
+            (&json!("chat"), &json!({"text": "hi"}))
+        );
+        assert_eq!(
+            body(&usual, r#"{"userId":123,"event":"logout"}"#)["data"],
+            Value::Null
+        );
         let by_channel = rules("channel:user:*", None, None);
         for (payload, data) in [
             (r#"{"a":1}"#, json!({"a": 1})),
@@ -267,25 +414,54 @@ mod tests {
         ] {
             assert_eq!(body(&by_channel, payload)["data"], data, "{payload}");
         }
-        assert_eq!(body(&by_channel, "\u{8}\u{1}")["data_b64"], "CAE=", "a message of two binary bytes");
-        assert_eq!(body(&Rules { format: Format::Binary, ..by_channel }, "text")["data_b64"], "dGV4dA==");
+        assert_eq!(
+            body(&by_channel, "\u{8}\u{1}")["data_b64"],
+            "CAE=",
+            "a message of two binary bytes"
+        );
+        assert_eq!(
+            body(
+                &Rules {
+                    format: Format::Binary,
+                    ..by_channel
+                },
+                "text"
+            )["data_b64"],
+            "dGV4dA=="
+        );
     }
 
     #[test]
     fn a_message_without_a_user_may_have_a_topic() {
         let topics = vec!["field:room".parse().unwrap()];
-        let rules = Rules { topics, ..rules("field:user", None, None) };
-        let receiver = |payload| rules.pushes(&message(payload)).map(|pushes| pushes[0].receiver.clone());
-        assert_eq!(receiver(r#"{"user":"ann","room":"7"}"#), Ok(Receiver::User("ann".into())));
+        let rules = Rules {
+            topics,
+            ..rules("field:user", None, None)
+        };
+        let receiver = |payload| {
+            rules
+                .pushes(&message(payload))
+                .map(|pushes| pushes[0].receiver.clone())
+        };
+        assert_eq!(
+            receiver(r#"{"user":"ann","room":"7"}"#),
+            Ok(Receiver::User("ann".into()))
+        );
         assert_eq!(receiver(r#"{"room":"7"}"#), Ok(Receiver::Topic("7".into())));
-        assert_eq!(receiver("{}").unwrap_err(), "it names no receiver in field:user or field:room");
+        assert_eq!(
+            receiver("{}").unwrap_err(),
+            "it names no receiver in field:user or field:room"
+        );
     }
 
     #[test]
     fn only_a_repetition_has_the_same_key() {
         let rules = rules("channel", None, None);
         let key = |identity: &str| {
-            let message = Message { identity: identity.to_owned(), ..message("x") };
+            let message = Message {
+                identity: identity.to_owned(),
+                ..message("x")
+            };
             rules.pushes(&message).unwrap().remove(0).idempotency_key
         };
         assert_eq!(key("a"), key("a"));

@@ -30,7 +30,13 @@ pub struct AuditArgs {
 
 /// Lists the newest requests first.
 pub(super) async fn run(args: &AuditArgs) -> Result<(), CommandError> {
-    let AuditArgs { by, user, limit, cursor, api } = args;
+    let AuditArgs {
+        by,
+        user,
+        limit,
+        cursor,
+        api,
+    } = args;
     let limit = limit.to_string();
     let query = query(&[
         ("limit", Some(limit.as_str())),
@@ -38,16 +44,31 @@ pub(super) async fn run(args: &AuditArgs) -> Result<(), CommandError> {
         ("key", by.as_deref()),
         ("user", user.as_deref()),
     ]);
-    let answer = ApiClient::new(api)?.get(&format!("/v1/audit{query}")).await?;
+    let answer = ApiClient::new(api)?
+        .get(&format!("/v1/audit{query}"))
+        .await?;
     api.output.body(&answer.body)?;
     let list: AuditList<InApp<AuditEntry>> = print::body("audit", &answer)?;
     if api.output.is_text() {
         let columns = ["at", "key", "from", "process", "action", "target", "status"];
         let mut table = api.output.table(&columns, &["request"]);
         for InApp { app, value: entry } in list.entries {
-            let target = app.map(|app| format!("{app}/{}", entry.target)).unwrap_or(entry.target);
+            let target = app
+                .map(|app| format!("{app}/{}", entry.target))
+                .unwrap_or(entry.target);
             let (key, status) = (or_none(entry.key), entry.status.to_string());
-            table.row([entry.at, key, entry.from, entry.process, entry.action, target, status], [entry.request_id]);
+            table.row(
+                [
+                    entry.at,
+                    key,
+                    entry.from,
+                    entry.process,
+                    entry.action,
+                    target,
+                    status,
+                ],
+                [entry.request_id],
+            );
         }
         table.show()?;
         if let Some(cursor) = list.next_cursor {

@@ -53,22 +53,35 @@ impl<'a> Destination<'a> {
                 "standard output is a terminal, which would damage a backup; redirect it to a file, and leave out -t of \
                  `kubectl exec` or `docker exec`",
             )),
-            false if path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir()) => Err(CommandError::new(
-                Exit::Usage,
-                format!("{} is no regular file; give - as FILE, and redirect standard output", path.display()),
-            )),
+            false
+                if path
+                    .metadata()
+                    .is_ok_and(|found| !found.is_file() && !found.is_dir()) =>
+            {
+                Err(CommandError::new(
+                    Exit::Usage,
+                    format!(
+                        "{} is no regular file; give - as FILE, and redirect standard output",
+                        path.display()
+                    ),
+                ))
+            }
             false if !overwrite && path.exists() => Err(destination.exists()),
             _ => Ok(destination),
         }
     }
 
     fn exists(self) -> CommandError {
-        CommandError::new(Exit::Usage, format!("{} exists; --overwrite replaces it", self.path.display()))
+        CommandError::new(
+            Exit::Usage,
+            format!("{} exists; --overwrite replaces it", self.path.display()),
+        )
     }
 
     /// Converts an error of a write. Unlike for other output, a closed pipe is a failure.
     pub(super) fn unwritable(self, error: &io::Error) -> CommandError {
-        let advice = "give a file in a directory that exists, has room and may be written by this user";
+        let advice =
+            "give a file in a directory that exists, has room and may be written by this user";
         let message = match is_stream(self.path) {
             true => format!("standard output: {error}; the backup is incomplete"),
             false => format!("{}: {error}; {advice}", self.path.display()),
@@ -83,21 +96,45 @@ impl<'a> Destination<'a> {
     ) -> Result<T, CommandError> {
         let unwritable = |error: io::Error| self.unwritable(&error);
         if is_stream(self.path) {
-            let stdout = File::from(io::stdout().as_fd().try_clone_to_owned().map_err(unwritable)?);
+            let stdout = File::from(
+                io::stdout()
+                    .as_fd()
+                    .try_clone_to_owned()
+                    .map_err(unwritable)?,
+            );
             let filled = fill(stdout.try_clone().map_err(unwritable)?).await?;
-            let synced = stdout.metadata().and_then(|file| if file.is_file() { stdout.sync_all() } else { Ok(()) });
+            let synced = stdout.metadata().and_then(|file| {
+                if file.is_file() {
+                    stdout.sync_all()
+                } else {
+                    Ok(())
+                }
+            });
             return synced.map(|()| filled).map_err(unwritable);
         }
-        let dir = self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let aside = tempfile::Builder::new().prefix(".switchboard-backup-").tempfile_in(dir).map_err(unwritable)?;
+        let dir = self
+            .path
+            .parent()
+            .filter(|dir| !dir.as_os_str().is_empty())
+            .unwrap_or(Path::new("."));
+        let aside = tempfile::Builder::new()
+            .prefix(".switchboard-backup-")
+            .tempfile_in(dir)
+            .map_err(unwritable)?;
         let filled = fill(aside.as_file().try_clone().map_err(unwritable)?).await?;
         aside.as_file().sync_all().map_err(unwritable)?;
-        let kept = if self.overwrite { aside.persist(self.path) } else { aside.persist_noclobber(self.path) };
+        let kept = if self.overwrite {
+            aside.persist(self.path)
+        } else {
+            aside.persist_noclobber(self.path)
+        };
         kept.map_err(|error| match error.error.kind() {
             io::ErrorKind::AlreadyExists => self.exists(),
             _ => unwritable(error.error),
         })?;
-        File::open(dir).and_then(|dir| dir.sync_all()).map_err(unwritable)?;
+        File::open(dir)
+            .and_then(|dir| dir.sync_all())
+            .map_err(unwritable)?;
         Ok(filled)
     }
 
@@ -108,17 +145,46 @@ impl<'a> Destination<'a> {
         (from, stream): (&str, ResponseStream),
         verify: fn(&mut dyn Read) -> io::Result<T>,
     ) -> Result<(T, u64), CommandError> {
-        let total = stream.headers.get("content-length").and_then(|length| length.to_str().ok()?.parse().ok());
+        let total = stream
+            .headers
+            .get("content-length")
+            .and_then(|length| length.to_str().ok()?.parse().ok());
         let (runtime, unread) = (Handle::current(), Bytes::new());
         self.write(async |to| {
-            let mut transfer = Transfer { stream, runtime, to, unread, bytes: 0, shown: 0, total, failure: None };
-            let copy = move || (verify(&mut transfer).and_then(|found| transfer.finish().map(|()| found)), transfer);
-            let (verified, Transfer { bytes, shown, failure, .. }) =
-                threads::apart(copy).await.expect("a copy does not panic");
+            let mut transfer = Transfer {
+                stream,
+                runtime,
+                to,
+                unread,
+                bytes: 0,
+                shown: 0,
+                total,
+                failure: None,
+            };
+            let copy = move || {
+                (
+                    verify(&mut transfer).and_then(|found| transfer.finish().map(|()| found)),
+                    transfer,
+                )
+            };
+            let (
+                verified,
+                Transfer {
+                    bytes,
+                    shown,
+                    failure,
+                    ..
+                },
+            ) = threads::apart(copy).await.expect("a copy does not panic");
             if shown > 0 {
                 print::note("");
             }
-            let failed = |why| CommandError::new(Exit::Failed, format!("the backup from {from} {why}; try again"));
+            let failed = |why| {
+                CommandError::new(
+                    Exit::Failed,
+                    format!("the backup from {from} {why}; try again"),
+                )
+            };
             match (failure, verified) {
                 (Some(Failure::Write(error)), _) => Err(self.unwritable(&error)),
                 (Some(Failure::Receive(why)), _) => Err(failed(format!("broke off: {why}"))),
@@ -131,13 +197,22 @@ impl<'a> Destination<'a> {
 
     /// Prints the summary of a saved backup: `facts` for people, and `value` for programs. It goes
     /// to stderr if stdout has the backup.
-    pub(super) fn report(self, facts: &str, value: &impl Serialize, output: OutputOptions) -> Result<(), CommandError> {
+    pub(super) fn report(
+        self,
+        facts: &str,
+        value: &impl Serialize,
+        output: OutputOptions,
+    ) -> Result<(), CommandError> {
         match (is_stream(self.path), output.is_text()) {
-            (false, true) => return print::line(format!("{}: {facts}", self.path.display()).as_bytes()),
+            (false, true) => {
+                return print::line(format!("{}: {facts}", self.path.display()).as_bytes());
+            }
             (false, false) => return output.value(value),
             (true, true) => print::note(&format!("standard output: {facts}")),
             // JSON is YAML, too.
-            (true, false) => print::note(&serde_json::to_string(value).expect("the name of the file is text")),
+            (true, false) => {
+                print::note(&serde_json::to_string(value).expect("the name of the file is text"))
+            }
         }
         Ok(())
     }
@@ -168,15 +243,24 @@ struct Transfer {
 impl Transfer {
     /// Receives and writes the next part. Returns whether there was one.
     fn receive(&mut self) -> Result<bool, Failure> {
-        let part = self.runtime.block_on(self.stream.chunk()).map_err(|error| Failure::Receive(error.to_string()))?;
+        let part = self
+            .runtime
+            .block_on(self.stream.chunk())
+            .map_err(|error| Failure::Receive(error.to_string()))?;
         let Some(part) = part else { return Ok(false) };
         self.to.write_all(&part).map_err(Failure::Write)?;
         self.bytes += part.len() as u64;
         self.unread = part;
         if self.bytes - self.shown >= PROGRESS_BYTES && io::stderr().is_terminal() {
             self.shown = self.bytes;
-            let share = self.total.map(|total| format!(", {} %", self.bytes * 100 / total.max(1)));
-            print::progress(&format!("{} MiB{}", self.bytes >> 20, share.unwrap_or_default()));
+            let share = self
+                .total
+                .map(|total| format!(", {} %", self.bytes * 100 / total.max(1)));
+            print::progress(&format!(
+                "{} MiB{}",
+                self.bytes >> 20,
+                share.unwrap_or_default()
+            ));
         }
         Ok(true)
     }
@@ -189,7 +273,11 @@ impl Transfer {
 
     /// Checks that the stream ends with the backup.
     fn finish(&mut self) -> io::Result<()> {
-        if self.read(&mut [0])? > 0 { Err(io::Error::other("more bytes follow its end")) } else { Ok(()) }
+        if self.read(&mut [0])? > 0 {
+            Err(io::Error::other("more bytes follow its end"))
+        } else {
+            Ok(())
+        }
     }
 }
 

@@ -82,23 +82,53 @@ pub(super) async fn run(args: &BansArgs) -> Result<(), CommandError> {
     match &args.verb {
         None => list(&args.list).await,
         Some(BansVerb::List(args)) => list(args).await,
-        Some(BansVerb::Add { user, until, lasts, reason, api }) => {
+        Some(BansVerb::Add {
+            user,
+            until,
+            lasts,
+            reason,
+            api,
+        }) => {
             let until = lasts.map(times::from_now).or_else(|| until.clone());
-            add(user, BanBody { until, reason: reason.clone(), timeout_ms: None }, api).await
+            add(
+                user,
+                BanBody {
+                    until,
+                    reason: reason.clone(),
+                    timeout_ms: None,
+                },
+                api,
+            )
+            .await
         }
         Some(BansVerb::Remove { user, api }) => remove(user, api).await,
     }
 }
 
 async fn list(ListBansArgs { limit, cursor, api }: &ListBansArgs) -> Result<(), CommandError> {
-    let query = query(&[("limit", Some(&limit.to_string())), ("cursor", cursor.as_deref())]);
-    let answer = ApiClient::new(api)?.get(&format!("/v1/bans{query}")).await?;
+    let query = query(&[
+        ("limit", Some(&limit.to_string())),
+        ("cursor", cursor.as_deref()),
+    ]);
+    let answer = ApiClient::new(api)?
+        .get(&format!("/v1/bans{query}"))
+        .await?;
     api.output.body(&answer.body)?;
     let list: BanList = print::body("bans list", &answer)?;
     if api.output.is_text() {
-        let mut table = api.output.table(&["user", "until", "since revision", "reason"], &[]);
+        let mut table = api
+            .output
+            .table(&["user", "until", "since revision", "reason"], &[]);
         for ban in list.bans {
-            table.row([ban.user, or_none(ban.until), ban.revision.to_string(), or_none(ban.reason)], []);
+            table.row(
+                [
+                    ban.user,
+                    or_none(ban.until),
+                    ban.revision.to_string(),
+                    or_none(ban.reason),
+                ],
+                [],
+            );
         }
         table.show()?;
         if let Some(cursor) = list.next_cursor {
@@ -111,11 +141,20 @@ async fn list(ListBansArgs { limit, cursor, api }: &ListBansArgs) -> Result<(), 
 async fn add(user: &str, ban: BanBody, api: &ApiOptions) -> Result<(), CommandError> {
     let body = serde_json::to_vec(&ban).expect("a body of ours has a JSON form");
     let path = format!("/v1/bans/{}", encoded(user));
-    let answer = ApiClient::new(api)?.send(Method::PUT, &path, body.into(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(Method::PUT, &path, body.into(), None, WITHIN)
+        .await?;
     api.output.body(&answer.body)?;
-    let BanAnswer { ban, disconnected, pending } = print::body("bans add", &answer)?;
+    let BanAnswer {
+        ban,
+        disconnected,
+        pending,
+    } = print::body("bans add", &answer)?;
     if api.output.is_text() {
-        let until = ban.until.map_or_else(|| String::from("for ever"), |until| format!("until {until}"));
+        let until = ban.until.map_or_else(
+            || String::from("for ever"),
+            |until| format!("until {until}"),
+        );
         let closed = if disconnected == 0 {
             String::from("no connection had to be closed")
         } else {
@@ -128,11 +167,17 @@ async fn add(user: &str, ban: BanBody, api: &ApiOptions) -> Result<(), CommandEr
 
 async fn remove(user: &str, api: &ApiOptions) -> Result<(), CommandError> {
     let path = format!("/v1/bans/{}", encoded(user));
-    let answer = ApiClient::new(api)?.send(Method::DELETE, &path, Bytes::new(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
+        .await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("bans remove", &answer));
     }
     // The answer of this route has no body.
-    if api.output.is_text() { print::sentence(&format!("{user} may connect again")) } else { Ok(()) }
+    if api.output.is_text() {
+        print::sentence(&format!("{user} may connect again"))
+    } else {
+        Ok(())
+    }
 }

@@ -53,7 +53,12 @@ pub enum BrokerArgs {
 pub struct RedisArgs {
     /// Redis server: redis://USER:PASSWORD@HOST:PORT/DATABASE, rediss:// for an encrypted
     /// connection, unix:///PATH, or redis+sentinel://HOST:PORT,HOST:PORT/MASTER
-    #[arg(long, value_name = "URL", env = "SWITCHBOARD_REDIS_URL", hide_env_values = true)]
+    #[arg(
+        long,
+        value_name = "URL",
+        env = "SWITCHBOARD_REDIS_URL",
+        hide_env_values = true
+    )]
     pub redis: KeyText,
     /// Certificate that the bridge presents to Redis
     #[arg(long, value_name = "FILE", requires = "redis_key_file")]
@@ -204,7 +209,8 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
     let mut metrics = None;
     if let Some(address) = &common.listen_metrics {
         let listener = MetricsListener::bind(address).await;
-        let listener = listener.map_err(|error| CommandError::new(Exit::Usage, error.to_string()))?;
+        let listener =
+            listener.map_err(|error| CommandError::new(Exit::Usage, error.to_string()))?;
         metrics = Some(listener.address().to_string());
         tasks.spawn(listener.serve(bridge.health().clone(), shutdown.stop.clone()));
     }
@@ -234,12 +240,24 @@ fn refused(why: impl Into<String>) -> CommandError {
 }
 
 fn redis(args: &RedisArgs) -> Result<Broker, CommandError> {
-    let RedisArgs { redis, redis_cert_file, redis_key_file, channels, streams, max_entries, common } = args;
+    let RedisArgs {
+        redis,
+        redis_cert_file,
+        redis_key_file,
+        channels,
+        streams,
+        max_entries,
+        common,
+    } = args;
     common.check(&[("--channel", channels.len()), ("--stream", streams.len())])?;
-    let mut server: RedisServer = redis.reveal().parse().map_err(|why| refused(format!("--redis: {why}")))?;
+    let mut server: RedisServer = redis
+        .reveal()
+        .parse()
+        .map_err(|why| refused(format!("--redis: {why}")))?;
     if let Some((certificate, key)) = redis_cert_file.clone().zip(redis_key_file.clone()) {
-        server =
-            server.with_certificate(certificate, key).map_err(|why| refused(format!("--redis-cert-file: {why}")))?;
+        server = server
+            .with_certificate(certificate, key)
+            .map_err(|why| refused(format!("--redis-cert-file: {why}")))?;
     }
     Ok(Broker::Redis(RedisSettings {
         server,
@@ -262,13 +280,20 @@ fn kafka(_: &KafkaArgs) -> Result<Broker, CommandError> {
 
 #[cfg(feature = "kafka")]
 fn kafka(args: &KafkaArgs) -> Result<Broker, CommandError> {
-    let KafkaArgs { brokers, topics, kafka_config, common } = args;
+    let KafkaArgs {
+        brokers,
+        topics,
+        kafka_config,
+        common,
+    } = args;
     common.check(&[("--topic", topics.len())])?;
     let properties = match kafka_config {
         None => Vec::new(),
         Some(file) => {
-            let unusable = |why: String| refused(format!("--kafka-config {}: {why}", file.display()));
-            let text = switchboard_runtime::net::read_text(file).map_err(|error| unusable(error.to_string()))?;
+            let unusable =
+                |why: String| refused(format!("--kafka-config {}: {why}", file.display()));
+            let text = switchboard_runtime::net::read_text(file)
+                .map_err(|error| unusable(error.to_string()))?;
             switchboard_bridge::kafka::properties(&text).map_err(unusable)?
         }
     };
@@ -288,16 +313,24 @@ impl CommonArgs {
     fn check(&self, sources: &[(&str, usize)]) -> Result<(), CommandError> {
         let flags: Vec<&str> = sources.iter().map(|(flag, _)| *flag).collect();
         let count: usize = sources.iter().map(|(_, count)| count).sum();
-        let has_receivers =
-            !self.user_from.is_empty() || !self.topic_from.is_empty() || self.message_format == FormatArg::Goim;
+        let has_receivers = !self.user_from.is_empty()
+            || !self.topic_from.is_empty()
+            || self.message_format == FormatArg::Goim;
         if count == 0 && self.changes.changes_to.is_none() {
-            return Err(refused(format!("name what to read with {}, or --changes-to", flags.join(" or "))));
+            return Err(refused(format!(
+                "name what to read with {}, or --changes-to",
+                flags.join(" or ")
+            )));
         }
         if count > 0 && !has_receivers {
-            return Err(refused("name the part of a message that is its receiver with --user-from or --topic-from"));
+            return Err(refused(
+                "name the part of a message that is its receiver with --user-from or --topic-from",
+            ));
         }
         if self.storing.store.is_some() && self.message_format == FormatArg::Goim {
-            return Err(refused("--store: the routes of goim have no such option; omit it with this --message-format"));
+            return Err(refused(
+                "--store: the routes of goim have no such option; omit it with this --message-format",
+            ));
         }
         if count > SOURCES_MAX {
             return Err(refused(format!(
@@ -316,7 +349,8 @@ impl CommonArgs {
             FormatArg::SocketIo => Format::SocketIo,
             FormatArg::Goim => Format::Goim,
         };
-        let usual = |name: &str| (format == Format::SocketIo).then(|| Selector::Field(name.to_owned()));
+        let usual =
+            |name: &str| (format == Format::SocketIo).then(|| Selector::Field(name.to_owned()));
         Rules {
             users: self.user_from.clone(),
             topics: self.topic_from.clone(),
@@ -333,8 +367,23 @@ impl CommonArgs {
 
 impl ChangesArgs {
     fn request(&self) -> ChangesRequest {
-        let Self { types, user, prefix, offline_after, changes_from, .. } = self.clone();
-        ChangesRequest { filter: WatchFilter { types, user, prefix, offline_after }, from: changes_from }
+        let Self {
+            types,
+            user,
+            prefix,
+            offline_after,
+            changes_from,
+            ..
+        } = self.clone();
+        ChangesRequest {
+            filter: WatchFilter {
+                types,
+                user,
+                prefix,
+                offline_after,
+            },
+            from: changes_from,
+        }
     }
 }
 
@@ -365,14 +414,32 @@ mod tests {
         assert!(matches!(parsed, Ok(Broker::Redis(RedisSettings { group, .. })) if group == "g"));
         assert!(broker("x redis --redis host --changes-to a --types user.online").is_ok());
         for (line, why) in [
-            ("x redis --redis host", "--channel or --stream, or --changes-to"),
-            ("x redis --redis host --stream a", "--user-from or --topic-from"),
-            ("x redis --redis host --stream a --user-from user", "there are key, "),
-            ("x redis --redis host --stream a --user-from key --types a", "--changes-to"),
-            ("x redis --redis http://:hush@host --changes-to a", "the scheme is redis"),
+            (
+                "x redis --redis host",
+                "--channel or --stream, or --changes-to",
+            ),
+            (
+                "x redis --redis host --stream a",
+                "--user-from or --topic-from",
+            ),
+            (
+                "x redis --redis host --stream a --user-from user",
+                "there are key, ",
+            ),
+            (
+                "x redis --redis host --stream a --user-from key --types a",
+                "--changes-to",
+            ),
+            (
+                "x redis --redis http://:hush@host --changes-to a",
+                "the scheme is redis",
+            ),
         ] {
             let refused = broker(line).unwrap_err();
-            assert!(refused.contains(why) && !refused.contains("hush"), "{line}: {refused}");
+            assert!(
+                refused.contains(why) && !refused.contains("hush"),
+                "{line}: {refused}"
+            );
         }
     }
 

@@ -73,7 +73,12 @@ struct RequestArgs {
 pub(super) async fn run(args: &CallArgs) -> Result<(), CommandError> {
     let mut body = CallBody::default();
     let (name, kind, request) = match &args.receiver {
-        Receiver::User { user, devices, wait, request } => {
+        Receiver::User {
+            user,
+            devices,
+            wait,
+            request,
+        } => {
             (body.devices, body.wait_ms) = (named("--device", devices)?, wait.map(millis));
             (user, "users", request)
         }
@@ -81,39 +86,71 @@ pub(super) async fn run(args: &CallArgs) -> Result<(), CommandError> {
     };
     (body.event, body.timeout_ms) = (request.event.clone(), request.api.timeout.map(millis));
     body.data = message_flags::data(request.data.as_deref(), request.file.as_deref())?;
-    let waits = [body.wait_ms.unwrap_or(0), body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS)];
-    let within = Duration::from_millis(waits.map(|ms| ms.min(CallBody::MS_MAX)).iter().sum()) + WITHIN;
-    let (what, path) = (format!("call to {name}"), format!("/v1/{kind}/{}/call", encoded(name)));
+    let waits = [
+        body.wait_ms.unwrap_or(0),
+        body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS),
+    ];
+    let within =
+        Duration::from_millis(waits.map(|ms| ms.min(CallBody::MS_MAX)).iter().sum()) + WITHIN;
+    let (what, path) = (
+        format!("call to {name}"),
+        format!("/v1/{kind}/{}/call", encoded(name)),
+    );
     let body = serde_json::to_vec(&body).expect("a call has a JSON form");
-    let client = ApiClient::new(&request.api)?.with_timeout(None).with_exit_after_loss(Exit::Timeout);
+    let client = ApiClient::new(&request.api)?
+        .with_timeout(None)
+        .with_exit_after_loss(Exit::Timeout);
     let answer = client.post(&path, body.into(), None, within).await?;
     request.api.output.body(&answer.body)?;
     if !answer.status.is_success() {
         return Err(refusal(&what, &answer));
     }
-    let CallResponse { reply, error, connection, .. } = print::body(&what, &answer)?;
-    if let Some(HandlerError { code, message, data, .. }) = error {
+    let CallResponse {
+        reply,
+        error,
+        connection,
+        ..
+    } = print::body(&what, &answer)?;
+    if let Some(HandlerError {
+        code,
+        message,
+        data,
+        ..
+    }) = error
+    {
         let data = data.map(|data| format!(" {data}")).unwrap_or_default();
         let why = format!("{what}: {connection} answered with the error {code}: {message}{data}");
         return Err(CommandError::new(Exit::Failed, print::visible(&why)));
     }
     // JSON has line breaks and tabs only between its tokens.
-    let reply = reply.unwrap_or_default().get().replace(['\n', '\r', '\t'], " ");
-    if request.api.output.is_text() { print::sentence(&reply) } else { Ok(()) }
+    let reply = reply
+        .unwrap_or_default()
+        .get()
+        .replace(['\n', '\r', '\t'], " ");
+    if request.api.output.is_text() {
+        print::sentence(&reply)
+    } else {
+        Ok(())
+    }
 }
 
 /// Error for an answer without success. It never advises to repeat a call that may have run.
 fn refusal(what: &str, answer: &Answer) -> CommandError {
-    let error = serde_json::from_slice(&answer.body).ok().map(|body: ErrorBody| body.error);
+    let error = serde_json::from_slice(&answer.body)
+        .ok()
+        .map(|body: ErrorBody| body.error);
     match error {
         Some(error) if error.applied == Some(Applied::Unknown) => {
             CommandError::new(Exit::Timeout, format!("{what}: {}", error.message))
         }
-        Some(error) if error.code == ErrorCode::NotFound => {
-            CommandError::new(Exit::Failed, format!("{what}: {} knows no calls; upgrade it", answer.api()))
-        }
+        Some(error) if error.code == ErrorCode::NotFound => CommandError::new(
+            Exit::Failed,
+            format!("{what}: {} knows no calls; upgrade it", answer.api()),
+        ),
         _ if answer.status.is_server_error()
-            && error.as_ref().is_none_or(|error| error.code != ErrorCode::Unavailable) =>
+            && error
+                .as_ref()
+                .is_none_or(|error| error.code != ErrorCode::Unavailable) =>
         {
             let why = format!(
                 "{what}: {} answered {}; the client may have carried out the call",
@@ -122,9 +159,10 @@ fn refusal(what: &str, answer: &Answer) -> CommandError {
             );
             CommandError::new(Exit::Timeout, why)
         }
-        Some(error) if error.code == ErrorCode::Unavailable => {
-            CommandError::new(Exit::NoQuorum, format!("{what}: {}; it was not carried out", error.message))
-        }
+        Some(error) if error.code == ErrorCode::Unavailable => CommandError::new(
+            Exit::NoQuorum,
+            format!("{what}: {}; it was not carried out", error.message),
+        ),
         _ => CommandError::of_answer(what, answer),
     }
 }

@@ -9,7 +9,8 @@ use serde_json::json;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::read_bytes;
 use switchboard_runtime::net::tls::{
-    Authority, AuthorityError, CertificateFacts, CertificateOrder, IssuedCertificate, Lifetime, PeerName, read_facts,
+    Authority, AuthorityError, CertificateFacts, CertificateOrder, IssuedCertificate, Lifetime,
+    PeerName, read_facts,
 };
 use switchboard_runtime::secrets::write_private;
 
@@ -92,42 +93,86 @@ pub enum CertOwner {
 
 pub(super) fn run(args: &CertArgs) -> Result<(), CommandError> {
     match &args.verb {
-        CertVerb::Init { dir, expires, output } => init(dir, *expires, *output),
-        CertVerb::Issue { dir, expires, output, owner } => issue(dir, *expires, owner, *output),
+        CertVerb::Init {
+            dir,
+            expires,
+            output,
+        } => init(dir, *expires, *output),
+        CertVerb::Issue {
+            dir,
+            expires,
+            output,
+            owner,
+        } => issue(dir, *expires, owner, *output),
         CertVerb::Show { file, output } => show(file, *output),
     }
 }
 
 fn init(dir: &Path, expires: Duration, output: OutputOptions) -> Result<(), CommandError> {
     let authority = Authority::create(Lifetime::Of(expires));
-    write_pair(dir, AUTHORITY, [&authority.certificate_pem(), &authority.key_pem()], output)
+    write_pair(
+        dir,
+        AUTHORITY,
+        [&authority.certificate_pem(), &authority.key_pem()],
+        output,
+    )
 }
 
-fn issue(dir: &Path, expires: Duration, owner: &CertOwner, output: OutputOptions) -> Result<(), CommandError> {
-    let refused = |error: AuthorityError| CommandError::new(Exit::Usage, format!("cert issue: {error}"));
-    let authority = Authority::read(&dir.join(AUTHORITY.0), &dir.join(AUTHORITY.1)).map_err(refused)?;
+fn issue(
+    dir: &Path,
+    expires: Duration,
+    owner: &CertOwner,
+    output: OutputOptions,
+) -> Result<(), CommandError> {
+    let refused =
+        |error: AuthorityError| CommandError::new(Exit::Usage, format!("cert issue: {error}"));
+    let authority =
+        Authority::read(&dir.join(AUTHORITY.0), &dir.join(AUTHORITY.1)).map_err(refused)?;
     let (name, order) = match owner {
-        CertOwner::Node { id } => (format!("node-{id}"), of_process(&PeerName::node(*id), expires)),
-        CertOwner::Gateway { id } => {
-            (format!("gateway-{}", file_name(id)), of_process(&PeerName::gateway(id), expires))
-        }
+        CertOwner::Node { id } => (
+            format!("node-{id}"),
+            of_process(&PeerName::node(*id), expires),
+        ),
+        CertOwner::Gateway { id } => (
+            format!("gateway-{}", file_name(id)),
+            of_process(&PeerName::gateway(id), expires),
+        ),
         CertOwner::Server { hosts } => {
-            let order = CertificateOrder { hosts: hosts.clone(), uris: Vec::new(), lifetime: Lifetime::Of(expires) };
+            let order = CertificateOrder {
+                hosts: hosts.clone(),
+                uris: Vec::new(),
+                lifetime: Lifetime::Of(expires),
+            };
             (file_name(&hosts[0]), order)
         }
     };
     let issued: IssuedCertificate = authority.issue(&order).map_err(refused)?;
     let files = (format!("{name}.pem"), format!("{name}.key"));
-    write_pair(dir, (&files.0, &files.1), [&issued.certificate_pem(), &issued.key_pem()], output)
+    write_pair(
+        dir,
+        (&files.0, &files.1),
+        [&issued.certificate_pem(), &issued.key_pem()],
+        output,
+    )
 }
 
 fn of_process(name: &PeerName, expires: Duration) -> CertificateOrder {
-    CertificateOrder { hosts: Vec::new(), uris: vec![name.uri()], lifetime: Lifetime::Of(expires) }
+    CertificateOrder {
+        hosts: Vec::new(),
+        uris: vec![name.uri()],
+        lifetime: Lifetime::Of(expires),
+    }
 }
 
 /// Part of a file name, with a replacement for every unusual character.
 fn file_name(text: &str) -> String {
-    let usual = |c: char| if c.is_alphanumeric() || matches!(c, '-' | '.' | '_') { c } else { '_' };
+    let usual = |c: char| {
+        if c.is_alphanumeric() || matches!(c, '-' | '.' | '_') {
+            c
+        } else {
+            '_'
+        }
+    };
     text.chars().map(usual).collect()
 }
 
@@ -154,20 +199,39 @@ fn write_pair(
 
 fn unwritten(path: &Path, error: &io::Error) -> CommandError {
     let why = match error.kind() {
-        io::ErrorKind::AlreadyExists => String::from("it exists already; remove it, or name another --dir"),
+        io::ErrorKind::AlreadyExists => {
+            String::from("it exists already; remove it, or name another --dir")
+        }
         _ => error.to_string(),
     };
-    CommandError::new(Exit::Failed, format!("{} can't be written: {why}", path.display()))
+    CommandError::new(
+        Exit::Failed,
+        format!("{} can't be written: {why}", path.display()),
+    )
 }
 
 fn show(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
     let refused = |why: String| CommandError::new(Exit::Usage, format!("cert show: {why}"));
     let bytes = read_bytes(file).map_err(|error| refused(error.to_string()))?;
-    let facts =
-        read_facts(bytes).ok_or_else(|| refused(format!("{} holds no certificate in PEM or DER", file.display())))?;
-    let CertificateFacts { subject, issuer, hosts, uris, from_s, until_s } = facts;
+    let facts = read_facts(bytes).ok_or_else(|| {
+        refused(format!(
+            "{} holds no certificate in PEM or DER",
+            file.display()
+        ))
+    })?;
+    let CertificateFacts {
+        subject,
+        issuer,
+        hosts,
+        uris,
+        from_s,
+        until_s,
+    } = facts;
     let [from, until] = [from_s, until_s].map(|s| clock::rfc3339(s.saturating_mul(1000)));
-    let process = uris.iter().find_map(|uri| PeerName::of_uri(uri)).map(|name| name.to_string());
+    let process = uris
+        .iter()
+        .find_map(|uri| PeerName::of_uri(uri))
+        .map(|name| name.to_string());
     if !output.is_text() {
         let facts = json!({
             "subject": subject, "issuer": issuer, "process": process, "hosts": hosts, "uris": uris,
@@ -175,7 +239,8 @@ fn show(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
         });
         return output.value(&facts);
     }
-    let list = |names: Vec<String>| or_none(Some(names.join(", ")).filter(|names| !names.is_empty()));
+    let list =
+        |names: Vec<String>| or_none(Some(names.join(", ")).filter(|names| !names.is_empty()));
     print::facts([
         ("process", or_none(process)),
         ("hosts", list(hosts)),
@@ -198,9 +263,23 @@ mod tests {
         let output = OutputOptions::default();
         init(dir, year, output).unwrap();
         for (owner, file, name) in [
-            (CertOwner::Node { id: 1 }, "node-1.pem", "spiffe://switchboard/node/1"),
-            (CertOwner::Gateway { id: "a/b".into() }, "gateway-a_b.pem", "spiffe://switchboard/gateway/a%2Fb"),
-            (CertOwner::Server { hosts: vec!["a.example".into(), "::1".into()] }, "a.example.pem", "a.example"),
+            (
+                CertOwner::Node { id: 1 },
+                "node-1.pem",
+                "spiffe://switchboard/node/1",
+            ),
+            (
+                CertOwner::Gateway { id: "a/b".into() },
+                "gateway-a_b.pem",
+                "spiffe://switchboard/gateway/a%2Fb",
+            ),
+            (
+                CertOwner::Server {
+                    hosts: vec!["a.example".into(), "::1".into()],
+                },
+                "a.example.pem",
+                "a.example",
+            ),
         ] {
             issue(dir, year, &owner, output).unwrap();
             let facts = read_facts(std::fs::read(dir.join(file)).unwrap()).unwrap();
@@ -211,7 +290,10 @@ mod tests {
         assert!(init(dir, year, output).is_err());
         show(&dir.join("node-1.pem"), OutputOptions::default()).unwrap();
         assert!(
-            show(&dir.join("node-1.key"), OutputOptions::default()).unwrap_err().message.contains("no certificate")
+            show(&dir.join("node-1.key"), OutputOptions::default())
+                .unwrap_err()
+                .message
+                .contains("no certificate")
         );
     }
 }

@@ -7,7 +7,9 @@ use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
 use switchboard_node::offline::{self, DirectoryFacts};
-use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, INVARIANTS_HOLD, Member, PushResults, StateHash, Stats};
+use switchboard_wire::http::{
+    Cluster, ErrorBody, ErrorCode, INVARIANTS_HOLD, Member, PushResults, StateHash, Stats,
+};
 
 use super::http::ApiClient;
 use super::print::{self, or_none};
@@ -68,22 +70,48 @@ async fn offline_check(dir: &Path, output: OutputOptions) -> Result<(), CommandE
     }
     Err(CommandError::new(
         Exit::Failed,
-        format!("{}: the state is not sound: {}", dir.display(), found.state.invariants),
+        format!(
+            "{}: the state is not sound: {}",
+            dir.display(),
+            found.state.invariants
+        ),
     ))
 }
 
 fn show_data_dir(found: &DirectoryFacts) -> Result<(), CommandError> {
     print::facts([
-        ("node", format!("{} of cluster {} ({})", found.node, found.cluster, found.cluster_id)),
-        ("snapshot", or_none(found.snapshot.map(|(revision, bytes)| format!("revision {revision}, {bytes} bytes")))),
-        ("log", or_none(found.log.map(|(first, last)| format!("{first} to {last}, no gap")))),
+        (
+            "node",
+            format!(
+                "{} of cluster {} ({})",
+                found.node, found.cluster, found.cluster_id
+            ),
+        ),
+        (
+            "snapshot",
+            or_none(
+                found
+                    .snapshot
+                    .map(|(revision, bytes)| format!("revision {revision}, {bytes} bytes")),
+            ),
+        ),
+        (
+            "log",
+            or_none(
+                found
+                    .log
+                    .map(|(first, last)| format!("{first} to {last}, no gap")),
+            ),
+        ),
         ("committed up to", found.committed.to_string()),
         ("last term", found.term.to_string()),
         (
             "torn bytes at the end",
             match found.torn_bytes {
                 0 => "none".to_owned(),
-                torn => format!("{torn}: a write that was never acknowledged; the next start cuts it off"),
+                torn => format!(
+                    "{torn}: a write that was never acknowledged; the next start cuts it off"
+                ),
             },
         ),
         ("revision", found.state.revision.to_string()),
@@ -123,15 +151,28 @@ struct NodeFindings {
 async fn live_check(options: &ApiOptions) -> Result<(), CommandError> {
     let caller = ApiClient::new(options)?;
     let cluster: Cluster = print::body("check", &caller.get("/v1/cluster").await?)?;
-    let check = LiveCheck { caller, members: cluster.members };
+    let check = LiveCheck {
+        caller,
+        members: cluster.members,
+    };
     let findings = check.run().await;
     if options.output.is_text() {
         show(&findings, options.output)?;
     } else {
         options.output.value(&findings)?;
     }
-    findings.warnings.iter().for_each(|warning| print::note(&format!("warning: {warning}")));
-    if findings.ok { Ok(()) } else { Err(CommandError::new(Exit::Failed, findings.problems.join("\nswitchboard: "))) }
+    findings
+        .warnings
+        .iter()
+        .for_each(|warning| print::note(&format!("warning: {warning}")));
+    if findings.ok {
+        Ok(())
+    } else {
+        Err(CommandError::new(
+            Exit::Failed,
+            findings.problems.join("\nswitchboard: "),
+        ))
+    }
 }
 
 struct LiveCheck {
@@ -144,17 +185,25 @@ impl LiveCheck {
         let mut problems = Vec::new();
         let seen = self.agree(&mut problems).await;
         let first = seen.iter().flatten().next().cloned().unwrap_or_default();
-        let hashes = if problems.is_empty() { self.hashes(&mut problems).await } else { Vec::new() };
+        let hashes = if problems.is_empty() {
+            self.hashes(&mut problems).await
+        } else {
+            Vec::new()
+        };
         let checked = self.invariants(&mut problems).await;
         self.stats(hashes.first(), &mut problems).await;
-        let nodes = self.members.iter().enumerate().map(|(at, member)| NodeFindings {
-            id: member.id,
-            api: member.api.clone(),
-            sha256: hashes.get(at).map(|hash| hash.sha256.clone()),
-            connections: hashes.get(at).map(|hash| hash.connections),
-            sessions: hashes.get(at).map(|hash| hash.sessions),
-            invariants: checked[at].clone(),
-        });
+        let nodes = self
+            .members
+            .iter()
+            .enumerate()
+            .map(|(at, member)| NodeFindings {
+                id: member.id,
+                api: member.api.clone(),
+                sha256: hashes.get(at).map(|hash| hash.sha256.clone()),
+                connections: hashes.get(at).map(|hash| hash.connections),
+                sessions: hashes.get(at).map(|hash| hash.sessions),
+                invariants: checked[at].clone(),
+            });
         Findings {
             ok: problems.is_empty(),
             cluster_id: first.cluster_id,
@@ -169,8 +218,14 @@ impl LiveCheck {
 
     /// Faults in the setup of custom gateways. An earlier release reports none.
     async fn warnings(&self) -> Vec<String> {
-        let answers = self.ask_all::<PushResults>("/v1/cluster/pushes?local=true", STATUS_WITHIN).await;
-        let shared = answers.into_iter().flatten().map(|results| results.shared_deliver_url).find(|of| !of.is_empty());
+        let answers = self
+            .ask_all::<PushResults>("/v1/cluster/pushes?local=true", STATUS_WITHIN)
+            .await;
+        let shared = answers
+            .into_iter()
+            .flatten()
+            .map(|results| results.shared_deliver_url)
+            .find(|of| !of.is_empty());
         let warning = |names: Vec<String>| {
             format!(
                 "{} share a deliver_url, so pushes may reach the wrong process; give each its own, or use session \
@@ -200,11 +255,28 @@ impl LiveCheck {
     async fn hashes(&self, problems: &mut Vec<String>) -> Vec<StateHash> {
         let mut last = String::new();
         for ahead in AHEAD {
-            let seen: Vec<Cluster> = self.ask_all("/v1/cluster", STATUS_WITHIN).await.into_iter().flatten().collect();
-            let target = seen.iter().map(|cluster| cluster.applied).max().unwrap_or(0) + ahead;
-            let path = format!("/v1/cluster/hash?revision={target}&timeout_ms={}", REVISION_WAIT.as_millis());
+            let seen: Vec<Cluster> = self
+                .ask_all("/v1/cluster", STATUS_WITHIN)
+                .await
+                .into_iter()
+                .flatten()
+                .collect();
+            let target = seen
+                .iter()
+                .map(|cluster| cluster.applied)
+                .max()
+                .unwrap_or(0)
+                + ahead;
+            let path = format!(
+                "/v1/cluster/hash?revision={target}&timeout_ms={}",
+                REVISION_WAIT.as_millis()
+            );
             let mut hashes: Vec<StateHash> = Vec::new();
-            for (member, answer) in self.members.iter().zip(self.ask_all(&path, CHECK_WITHIN).await) {
+            for (member, answer) in self
+                .members
+                .iter()
+                .zip(self.ask_all(&path, CHECK_WITHIN).await)
+            {
                 match answer {
                     Ok(hash) => hashes.push(hash),
                     Err(why) => last = format!("node {}: {}", member.id, why.text),
@@ -221,20 +293,27 @@ impl LiveCheck {
                 return hashes;
             }
         }
-        problems.push(format!("can't get the hashes of all nodes at one revision: {last}; try again"));
+        problems.push(format!(
+            "can't get the hashes of all nodes at one revision: {last}; try again"
+        ));
         Vec::new()
     }
 
     /// Result of each node's check of its own state.
     async fn invariants(&self, problems: &mut Vec<String>) -> Vec<Option<String>> {
-        let answers = self.ask_all::<StateHash>("/v1/cluster/hash?check=true", CHECK_WITHIN).await;
+        let answers = self
+            .ask_all::<StateHash>("/v1/cluster/hash?check=true", CHECK_WITHIN)
+            .await;
         let said = self.members.iter().zip(answers).map(|(member, answer)| {
             let said = match answer {
                 Ok(hash) => hash.invariants.unwrap_or_default(),
                 Err(why) => why.text,
             };
             if said != INVARIANTS_HOLD {
-                problems.push(format!("node {}: its state could not be checked or is not sound: {said}", member.id));
+                problems.push(format!(
+                    "node {}: its state could not be checked or is not sound: {said}",
+                    member.id
+                ));
             }
             Some(said)
         });
@@ -245,10 +324,19 @@ impl LiveCheck {
     /// still the same.
     async fn stats(&self, hashed: Option<&StateHash>, problems: &mut Vec<String>) {
         let Some(hashed) = hashed else { return };
-        let path = format!("/v1/stats?all_apps=true&consistency=cached&min_revision={}", hashed.revision);
-        for (member, answer) in self.members.iter().zip(self.ask_all::<Stats>(&path, STATUS_WITHIN).await) {
+        let path = format!(
+            "/v1/stats?all_apps=true&consistency=cached&min_revision={}",
+            hashed.revision
+        );
+        for (member, answer) in self
+            .members
+            .iter()
+            .zip(self.ask_all::<Stats>(&path, STATUS_WITHIN).await)
+        {
             match answer {
-                Ok(stats) if stats.revision != hashed.revision || stats.connections == hashed.connections => {}
+                Ok(stats)
+                    if stats.revision != hashed.revision
+                        || stats.connections == hashed.connections => {}
                 Ok(stats) => problems.push(format!(
                     "node {} reports {} connections at revision {}, but its state contains {}",
                     member.id, stats.connections, stats.revision, hashed.connections
@@ -259,8 +347,17 @@ impl LiveCheck {
     }
 
     /// Sends a request to every member.
-    async fn ask_all<T: serde::de::DeserializeOwned>(&self, path: &str, within: Duration) -> Vec<Result<T, NodeError>> {
-        join_all(self.members.iter().map(|member| self.ask(member, path, within))).await
+    async fn ask_all<T: serde::de::DeserializeOwned>(
+        &self,
+        path: &str,
+        within: Duration,
+    ) -> Vec<Result<T, NodeError>> {
+        join_all(
+            self.members
+                .iter()
+                .map(|member| self.ask(member, path, within)),
+        )
+        .await
     }
 
     async fn ask<T: serde::de::DeserializeOwned>(
@@ -270,12 +367,18 @@ impl LiveCheck {
         within: Duration,
     ) -> Result<T, NodeError> {
         let answer = self.caller.get_at_node(member, path, within).await;
-        let answer = answer.map_err(|error| NodeError { text: error.to_string() })?;
+        let answer = answer.map_err(|error| NodeError {
+            text: error.to_string(),
+        })?;
         if answer.status.is_success() {
-            return serde_json::from_slice(&answer.body).map_err(|error| NodeError { text: error.to_string() });
+            return serde_json::from_slice(&answer.body).map_err(|error| NodeError {
+                text: error.to_string(),
+            });
         }
         let text = match serde_json::from_slice::<ErrorBody>(&answer.body) {
-            Ok(body) if body.error.code == ErrorCode::NotImplemented => format!("{} is no directory node", member.api),
+            Ok(body) if body.error.code == ErrorCode::NotImplemented => {
+                format!("{} is no directory node", member.api)
+            }
             Ok(body) => body.error.message,
             Err(_) => format!("it answered {}", answer.status),
         };
@@ -298,7 +401,11 @@ fn disagreements(members: &[Member], seen: &[Result<Cluster, NodeError>]) -> Vec
         found.push(format!("node {} knows of no leader", or_none(first.node)));
     }
     let membership = |cluster: &Cluster| -> Vec<(u64, String)> {
-        cluster.members.iter().map(|member| (member.id, member.role.clone())).collect()
+        cluster
+            .members
+            .iter()
+            .map(|member| (member.id, member.role.clone()))
+            .collect()
     };
     for (member, seen) in members.iter().zip(seen) {
         let id = member.id;
@@ -325,7 +432,10 @@ fn disagreements(members: &[Member], seen: &[Result<Cluster, NodeError>]) -> Vec
             ));
         }
         if membership(seen) != membership(first) {
-            found.push(format!("node {id} has a different list of members: {:?}", membership(seen)));
+            found.push(format!(
+                "node {id} has a different list of members: {:?}",
+                membership(seen)
+            ));
         }
     }
     found
@@ -342,7 +452,17 @@ fn show(findings: &Findings, output: OutputOptions) -> Result<(), CommandError> 
         )
         .as_bytes(),
     )?;
-    let mut table = output.table(&["node", "connections", "sessions", "invariants", "sha256", "api"], &[]);
+    let mut table = output.table(
+        &[
+            "node",
+            "connections",
+            "sessions",
+            "invariants",
+            "sha256",
+            "api",
+        ],
+        &[],
+    );
     for node in &findings.nodes {
         let cells = [
             node.id.to_string(),

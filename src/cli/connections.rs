@@ -62,7 +62,14 @@ pub(super) async fn run(args: &ConnectionsArgs) -> Result<(), CommandError> {
         Some(ConnectionsVerb::List(args)) => args,
         None => &args.list,
     };
-    let ListConnectionsArgs { user, gateway, device, limit, cursor, api } = list;
+    let ListConnectionsArgs {
+        user,
+        gateway,
+        device,
+        limit,
+        cursor,
+        api,
+    } = list;
     let query = query(&[
         ("user", user.as_deref()),
         ("gateway", gateway.as_deref()),
@@ -70,7 +77,9 @@ pub(super) async fn run(args: &ConnectionsArgs) -> Result<(), CommandError> {
         ("limit", Some(&limit.to_string())),
         ("cursor", cursor.as_deref()),
     ]);
-    let answer = ApiClient::new(api)?.get(&format!("/v1/connections{query}")).await?;
+    let answer = ApiClient::new(api)?
+        .get(&format!("/v1/connections{query}"))
+        .await?;
     api.output.body(&answer.body)?;
     let list: ConnectionList = print::body("connections list", &answer)?;
     if api.output.is_text() {
@@ -88,7 +97,15 @@ pub(super) fn show(
     user: Option<&str>,
     output: OutputOptions,
 ) -> Result<(), CommandError> {
-    let columns = ["connection", "user", "gateway", "device", "granted", "connected at", "remote"];
+    let columns = [
+        "connection",
+        "user",
+        "gateway",
+        "device",
+        "granted",
+        "connected at",
+        "remote",
+    ];
     let mut table = output.table(&columns, &["epoch", "meta"]);
     for connection in connections {
         let cells = [
@@ -100,7 +117,13 @@ pub(super) fn show(
             connection.connected_at.clone(),
             or_none(connection.remote.as_deref()),
         ];
-        table.row(cells, [connection.epoch.to_string(), connection.meta.get().to_owned()]);
+        table.row(
+            cells,
+            [
+                connection.epoch.to_string(),
+                connection.meta.get().to_owned(),
+            ],
+        );
     }
     table.show()
 }

@@ -62,7 +62,11 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
     args.api.output.body(&answer.body)?;
     let begun: DrainAnswer = print::body("gateways drain", &answer)?;
     let name = &begun.gateway;
-    let left = if args.no_wait || !begun.live { None } else { Some(wait(&caller, &begun, args.deadline).await?) };
+    let left = if args.no_wait || !begun.live {
+        None
+    } else {
+        Some(wait(&caller, &begun, args.deadline).await?)
+    };
     let sentence = match left {
         Some(0) => format!("{name} is drained: all clients have left"),
         Some(left) => {
@@ -78,7 +82,10 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
     };
     if args.api.output.is_text() {
         print::line(
-            format!("{sentence}; to let it take clients again: switchboard gateways undrain {name}").as_bytes(),
+            format!(
+                "{sentence}; to let it take clients again: switchboard gateways undrain {name}"
+            )
+            .as_bytes(),
         )?;
     }
     Ok(())
@@ -86,14 +93,21 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
 
 /// Waits until all clients have left or the deadline has passed, and shows the progress on a
 /// terminal. Returns the number of remaining clients.
-async fn wait(caller: &ApiClient, begun: &DrainAnswer, deadline: Duration) -> Result<u64, CommandError> {
+async fn wait(
+    caller: &ApiClient,
+    begun: &DrainAnswer,
+    deadline: Duration,
+) -> Result<u64, CommandError> {
     let shows = io::stderr().is_terminal();
     let until = Instant::now() + deadline + SLACK;
     let path = format!("/v1/gateways?all_apps=true&min_revision={}", begun.revision);
     let mut left = begun.connections;
     loop {
         // The request fails during a change of leader, which is temporary.
-        let list = caller.get(&path).await.and_then(|answer| print::body::<Gateways>("gateways drain", &answer));
+        let list = caller
+            .get(&path)
+            .await
+            .and_then(|answer| print::body::<Gateways>("gateways drain", &answer));
         if let Ok(list) = &list {
             // A gateway without a session has no clients.
             left = Some(
@@ -120,7 +134,10 @@ async fn wait(caller: &ApiClient, begun: &DrainAnswer, deadline: Duration) -> Re
 }
 
 fn show(name: &str, of: Option<u64>, left: Option<u64>) {
-    let left = left.map_or_else(|| String::from("it is not known how many clients"), |left| format!("{left} clients"));
+    let left = left.map_or_else(
+        || String::from("it is not known how many clients"),
+        |left| format!("{left} clients"),
+    );
     let of = of.map(|of| format!(" of {of}")).unwrap_or_default();
     print::progress(&format!("{name} is being drained: {left}{of} are left"));
 }
@@ -128,11 +145,17 @@ fn show(name: &str, of: Option<u64>, left: Option<u64>) {
 /// Makes a drained gateway accept clients again.
 pub(super) async fn undrain(name: &str, api: &ApiOptions) -> Result<(), CommandError> {
     let path = format!("/v1/gateways/{}/drain", encoded(name));
-    let answer = ApiClient::new(api)?.send(Method::DELETE, &path, Bytes::new(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
+        .await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("gateways undrain", &answer));
     }
     // The answer of this route has no body.
-    if api.output.is_text() { print::sentence(&format!("{name} takes clients")) } else { Ok(()) }
+    if api.output.is_text() {
+        print::sentence(&format!("{name} takes clients"))
+    } else {
+        Ok(())
+    }
 }

@@ -43,7 +43,10 @@ pub struct CommandError {
 
 impl CommandError {
     pub(super) fn new(exit: Exit, message: impl Into<String>) -> Self {
-        Self { exit, message: message.into() }
+        Self {
+            exit,
+            message: message.into(),
+        }
     }
 
     /// Creates the error for a refusal by the API. `what` names the attempted action.
@@ -58,26 +61,41 @@ impl CommandError {
             _ => Exit::Failed,
         };
         let advice = match error.code {
-            ErrorCode::Unavailable if more.get("cause").is_some_and(|cause| cause == "message_store") => {
+            ErrorCode::Unavailable
+                if more
+                    .get("cause")
+                    .is_some_and(|cause| cause == "message_store") =>
+            {
                 "; try again when the message store runs and has room"
             }
-            ErrorCode::Unavailable => "; see `switchboard status`, or try again when a majority of the nodes runs",
-            ErrorCode::Unauthorized => "; give a key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME",
-            ErrorCode::Forbidden => "; give another key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME",
+            ErrorCode::Unavailable => {
+                "; see `switchboard status`, or try again when a majority of the nodes runs"
+            }
+            ErrorCode::Unauthorized => {
+                "; give a key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME"
+            }
+            ErrorCode::Forbidden => {
+                "; give another key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME"
+            }
             ErrorCode::Compacted => "; omit --from to start at the current revision",
             _ if error.temporary => "; try again",
             _ => "",
         };
         // A temporary problem concerns one process, so the message names its address.
-        let at = if error.temporary { format!("{} says: ", answer.api()) } else { String::new() };
+        let at = if error.temporary {
+            format!("{} says: ", answer.api())
+        } else {
+            String::new()
+        };
         Self::new(exit, format!("{what}: {at}{}{advice}", error.message))
     }
 
     /// Creates the error for an answer that is not from Switchboard.
     pub(super) fn of_stranger(what: &str, answer: &Answer, why: &str) -> Self {
         let api = answer.api();
-        let message =
-            format!("{what}: {api} {why}: this is no API of Switchboard; give the address of --listen-api with --api");
+        let message = format!(
+            "{what}: {api} {why}: this is no API of Switchboard; give the address of --listen-api with --api"
+        );
         Self::new(Exit::Failed, message)
     }
 

@@ -20,10 +20,20 @@ impl FirstCommands<'_> {
     /// Lines for a shell. They name files, and show no secret.
     pub(crate) fn lines(&self) -> Vec<String> {
         let file = |path: &Path| quoted(&path.to_string_lossy()).into_owned();
-        let key = self.key_file.map(|path| format!(" SWITCHBOARD_KEY_FILE={}", file(path))).unwrap_or_default();
+        let key = self
+            .key_file
+            .map(|path| format!(" SWITCHBOARD_KEY_FILE={}", file(path)))
+            .unwrap_or_default();
         let mut lines = vec![
             format!("export SWITCHBOARD_API={}{key}", quoted(&self.api)),
-            format!("switchboard status --wait{}", if self.clients.is_some() { "=clients" } else { "" }),
+            format!(
+                "switchboard status --wait{}",
+                if self.clients.is_some() {
+                    "=clients"
+                } else {
+                    ""
+                }
+            ),
             String::from(if self.is_new {
                 "switchboard keys create shop --role push,read"
             } else {
@@ -31,9 +41,17 @@ impl FirstCommands<'_> {
             }),
         ];
         if let Some((url, secret)) = &self.clients {
-            lines.push(format!("TOKEN=$(switchboard token mint --user alice --secret-file {})", file(secret)));
-            lines.push(format!("# A client: npx --yes wscat -c {}\"$TOKEN\"", quoted(&format!("{url}?token="))));
-            lines.push(String::from("# A push:   switchboard push user alice --event hello --data 1"));
+            lines.push(format!(
+                "TOKEN=$(switchboard token mint --user alice --secret-file {})",
+                file(secret)
+            ));
+            lines.push(format!(
+                "# A client: npx --yes wscat -c {}\"$TOKEN\"",
+                quoted(&format!("{url}?token="))
+            ));
+            lines.push(String::from(
+                "# A push:   switchboard push user alice --event hello --data 1",
+            ));
         }
         lines
     }
@@ -41,7 +59,11 @@ impl FirstCommands<'_> {
 
 /// Text as one word of a POSIX shell.
 pub(crate) fn quoted(text: &str) -> Cow<'_, str> {
-    if !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:,@".contains(c)) {
+    if !text.is_empty()
+        && text
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_./:,@".contains(c))
+    {
         return Cow::Borrowed(text);
     }
     Cow::Owned(format!("'{}'", text.replace('\'', r"'\''")))
@@ -53,10 +75,27 @@ mod tests {
 
     #[test]
     fn a_shell_reads_a_quoted_text_as_it_was() {
-        for text in ["/etc/a.b", "", "a b", "it's", "$HOME `id` \\ \"", "~", "*", "[::1]:7", "a\nb", "ü;#"] {
+        for text in [
+            "/etc/a.b",
+            "",
+            "a b",
+            "it's",
+            "$HOME `id` \\ \"",
+            "~",
+            "*",
+            "[::1]:7",
+            "a\nb",
+            "ü;#",
+        ] {
             let script = format!("printf '<%s>' {}", quoted(text));
-            let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
-            assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("<{text}>"));
+            let output = std::process::Command::new("sh")
+                .args(["-c", &script])
+                .output()
+                .unwrap();
+            assert_eq!(
+                String::from_utf8(output.stdout).unwrap(),
+                format!("<{text}>")
+            );
         }
     }
 }

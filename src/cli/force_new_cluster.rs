@@ -60,12 +60,15 @@ pub(super) async fn run(args: &ForceNewClusterArgs) -> Result<(), CommandError> 
         return Err(CommandError::new(Exit::Usage, message));
     }
     let owner = OwnerChange::plan(&args.into).like(&args.data_dir);
-    let (found, begun) =
-        offline::force_new(&args.data_dir, &args.into, args.revisions.above()).await.map_err(failed)?;
+    let (found, begun) = offline::force_new(&args.data_dir, &args.into, args.revisions.above())
+        .await
+        .map_err(failed)?;
     paths::change_owner(&owner, &args.into);
     if !args.output.is_text() {
         warn_of_messages(&begun.messages);
-        return args.output.value(&serde_json::json!({ "found": found, "new": begun }));
+        return args
+            .output
+            .value(&serde_json::json!({ "found": found, "new": begun }));
     }
     show(&found)?;
     print::line(b"")?;
@@ -74,14 +77,28 @@ pub(super) async fn run(args: &ForceNewClusterArgs) -> Result<(), CommandError> 
 
 /// Prints the contents of the data directory, and the entries that are kept.
 fn show(found: &DirectoryFacts) -> Result<(), CommandError> {
-    let last = found.log.map_or(found.committed, |(_, last)| last.max(found.committed));
+    let last = found
+        .log
+        .map_or(found.committed, |(_, last)| last.max(found.committed));
     print::facts([
-        ("node", format!("{} of cluster {} ({})", found.node, found.cluster, found.cluster_id)),
+        (
+            "node",
+            format!(
+                "{} of cluster {} ({})",
+                found.node, found.cluster, found.cluster_id
+            ),
+        ),
         ("last term", found.term.to_string()),
-        ("snapshot up to", print::or_none(found.snapshot.map(|(revision, _)| revision))),
+        (
+            "snapshot up to",
+            print::or_none(found.snapshot.map(|(revision, _)| revision)),
+        ),
         ("known to be committed up to", found.committed.to_string()),
         ("last entry", last.to_string()),
-        ("kept, maybe not committed", (last - found.committed).to_string()),
+        (
+            "kept, maybe not committed",
+            (last - found.committed).to_string(),
+        ),
         ("torn bytes at the end", found.torn_bytes.to_string()),
         ("message store", store_place(found.state.message_store)),
     ])

@@ -63,9 +63,21 @@ pub(super) async fn run(args: &GatewaysArgs) -> Result<(), CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/gateways").await?;
     api.output.body(&answer.body)?;
-    let GatewayList { list, drained_absent } = print::body("gateways list", &answer)?;
+    let GatewayList {
+        list,
+        drained_absent,
+    } = print::body("gateways list", &answer)?;
     if api.output.is_text() {
-        let columns = ["gateway", "epoch", "connections", "weight", "lease left", "draining", "url", "api"];
+        let columns = [
+            "gateway",
+            "epoch",
+            "connections",
+            "weight",
+            "lease left",
+            "draining",
+            "url",
+            "api",
+        ];
         let mut table = api.output.table(&columns, &[]);
         for gateway in list.gateways {
             let cells = [
@@ -82,7 +94,10 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
         }
         table.show()?;
         if !drained_absent.is_empty() {
-            print::note(&format!("drained and not running: {}", drained_absent.join(", ")));
+            print::note(&format!(
+                "drained and not running: {}",
+                drained_absent.join(", ")
+            ));
         }
     }
     Ok(())

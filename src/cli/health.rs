@@ -12,7 +12,9 @@ use bytes::Bytes;
 use clap::Args;
 use serde_json::Value;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::net::http::{Client, ClientError, Response, connect_unverified, without_secrets};
+use switchboard_runtime::net::http::{
+    Client, ClientError, Response, connect_unverified, without_secrets,
+};
 use switchboard_runtime::net::{self, split_address};
 use switchboard_wire::http::ErrorBody;
 
@@ -56,7 +58,10 @@ pub struct HealthArgs {
 /// # Errors
 /// The reason why a process is not healthy.
 pub async fn run(args: &HealthArgs, own_apis: Vec<String>) -> Result<(), CommandError> {
-    let check = Check { is_live: args.live, within: args.timeout };
+    let check = Check {
+        is_live: args.live,
+        within: args.timeout,
+    };
     let deadline = Deadline::after(args.timeout);
     for api in args.api.clone().map_or(own_apis, |api| vec![api]) {
         let api = api.trim().trim_end_matches('/');
@@ -66,7 +71,12 @@ pub async fn run(args: &HealthArgs, own_apis: Vec<String>) -> Result<(), Command
         match answer.and_then(|answer| check.judge(&answer)) {
             // The exit code is the result, also if nobody reads the output.
             Ok(state) => drop(print::sentence(&format!("{api} is {state}"))),
-            Err(why) => return Err(CommandError::new(Exit::Failed, format!("{api} is not {}: {why}", check.word()))),
+            Err(why) => {
+                return Err(CommandError::new(
+                    Exit::Failed,
+                    format!("{api} is not {}: {why}", check.word()),
+                ));
+            }
         }
     }
     Ok(())
@@ -85,8 +95,19 @@ impl Check {
     }
 
     async fn get(&self, client: Client, url: &str) -> Result<Response, ClientError> {
-        let (client, url) = (client.answer_bytes_max(ANSWER_BYTES_MAX), format!("{url}/{}z", self.word()));
-        client.request(Method::GET, &url, HeaderMap::new(), Bytes::new(), self.within).await
+        let (client, url) = (
+            client.answer_bytes_max(ANSWER_BYTES_MAX),
+            format!("{url}/{}z", self.word()),
+        );
+        client
+            .request(
+                Method::GET,
+                &url,
+                HeaderMap::new(),
+                Bytes::new(),
+                self.within,
+            )
+            .await
     }
 
     async fn ask(&self, api: &str) -> Result<Response, String> {
@@ -112,28 +133,38 @@ impl Check {
 
     /// Asks at the first of these addresses that accepts a connection, with TLS if the listener
     /// demands it. A certificate usually names a public host, not the address of its listener.
-    async fn ask_listener(&self, (first, second): &(String, Option<String>)) -> Result<Response, ClientError> {
+    async fn ask_listener(
+        &self,
+        (first, second): &(String, Option<String>),
+    ) -> Result<Response, ClientError> {
         let url = |address: &str| format!("http://{address}");
         let (address, plain) = match (self.get(Client::new(), &url(first)).await, second) {
-            (Err(ClientError::Connect { .. }), Some(second)) => (second, self.get(Client::new(), &url(second)).await?),
+            (Err(ClientError::Connect { .. }), Some(second)) => {
+                (second, self.get(Client::new(), &url(second)).await?)
+            }
             (answer, _) => (first, answer?),
         };
         // A listener with TLS answers plain HTTP with 400.
         if plain.status != StatusCode::BAD_REQUEST {
             return Ok(plain);
         }
-        let encrypting =
-            Client::dialing(Arc::new(|address| Box::pin(async move { connect_unverified(&address).await })));
+        let encrypting = Client::dialing(Arc::new(|address| {
+            Box::pin(async move { connect_unverified(&address).await })
+        }));
         self.get(encrypting, &url(address)).await
     }
 
     /// State of a healthy process for the output, or the reason why it is not healthy.
     fn judge(&self, answer: &Response) -> Result<String, String> {
-        let (word, body) = (self.word(), serde_json::from_slice::<Value>(&answer.body).unwrap_or_default());
+        let (word, body) = (
+            self.word(),
+            serde_json::from_slice::<Value>(&answer.body).unwrap_or_default(),
+        );
         if answer.status == StatusCode::OK && body[word] == true {
-            return Ok(body["warning"]
-                .as_str()
-                .map_or_else(|| word.to_owned(), |warning| format!("{word}, but {warning}")));
+            return Ok(body["warning"].as_str().map_or_else(
+                || word.to_owned(),
+                |warning| format!("{word}, but {warning}"),
+            ));
         }
         let Ok(ErrorBody { error, .. }) = serde_json::from_slice(&answer.body) else {
             let status = answer.status;
@@ -155,7 +186,9 @@ impl Check {
 
 /// Whether an address leads to this machine without a network.
 async fn is_local(address: &str) -> bool {
-    let Ok((address, _)) = reachable(address) else { return false };
+    let Ok((address, _)) = reachable(address) else {
+        return false;
+    };
     net::is_loopback(&address).await.unwrap_or(false)
 }
 
@@ -163,12 +196,19 @@ async fn is_local(address: &str) -> bool {
 fn reachable(listener: &str) -> Result<(String, Option<String>), String> {
     let (host, port) = split_address(listener)?;
     if port == 0 {
-        return Err(String::from("port 0 stands for any port; give the one that the process has got with --api"));
+        return Err(String::from(
+            "port 0 stands for any port; give the one that the process has got with --api",
+        ));
     }
-    let (host, four) = (host.trim_matches(['[', ']']), format!("{}:{port}", Ipv4Addr::LOCALHOST));
+    let (host, four) = (
+        host.trim_matches(['[', ']']),
+        format!("{}:{port}", Ipv4Addr::LOCALHOST),
+    );
     Ok(match host.parse::<IpAddr>() {
         // Some containers have no IPv6 on loopback. The listener accepts IPv4 there.
-        Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => (format!("[{}]:{port}", Ipv6Addr::LOCALHOST), Some(four)),
+        Ok(IpAddr::V6(Ipv6Addr::UNSPECIFIED)) => {
+            (format!("[{}]:{port}", Ipv6Addr::LOCALHOST), Some(four))
+        }
         // The system reads `0` as 0.0.0.0.
         _ if host.bytes().all(|byte| matches!(byte, b'0' | b'.')) => (four, None),
         _ if host.contains(':') => (format!("[{host}]:{port}"), None),
@@ -191,9 +231,17 @@ mod tests {
             ("10.0.0.7:7100", "10.0.0.7:7100", None),
             ("node-1:7100", "node-1:7100", None),
         ] {
-            assert_eq!(reachable(listener), Ok((first.to_owned(), second.map(str::to_owned))), "{listener}");
+            assert_eq!(
+                reachable(listener),
+                Ok((first.to_owned(), second.map(str::to_owned))),
+                "{listener}"
+            );
         }
-        for (listener, why) in [("0.0.0.0:0", "port 0"), ("node-1", "port is missing"), ("", "empty")] {
+        for (listener, why) in [
+            ("0.0.0.0:0", "port 0"),
+            ("node-1", "port is missing"),
+            ("", "empty"),
+        ] {
             assert!(reachable(listener).unwrap_err().contains(why), "{listener}");
         }
     }

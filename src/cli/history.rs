@@ -38,9 +38,14 @@ struct Change {
 /// is "not found".
 pub(super) async fn run(args: &HistoryArgs) -> Result<(), CommandError> {
     let what = format!("history {}", args.user);
-    let answer = ApiClient::new(&args.api)?.get(&format!("/v1/users/{}/history", encoded(&args.user))).await?;
+    let answer = ApiClient::new(&args.api)?
+        .get(&format!("/v1/users/{}/history", encoded(&args.user)))
+        .await?;
     args.api.output.body(&answer.body)?;
-    let HistoryBody { events, oldest_revision } = print::body(&what, &answer)?;
+    let HistoryBody {
+        events,
+        oldest_revision,
+    } = print::body(&what, &answer)?;
     if events.is_empty() {
         let message = format!(
             "nothing has happened to {} since revision {oldest_revision}, and what was before is not retained",
@@ -49,11 +54,24 @@ pub(super) async fn run(args: &HistoryArgs) -> Result<(), CommandError> {
         return Err(CommandError::new(Exit::NotFound, message));
     }
     if args.api.output.is_text() {
-        let columns = ["when", "revision.n", "what", "connection", "gateway", "reason"];
-        let mut table = args.api.output.table(&columns, &["device", "epoch", "granted"]);
+        let columns = [
+            "when",
+            "revision.n",
+            "what",
+            "connection",
+            "gateway",
+            "reason",
+        ];
+        let mut table = args
+            .api
+            .output
+            .table(&columns, &["device", "epoch", "granted"]);
         for event in &events {
             let change: Change = serde_json::from_str(event.get()).map_err(|error| {
-                CommandError::new(Exit::Failed, format!("{what}: a change that can't be read ({error})"))
+                CommandError::new(
+                    Exit::Failed,
+                    format!("{what}: a change that can't be read ({error})"),
+                )
             })?;
             let cells = [
                 or_none(change.at),
@@ -63,10 +81,19 @@ pub(super) async fn run(args: &HistoryArgs) -> Result<(), CommandError> {
                 or_none(change.gateway),
                 or_none(change.reason),
             ];
-            table.row(cells, [or_none(change.device), or_none(change.epoch), or_none(change.granted)]);
+            table.row(
+                cells,
+                [
+                    or_none(change.device),
+                    or_none(change.epoch),
+                    or_none(change.granted),
+                ],
+            );
         }
         table.show()?;
-        print::note(&format!("everything since revision {oldest_revision}; what was before is not retained"));
+        print::note(&format!(
+            "everything since revision {oldest_revision}; what was before is not retained"
+        ));
     }
     Ok(())
 }

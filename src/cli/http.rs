@@ -42,7 +42,11 @@ const NO_API: &str = "--api: name at least one URL";
 /// Adds a scheme to an address without one.
 fn with_scheme(api: &str, scheme: &str) -> String {
     let api = api.trim_end_matches('/');
-    if api.contains("://") { api.to_owned() } else { format!("{scheme}://{api}") }
+    if api.contains("://") {
+        api.to_owned()
+    } else {
+        format!("{scheme}://{api}")
+    }
 }
 
 /// Answer, and the API that sent it.
@@ -55,10 +59,22 @@ pub(super) struct Answer {
 impl Answer {
     /// Takes an answer, and shows its warnings.
     pub(super) fn new(api: &str, response: Response) -> Self {
-        for warning in response.headers.get_all(WARNING).iter().filter_map(|warning| warning.to_str().ok()) {
-            super::print::note(&format!("switchboard: warning: {}", warning.split('"').nth(1).unwrap_or(warning)));
+        for warning in response
+            .headers
+            .get_all(WARNING)
+            .iter()
+            .filter_map(|warning| warning.to_str().ok())
+        {
+            super::print::note(&format!(
+                "switchboard: warning: {}",
+                warning.split('"').nth(1).unwrap_or(warning)
+            ));
         }
-        Self { api: without_secrets(api), url: api.to_owned(), response }
+        Self {
+            api: without_secrets(api),
+            url: api.to_owned(),
+            response,
+        }
     }
 
     /// Address of the API for error messages.
@@ -97,20 +113,36 @@ pub(super) struct ApiClient {
 impl ApiClient {
     pub(super) fn new(options: &ApiOptions) -> Result<Self, CommandError> {
         let Endpoint { apis, key } = options.endpoint()?;
-        let apis = apis.iter().map(|api| api.trim()).filter(|api| !api.is_empty());
+        let apis = apis
+            .iter()
+            .map(|api| api.trim())
+            .filter(|api| !api.is_empty());
         let header = |text: String| -> Result<HeaderValue, CommandError> {
             let value = HeaderValue::try_from(text);
-            let mut value = value.map_err(|_| CommandError::new(Exit::Usage, "--key: a key is one line of text"))?;
+            let mut value = value
+                .map_err(|_| CommandError::new(Exit::Usage, "--key: a key is one line of text"))?;
             value.set_sensitive(true);
             Ok(value)
         };
         let key = match &key {
-            Some(key) => Some([header(format!("Bearer {}", key.reveal()))?, header(key.reveal().to_owned())?]),
+            Some(key) => Some([
+                header(format!("Bearer {}", key.reveal()))?,
+                header(key.reveal().to_owned())?,
+            ]),
             None => None,
         };
         let apis = Failover::new(apis.map(|api| with_scheme(api, SCHEME)).collect());
-        let app = options.app().map(|id| HeaderValue::try_from(id).expect("the id of an app is ASCII"));
-        Ok(Self { client: Client::new(), apis, key, app, timeout: options.timeout, exit_after_loss: None })
+        let app = options
+            .app()
+            .map(|id| HeaderValue::try_from(id).expect("the id of an app is ASCII"));
+        Ok(Self {
+            client: Client::new(),
+            apis,
+            key,
+            app,
+            timeout: options.timeout,
+            exit_after_loss: None,
+        })
     }
 
     /// Changes the time limit that replaces those of the verbs.
@@ -120,22 +152,34 @@ impl ApiClient {
 
     /// Sets the exit code after a request whose answer is lost.
     pub(super) fn with_exit_after_loss(self, exit: Exit) -> Self {
-        Self { exit_after_loss: Some(exit), ..self }
+        Self {
+            exit_after_loss: Some(exit),
+            ..self
+        }
     }
 
     /// Headers with the key. If the URL has credentials for a proxy, `Authorization` is theirs.
     fn headers(&self, api: &str) -> HeaderMap {
-        let header = self.key.clone().map(|[bearer, alone]| match without_password(api) == api {
-            true => (AUTHORIZATION, bearer),
-            false => (HeaderName::from_static("x-api-key"), alone),
-        });
-        let app = self.app.clone().map(|id| (HeaderName::from_static(APP_HEADER), id));
+        let header = self
+            .key
+            .clone()
+            .map(|[bearer, alone]| match without_password(api) == api {
+                true => (AUTHORIZATION, bearer),
+                false => (HeaderName::from_static("x-api-key"), alone),
+            });
+        let app = self
+            .app
+            .clone()
+            .map(|id| (HeaderName::from_static(APP_HEADER), id));
         header.into_iter().chain(app).collect()
     }
 
     /// APIs with their headers, for a process that calls them all the time.
     pub(super) fn targets(&self) -> Result<Vec<ApiTarget>, CommandError> {
-        let target = |api: &String| ApiTarget { url: api.clone(), headers: self.headers(api) };
+        let target = |api: &String| ApiTarget {
+            url: api.clone(),
+            headers: self.headers(api),
+        };
         match self.apis().iter().map(target).collect::<Vec<_>>() {
             targets if targets.is_empty() => Err(CommandError::new(Exit::Usage, NO_API)),
             targets => Ok(targets),
@@ -153,7 +197,13 @@ impl ApiClient {
         let attempt = |api, within| async move {
             let answer = self
                 .client
-                .request(Method::GET, &format!("{api}{path}"), self.headers(api), Bytes::new(), within)
+                .request(
+                    Method::GET,
+                    &format!("{api}{path}"),
+                    self.headers(api),
+                    Bytes::new(),
+                    within,
+                )
                 .await;
             answer.map(|answer| Answer::new(api, answer))
         };
@@ -186,17 +236,30 @@ impl ApiClient {
             let (mut headers, (method, body, extra)) = (self.headers(api), request.clone());
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             headers.extend(extra);
-            match self.client.request(method, &format!("{api}{path}"), headers, body, within).await {
+            match self
+                .client
+                .request(method, &format!("{api}{path}"), headers, body, within)
+                .await
+            {
                 Err(error) if error.not_sent() => ControlFlow::Continue(error),
                 answer => ControlFlow::Break(answer.map(|answer| Answer::new(api, answer))),
             }
         };
-        match self.apis.try_each(0, |_, api, _| attempt(api.as_str())).await {
+        match self
+            .apis
+            .try_each(0, |_, api, _| attempt(api.as_str()))
+            .await
+        {
             (Some(Ok(answer)), _) => Ok(answer),
             (Some(Err(error)), _) => {
                 let why = explain(&error).await;
-                let message = format!("{why}. The request may have taken effect: check that before you repeat it");
-                Err(CommandError::new(self.exit_after_loss.unwrap_or_else(|| self.exit_of(&error)), message))
+                let message = format!(
+                    "{why}. The request may have taken effect: check that before you repeat it"
+                );
+                Err(CommandError::new(
+                    self.exit_after_loss.unwrap_or_else(|| self.exit_of(&error)),
+                    message,
+                ))
             }
             (None, silent) => Err(self.nobody(&silent).await),
         }
@@ -204,12 +267,17 @@ impl ApiClient {
 
     /// Opens a stream of lines at the first API that answers. Also returns the address of that API.
     pub(super) async fn lines(&self, path: &str) -> Result<(&str, ResponseStream), CommandError> {
-        self.first_stream(path, "application/x-ndjson", Duration::ZERO).await
+        self.first_stream(path, "application/x-ndjson", Duration::ZERO)
+            .await
     }
 
     /// Opens a download like [`Self::lines`]. Each of its parts may wait for the message store.
-    pub(super) async fn download(&self, path: &str) -> Result<(&str, ResponseStream), CommandError> {
-        self.first_stream(path, "application/octet-stream", STORE_MARGIN).await
+    pub(super) async fn download(
+        &self,
+        path: &str,
+    ) -> Result<(&str, ResponseStream), CommandError> {
+        self.first_stream(path, "application/octet-stream", STORE_MARGIN)
+            .await
     }
 
     /// Opens a stream at the first API that answers, with a margin on the default time limits.
@@ -222,21 +290,44 @@ impl ApiClient {
         let attempt = |api, within| async move {
             let mut headers = self.headers(api);
             headers.insert(ACCEPT, HeaderValue::from_static(media_type));
-            let within = within + if self.timeout.is_some() { Duration::ZERO } else { margin };
-            Ok((api, self.client.stream(&format!("{api}{path}"), headers, within, IDLE + margin).await?))
+            let within = within
+                + if self.timeout.is_some() {
+                    Duration::ZERO
+                } else {
+                    margin
+                };
+            Ok((
+                api,
+                self.client
+                    .stream(&format!("{api}{path}"), headers, within, IDLE + margin)
+                    .await?,
+            ))
         };
         self.first_answer(attempt).await
     }
 
     /// Makes a request that changes nothing at one API after another. An attempt gets its API and
     /// its time limit, so that an API that hangs leaves time for the others.
-    async fn first_answer<'a, T, F>(&'a self, attempt: impl Fn(&'a str, Duration) -> F) -> Result<T, CommandError>
+    async fn first_answer<'a, T, F>(
+        &'a self,
+        attempt: impl Fn(&'a str, Duration) -> F,
+    ) -> Result<T, CommandError>
     where
         F: Future<Output = Result<T, ClientError>>,
     {
         let deadline = self.timeout.map(Deadline::after);
-        let within = |left| deadline.map_or(WITHIN, |all| all.left() / u32::try_from(left).unwrap_or(u32::MAX));
-        match self.apis.try_each(0, |_, api, left| attempt(api, within(left)).map(until_success)).await {
+        let within = |left| {
+            deadline.map_or(WITHIN, |all| {
+                all.left() / u32::try_from(left).unwrap_or(u32::MAX)
+            })
+        };
+        match self
+            .apis
+            .try_each(0, |_, api, left| {
+                attempt(api, within(left)).map(until_success)
+            })
+            .await
+        {
             (Some(answer), _) => Ok(answer),
             (None, silent) => Err(self.nobody(&silent).await),
         }
@@ -253,17 +344,27 @@ impl ApiClient {
 
     /// Creates the error for the case that no API answers, with the reason and the remedy for each.
     async fn nobody(&self, silent: &[ClientError]) -> CommandError {
-        let Some(last) = silent.last() else { return CommandError::new(Exit::Usage, NO_API) };
+        let Some(last) = silent.last() else {
+            return CommandError::new(Exit::Usage, NO_API);
+        };
         let mut why = Vec::with_capacity(silent.len());
         for error in silent {
             why.push(explain(error).await);
         }
-        let exit = self.exit_of(silent.iter().find(|error| self.exit_of(error) == Exit::Timeout).unwrap_or(last));
+        let exit = self.exit_of(
+            silent
+                .iter()
+                .find(|error| self.exit_of(error) == Exit::Timeout)
+                .unwrap_or(last),
+        );
         let advice = match exit {
             Exit::Timeout => "give it more time with --timeout, or name another API with --api",
             _ => "name a running cluster with --api, or start one with `switchboard dev`",
         };
-        CommandError::new(exit, format!("no API answers: {}; {advice}", why.join("; ")))
+        CommandError::new(
+            exit,
+            format!("no API answers: {}; {advice}", why.join("; ")),
+        )
     }
 
     /// Configured APIs, in order.
@@ -272,9 +373,22 @@ impl ApiClient {
     }
 
     /// Sends a `GET` to one API.
-    pub(super) async fn get_at(&self, api: &str, path: &str, within: Duration) -> Result<Response, ClientError> {
+    pub(super) async fn get_at(
+        &self,
+        api: &str,
+        path: &str,
+        within: Duration,
+    ) -> Result<Response, ClientError> {
         let url = format!("{}{path}", self.url(api));
-        self.client.request(Method::GET, &url, self.headers(api), Bytes::new(), self.timeout.unwrap_or(within)).await
+        self.client
+            .request(
+                Method::GET,
+                &url,
+                self.headers(api),
+                Bytes::new(),
+                self.timeout.unwrap_or(within),
+            )
+            .await
     }
 
     /// Sends a `GET` to a directory node. If the address that the node announces does not work from
@@ -292,8 +406,16 @@ impl ApiClient {
             Err(ClientError::Timeout { .. }) => return direct,
             Ok(_) | Err(_) => {}
         }
-        let path = format!("{path}{}directory_node={}", if path.contains('?') { '&' } else { '?' }, node.id);
-        for api in self.apis().iter().filter(|api| **api != self.url(&node.api)) {
+        let path = format!(
+            "{path}{}directory_node={}",
+            if path.contains('?') { '&' } else { '?' },
+            node.id
+        );
+        for api in self
+            .apis()
+            .iter()
+            .filter(|api| **api != self.url(&node.api))
+        {
             match self.get_at(api, &path, within).await {
                 Ok(answer) if answer.headers.contains_key(X_NODE) => return Ok(answer),
                 Ok(_) => break,
@@ -304,9 +426,19 @@ impl ApiClient {
     }
 
     /// Opens a stream at one API. `within` limits the wait for its head.
-    pub(super) async fn stream(&self, api: &str, path: &str, within: Duration) -> Result<ResponseStream, ClientError> {
-        let (url, within) = (format!("{}{path}", self.url(api)), self.timeout.unwrap_or(within));
-        self.client.stream(&url, self.headers(api), within, IDLE).await
+    pub(super) async fn stream(
+        &self,
+        api: &str,
+        path: &str,
+        within: Duration,
+    ) -> Result<ResponseStream, ClientError> {
+        let (url, within) = (
+            format!("{}{path}", self.url(api)),
+            self.timeout.unwrap_or(within),
+        );
+        self.client
+            .stream(&url, self.headers(api), within, IDLE)
+            .await
     }
 }
 
@@ -317,8 +449,12 @@ pub(super) async fn explain(error: &ClientError) -> String {
         ClientError::Connect { address, .. } if net::is_loopback(address).await.is_err() => {
             format!("{error}: no host has this name, so correct it")
         }
-        ClientError::Connect { .. } => format!("{error}: start the process there, or correct the address"),
-        ClientError::Timeout { .. } => format!("{error}: the process hangs, or the port speaks no HTTP"),
+        ClientError::Connect { .. } => {
+            format!("{error}: start the process there, or correct the address")
+        }
+        ClientError::Timeout { .. } => {
+            format!("{error}: the process hangs, or the port speaks no HTTP")
+        }
         ClientError::Broken { .. } => {
             format!("{error}: if this goes on, the port is not the one of --listen-api")
         }

@@ -64,7 +64,12 @@ pub struct CreateArgs {
     /// Unique name, such as that of the service
     pub name: String,
     /// Roles: read, push, control, gateway, admin. Repeatable
-    #[arg(long = "role", value_name = "ROLE,…", value_delimiter = ',', required = true)]
+    #[arg(
+        long = "role",
+        value_name = "ROLE,…",
+        value_delimiter = ',',
+        required = true
+    )]
     pub roles: Vec<String>,
     /// Users that the key reaches: * matches any characters. Repeatable. By default, all users
     #[arg(long = "user", value_name = "PATTERN")]
@@ -102,14 +107,40 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     api.output.body(&answer.body)?;
     let list: KeyList<InApp<KeyDetails>> = print::body("keys list", &answer)?;
     if api.output.is_text() {
-        let mut table = api.output.table(&["name", "roles", "users", "topics", "rate", "until", "created"], &[]);
-        let all = |patterns: &[String]| if patterns.is_empty() { String::from("all") } else { patterns.join(",") };
+        let mut table = api.output.table(
+            &[
+                "name", "roles", "users", "topics", "rate", "until", "created",
+            ],
+            &[],
+        );
+        let all = |patterns: &[String]| {
+            if patterns.is_empty() {
+                String::from("all")
+            } else {
+                patterns.join(",")
+            }
+        };
         for InApp { app, value: key } in list.keys {
-            let rate = Some(key.rate_per_second).filter(|rate| *rate > 0).map(|rate| format!("{rate}/s"));
+            let rate = Some(key.rate_per_second)
+                .filter(|rate| *rate > 0)
+                .map(|rate| format!("{rate}/s"));
             let (users, topics) = (all(&key.users), all(&key.topics));
             let roles = key.roles.join(",");
-            let name = app.map(|app| format!("{app}/{}", key.name)).unwrap_or(key.name);
-            table.row([name, roles, users, topics, or_none(rate), or_none(key.expires), key.created], []);
+            let name = app
+                .map(|app| format!("{app}/{}", key.name))
+                .unwrap_or(key.name);
+            table.row(
+                [
+                    name,
+                    roles,
+                    users,
+                    topics,
+                    or_none(rate),
+                    or_none(key.expires),
+                    key.created,
+                ],
+                [],
+            );
         }
         table.show()?;
     }
@@ -117,7 +148,16 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
 }
 
 async fn create(args: &CreateArgs) -> Result<(), CommandError> {
-    let CreateArgs { name, roles, users, topics, rate, until, lasts, api } = args;
+    let CreateArgs {
+        name,
+        roles,
+        users,
+        topics,
+        rate,
+        until,
+        lasts,
+        api,
+    } = args;
     let body = KeyBody {
         name: name.clone(),
         roles: roles.iter().map(|role| role.trim().to_owned()).collect(),
@@ -128,16 +168,24 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
         topics: topics.clone(),
     };
     // A release without apps ignores the header, but refuses this field.
-    let body = serde_json::to_vec(&InApp::new(api.app(), body)).expect("a body of ours has a JSON form");
-    let answer = ApiClient::new(api)?.post("/v1/keys", body.into(), None, WITHIN).await?;
+    let body =
+        serde_json::to_vec(&InApp::new(api.app(), body)).expect("a body of ours has a JSON form");
+    let answer = ApiClient::new(api)?
+        .post("/v1/keys", body.into(), None, WITHIN)
+        .await?;
     api.output.body(&answer.body)?;
     let KeyCreated { key, details, .. } = print::body("keys create", &answer)?;
     if api.output.is_text() {
         // The key stands alone on stdout, so that a script can write it to a file.
         print::line(key.as_bytes())?;
-        let until = details.expires.map_or_else(String::new, |until| format!(" until {until}"));
+        let until = details
+            .expires
+            .map_or_else(String::new, |until| format!(" until {until}"));
         let roles = details.roles.join(", ");
-        print::note(&format!("{} has the roles {roles}{until}. The key is not shown again", details.name));
+        print::note(&format!(
+            "{} has the roles {roles}{until}. The key is not shown again",
+            details.name
+        ));
     }
     Ok(())
 }
@@ -145,13 +193,24 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
 /// Whether a key is the only one that can create other keys.
 async fn is_last_admin(name: &str, api: &ApiOptions) -> Result<bool, CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/keys").await?;
-    let Ok(list) = serde_json::from_slice::<KeyList<InApp<KeyDetails>>>(&answer.body) else { return Ok(false) };
+    let Ok(list) = serde_json::from_slice::<KeyList<InApp<KeyDetails>>>(&answer.body) else {
+        return Ok(false);
+    };
     let is_admin = |InApp { app, value: key }: &&InApp<KeyDetails>| {
-        let has_ended = key.expires.as_deref().and_then(clock::wall_ms_of).is_some_and(|ms| ms <= clock::wall_ms());
+        let has_ended = key
+            .expires
+            .as_deref()
+            .and_then(clock::wall_ms_of)
+            .is_some_and(|ms| ms <= clock::wall_ms());
         let is_unlimited = app.is_none() && key.users.is_empty() && key.topics.is_empty();
         is_unlimited && !has_ended && key.roles.iter().any(|role| role == "admin")
     };
-    Ok(list.keys.iter().filter(is_admin).map(|key| &key.value.name).eq([name]))
+    Ok(list
+        .keys
+        .iter()
+        .filter(is_admin)
+        .map(|key| &key.value.name)
+        .eq([name]))
 }
 
 /// Warns before the last admin key ends, and asks a person at a terminal. Scripts go on.
@@ -164,10 +223,17 @@ fn confirm_last_admin(name: &str, yes: bool) -> Result<(), CommandError> {
         return Ok(());
     }
     print::note("Revoke it? [y/N]");
-    let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+    let answer = std::io::stdin()
+        .lines()
+        .next()
+        .and_then(Result::ok)
+        .unwrap_or_default();
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(CommandError::new(Exit::Failed, format!("{name} stays valid"))),
+        _ => Err(CommandError::new(
+            Exit::Failed,
+            format!("{name} stays valid"),
+        )),
     }
 }
 
@@ -176,11 +242,17 @@ async fn revoke(name: &str, yes: bool, api: &ApiOptions) -> Result<(), CommandEr
         confirm_last_admin(name, yes)?;
     }
     let path = format!("/v1/keys/{}", encoded(name));
-    let answer = ApiClient::new(api)?.send(Method::DELETE, &path, Bytes::new(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
+        .await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("keys revoke", &answer));
     }
     // The answer of this route has no body.
-    if api.output.is_text() { print::sentence(&format!("{name} is revoked")) } else { Ok(()) }
+    if api.output.is_text() {
+        print::sentence(&format!("{name} is revoked"))
+    } else {
+        Ok(())
+    }
 }

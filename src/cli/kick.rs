@@ -43,20 +43,32 @@ pub(super) async fn run(args: &KickArgs) -> Result<(), CommandError> {
     match (&args.user, &args.connection) {
         (_, Some(id)) => kick_one(args, &caller, id).await,
         (Some(user), None) => kick_user(args, &caller, user).await,
-        (None, None) => Err(CommandError::new(Exit::Usage, "kick: name a user, or --connection ID")),
+        (None, None) => Err(CommandError::new(
+            Exit::Usage,
+            "kick: name a user, or --connection ID",
+        )),
     }
 }
 
 async fn kick_one(args: &KickArgs, caller: &ApiClient, id: &str) -> Result<(), CommandError> {
-    let query = query(&[("code", Some(&args.code.to_string())), ("reason", args.reason.as_deref())]);
+    let query = query(&[
+        ("code", Some(&args.code.to_string())),
+        ("reason", args.reason.as_deref()),
+    ]);
     let path = format!("/v1/connections/{}{query}", encoded(id));
-    let answer = caller.send(Method::DELETE, &path, Bytes::new(), None, WITHIN).await?;
+    let answer = caller
+        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
+        .await?;
     if !answer.status.is_success() {
         args.api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("kick", &answer));
     }
     // The answer of this route has no body.
-    if args.api.output.is_text() { print::line(format!("{id} is closed").as_bytes()) } else { Ok(()) }
+    if args.api.output.is_text() {
+        print::line(format!("{id} is closed").as_bytes())
+    } else {
+        Ok(())
+    }
 }
 
 async fn kick_user(args: &KickArgs, caller: &ApiClient, user: &str) -> Result<(), CommandError> {
@@ -70,10 +82,20 @@ async fn kick_user(args: &KickArgs, caller: &ApiClient, user: &str) -> Result<()
     let path = format!("/v1/users/{}/disconnect", encoded(user));
     let answer = caller.post(&path, body.into(), None, WITHIN).await?;
     args.api.output.body(&answer.body)?;
-    let DisconnectAnswer { disconnected, pending, revision } = print::body("kick", &answer)?;
+    let DisconnectAnswer {
+        disconnected,
+        pending,
+        revision,
+    } = print::body("kick", &answer)?;
     if disconnected == 0 {
-        let with = if args.device.is_empty() { "" } else { " with such a device" };
-        let message = format!("{user} is not connected{with} as of revision {revision}: there is nothing to close");
+        let with = if args.device.is_empty() {
+            ""
+        } else {
+            " with such a device"
+        };
+        let message = format!(
+            "{user} is not connected{with} as of revision {revision}: there is nothing to close"
+        );
         return Err(CommandError::new(Exit::NotFound, message));
     }
     if args.api.output.is_text() {

@@ -25,14 +25,25 @@ pub struct LogoutArgs {
 
 /// Revokes the tokens of a user.
 pub(super) async fn run(args: &LogoutArgs) -> Result<(), CommandError> {
-    let body = LogoutBody { issued_before: args.issued_before.clone(), until: args.until.clone() };
+    let body = LogoutBody {
+        issued_before: args.issued_before.clone(),
+        until: args.until.clone(),
+    };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
     let path = format!("/v1/users/{}/logout", encoded(&args.user));
-    let answer = ApiClient::new(&args.api)?.post(&path, body.into(), None, WITHIN).await?;
+    let answer = ApiClient::new(&args.api)?
+        .post(&path, body.into(), None, WITHIN)
+        .await?;
     args.api.output.body(&answer.body)?;
-    let LogoutAnswer { user, issued_before, .. } = print::body("logout", &answer)?;
+    let LogoutAnswer {
+        user,
+        issued_before,
+        ..
+    } = print::body("logout", &answer)?;
     if args.api.output.is_text() {
-        let line = format!("{user} is logged out everywhere; tokens issued since {issued_before} are valid");
+        let line = format!(
+            "{user} is logged out everywhere; tokens issued since {issued_before} are valid"
+        );
         print::sentence(&line)?;
     }
     Ok(())

@@ -21,7 +21,10 @@ const EXIT_CODES: [(&str, &str); 6] = [
     ("1", "Failed."),
     ("2", "The arguments or the configuration are wrong."),
     ("3", "Not found, or the user is offline."),
-    ("4", "No quorum: the state is unknown, or can't be changed now."),
+    (
+        "4",
+        "No quorum: the state is unknown, or can't be changed now.",
+    ),
     ("5", "The time in --timeout is over."),
 ];
 
@@ -47,7 +50,10 @@ pub fn run(args: &ManArgs, program: &Command) -> Result<(), CommandError> {
     let program = with_full_names(program.clone(), NAME);
     if let Some(dir) = &args.dir {
         let unwritten = |error: io::Error| {
-            CommandError::new(Exit::Failed, format!("man: {} can't be written: {error}", dir.display()))
+            CommandError::new(
+                Exit::Failed,
+                format!("man: {} can't be written: {error}", dir.display()),
+            )
         };
         std::fs::create_dir_all(dir).map_err(unwritten)?;
         let written = write_all(&program, dir).map_err(unwritten)?;
@@ -57,8 +63,15 @@ pub fn run(args: &ManArgs, program: &Command) -> Result<(), CommandError> {
     for name in &args.command {
         command = command.find_subcommand(name).ok_or_else(|| {
             let known: Vec<&str> = command.get_subcommands().map(Command::get_name).collect();
-            let known = if known.is_empty() { String::from("none") } else { known.join(", ") };
-            CommandError::new(Exit::Usage, format!("man: there is no command {name:?} here; there are: {known}"))
+            let known = if known.is_empty() {
+                String::from("none")
+            } else {
+                known.join(", ")
+            };
+            CommandError::new(
+                Exit::Usage,
+                format!("man: there is no command {name:?} here; there are: {known}"),
+            )
         })?;
     }
     let mut text = Vec::new();
@@ -68,9 +81,14 @@ pub fn run(args: &ManArgs, program: &Command) -> Result<(), CommandError> {
 
 /// Gives every command the name of its page, such as `switchboard-push-user`.
 fn with_full_names(command: Command, name: &str) -> Command {
-    let command = command.display_name(name.to_owned()).bin_name(name.replace('-', " "));
+    let command = command
+        .display_name(name.to_owned())
+        .bin_name(name.replace('-', " "));
     let mut command = command.disable_help_subcommand(true);
-    let below: Vec<String> = command.get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
+    let below: Vec<String> = command
+        .get_subcommands()
+        .map(|verb| verb.get_name().to_owned())
+        .collect();
     for verb in below {
         let full = format!("{name}-{verb}");
         command = command.mut_subcommand(verb, |verb| with_full_names(verb, &full));
@@ -81,9 +99,14 @@ fn with_full_names(command: Command, name: &str) -> Command {
 /// Writes the page of a command and those of its subcommands, and returns their number.
 fn write_all(command: &Command, dir: &Path) -> io::Result<usize> {
     let name = command.get_display_name().unwrap_or(NAME);
-    page(command, &mut std::fs::File::create(dir.join(format!("{name}.1")))?)?;
+    page(
+        command,
+        &mut std::fs::File::create(dir.join(format!("{name}.1")))?,
+    )?;
     let below = command.get_subcommands().filter(|verb| !verb.is_hide_set());
-    below.map(|verb| write_all(verb, dir)).try_fold(1, |sum, written| Ok(sum + written?))
+    below
+        .map(|verb| write_all(verb, dir))
+        .try_fold(1, |sum, written| Ok(sum + written?))
 }
 
 /// Writes a page.
@@ -93,7 +116,11 @@ fn page(command: &Command, to: &mut dyn io::Write) -> io::Result<()> {
     let is_group = command.get_subcommands().next().is_some();
     let man = Man::new(with_common_options(command.clone()));
     // The library leaves out an empty date, so that the next argument would take its place.
-    writeln!(to, ".TH {title} 1 \"\" \"{NAME} {}\" \"{MANUAL}\"", env!("CARGO_PKG_VERSION"))?;
+    writeln!(
+        to,
+        ".TH {title} 1 \"\" \"{NAME} {}\" \"{MANUAL}\"",
+        env!("CARGO_PKG_VERSION")
+    )?;
     let mut text = Vec::new();
     man.render_name_section(&mut text)?;
     man.render_synopsis_section(&mut text)?;
@@ -103,7 +130,11 @@ fn page(command: &Command, to: &mut dyn io::Write) -> io::Result<()> {
     }
     man.render_options_section(&mut text)?;
     // The library puts an empty line between two breaks, which some readers warn about.
-    to.write_all(String::from_utf8_lossy(&text).replace("\n.br\n\n.br\n", "\n.sp\n").as_bytes())?;
+    to.write_all(
+        String::from_utf8_lossy(&text)
+            .replace("\n.br\n\n.br\n", "\n.sp\n")
+            .as_bytes(),
+    )?;
     let mut rest = Roff::new();
     if let Some(examples) = examples {
         rest.control("SH", ["EXAMPLES"]);
@@ -121,14 +152,20 @@ fn page(command: &Command, to: &mut dyn io::Write) -> io::Result<()> {
     }
     if title_of_parent(command).is_some() {
         rest.control("SH", ["SEE ALSO"]);
-        rest.text([bold(title_of_parent(command).unwrap_or_default()), roman("(1)")]);
+        rest.text([
+            bold(title_of_parent(command).unwrap_or_default()),
+            roman("(1)"),
+        ]);
     }
     rest.to_writer(to)
 }
 
 /// Name of the page above.
 fn title_of_parent(command: &Command) -> Option<&str> {
-    command.get_display_name()?.rsplit_once(&format!("-{}", command.get_name())).map(|(parent, _)| parent)
+    command
+        .get_display_name()?
+        .rsplit_once(&format!("-{}", command.get_name()))
+        .map(|(parent, _)| parent)
 }
 
 /// Adds the options that all subcommands have in common, so that the page of `push` explains them.
@@ -141,14 +178,23 @@ fn with_common_options(command: Command) -> Command {
 fn common_options(command: &Command) -> Vec<Arg> {
     let verbs: Vec<&Command> = command.get_subcommands().collect();
     let has = |verb: &Command, option: &Arg| {
-        let same = |arg: &Arg| arg.get_id() == option.get_id() && arg.get_help() == option.get_help();
+        let same =
+            |arg: &Arg| arg.get_id() == option.get_id() && arg.get_help() == option.get_help();
         verb.get_arguments().any(same)
     };
-    let options = verbs.first().into_iter().flat_map(|verb| verb.get_arguments());
+    let options = verbs
+        .first()
+        .into_iter()
+        .flat_map(|verb| verb.get_arguments());
     let new = options.filter(|option| {
-        !option.is_positional() && command.get_arguments().all(|known| known.get_id() != option.get_id())
+        !option.is_positional()
+            && command
+                .get_arguments()
+                .all(|known| known.get_id() != option.get_id())
     });
-    new.filter(|option| verbs.iter().all(|verb| has(verb, option))).cloned().collect()
+    new.filter(|option| verbs.iter().all(|verb| has(verb, option)))
+        .cloned()
+        .collect()
 }
 
 #[cfg(test)]
@@ -175,9 +221,19 @@ mod tests {
     #[test]
     fn the_page_of_a_group_explains_the_options_of_its_subcommands() {
         let page = text("push");
-        for part in ["SWITCHBOARD-PUSH", "switchboard-push-user(1)", "--ttl", "--except", "EXAMPLES", "EXIT STATUS"] {
+        for part in [
+            "SWITCHBOARD-PUSH",
+            "switchboard-push-user(1)",
+            "--ttl",
+            "--except",
+            "EXAMPLES",
+            "EXIT STATUS",
+        ] {
             assert!(page.contains(part), "{part}: {page}");
         }
-        assert!(!page.contains("[\\fB--rate"), "only some subcommands have it: {page}");
+        assert!(
+            !page.contains("[\\fB--rate"),
+            "only some subcommands have it: {page}"
+        );
     }
 }

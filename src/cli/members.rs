@@ -8,8 +8,8 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use switchboard_runtime::net::is_name_of;
 use switchboard_wire::http::{
-    AddMemberBody, Cluster, KEEP_MESSAGES_HEADER, LeaderAnswer, Member, MemberAnswer, MemberRemoved, MemberRole,
-    TransferLeaderBody,
+    AddMemberBody, Cluster, KEEP_MESSAGES_HEADER, LeaderAnswer, Member, MemberAnswer,
+    MemberRemoved, MemberRole, TransferLeaderBody,
 };
 use tokio::time::{Instant, sleep};
 
@@ -109,24 +109,65 @@ pub enum MembersVerb {
 
 /// Lists or changes the directory nodes.
 pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
-    let Some(verb) = &args.verb else { return list(&args.list).await };
+    let Some(verb) = &args.verb else {
+        return list(&args.list).await;
+    };
     match verb {
         MembersVerb::List { api } => list(api).await,
-        MembersVerb::Add { id, peer, voter, no_wait, api } => {
-            let role = if *voter { MemberRole::Voter } else { MemberRole::Learner };
-            add(AddMemberBody { id: *id, peer: peer.clone(), role }, !no_wait, api).await
+        MembersVerb::Add {
+            id,
+            peer,
+            voter,
+            no_wait,
+            api,
+        } => {
+            let role = if *voter {
+                MemberRole::Voter
+            } else {
+                MemberRole::Learner
+            };
+            add(
+                AddMemberBody {
+                    id: *id,
+                    peer: peer.clone(),
+                    role,
+                },
+                !no_wait,
+                api,
+            )
+            .await
         }
         MembersVerb::Promote { id, api } => {
             let id = id_of(id, api).await?;
-            let answer = change(api, Method::POST, &format!("/v1/cluster/members/{id}/promote"), Bytes::new()).await?;
-            tell(api, "members promote", &answer, |_: MemberAnswer| format!("node {id} is a voter"))
+            let answer = change(
+                api,
+                Method::POST,
+                &format!("/v1/cluster/members/{id}/promote"),
+                Bytes::new(),
+            )
+            .await?;
+            tell(api, "members promote", &answer, |_: MemberAnswer| {
+                format!("node {id} is a voter")
+            })
         }
         MembersVerb::Remove { id, api } => remove(id_of(id, api).await?, api).await,
         MembersVerb::TransferLeader { id, api } => {
             let id = id_of(id, api).await?;
-            let body = serde_json::to_vec(&TransferLeaderBody { to: id }).expect("a body of ours has a JSON form");
-            let answer = change(api, Method::POST, "/v1/cluster/transfer-leader", body.into()).await?;
-            tell(api, "members transfer-leader", &answer, |LeaderAnswer { leader, .. }| format!("node {leader} leads"))
+            let body = serde_json::to_vec(&TransferLeaderBody { to: id })
+                .expect("a body of ours has a JSON form");
+            let answer = change(
+                api,
+                Method::POST,
+                "/v1/cluster/transfer-leader",
+                body.into(),
+            )
+            .await?;
+            tell(
+                api,
+                "members transfer-leader",
+                &answer,
+                |LeaderAnswer { leader, .. }| format!("node {leader} leads"),
+            )
         }
     }
 }
@@ -135,32 +176,68 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
 async fn remove(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
     let client = ApiClient::new(api)?;
     // The removal reports an API that fails, and works with a release that has no store.
-    let store = client.get("/v1/message-store?consistency=cached").await.ok();
-    let store = store.and_then(|answer| serde_json::from_slice::<serde_json::Value>(&answer.body).ok());
+    let store = client
+        .get("/v1/message-store?consistency=cached")
+        .await
+        .ok();
+    let store =
+        store.and_then(|answer| serde_json::from_slice::<serde_json::Value>(&answer.body).ok());
     let store = store.filter(|store| store["node"] == id);
     let has_store = store.is_some();
     // The store may fall silent between its answer to this command and the removal.
-    let has_answered = store.is_some_and(|store| store["state"] == "ready" || store["state"] == "full");
-    let keep = has_answered.then(|| (HeaderName::from_static(KEEP_MESSAGES_HEADER), HeaderValue::from_static("true")));
+    let has_answered =
+        store.is_some_and(|store| store["state"] == "ready" || store["state"] == "full");
+    let keep = has_answered.then(|| {
+        (
+            HeaderName::from_static(KEEP_MESSAGES_HEADER),
+            HeaderValue::from_static("true"),
+        )
+    });
     if has_store && api.output.is_text() {
-        print::note(&format!("node {id} has the message store, which moves first"));
+        print::note(&format!(
+            "node {id} has the message store, which moves first"
+        ));
     }
-    let (path, within) = (format!("/v1/cluster/members/{id}"), if has_store { COPY_WITHIN } else { CHANGE_WITHIN });
-    let answer = client.send(Method::DELETE, &path, Bytes::new(), keep, within).await?;
+    let (path, within) = (
+        format!("/v1/cluster/members/{id}"),
+        if has_store {
+            COPY_WITHIN
+        } else {
+            CHANGE_WITHIN
+        },
+    );
+    let answer = client
+        .send(Method::DELETE, &path, Bytes::new(), keep, within)
+        .await?;
     if has_store {
         store_state::warn_if_full(&client, answer.url()).await;
     }
-    tell(api, "members remove", &answer, |MemberRemoved { member, messages_kept }| {
-        let removed = format!("node {id} is removed for ever; stop its process, if it still runs");
-        match (member.message.as_deref().map(print::visible), messages_kept) {
-            (Some(moved), Some(true)) => format!("{moved}\n{removed}, and delete its data directory"),
-            (Some(loss), _) => format!("{removed}, and keep its data directory for now\n{loss}"),
-            (None, _) if has_store => {
-                format!("{removed}, and keep its data directory for now\nits stored messages may not have gone along")
+    tell(
+        api,
+        "members remove",
+        &answer,
+        |MemberRemoved {
+             member,
+             messages_kept,
+         }| {
+            let removed =
+                format!("node {id} is removed for ever; stop its process, if it still runs");
+            match (member.message.as_deref().map(print::visible), messages_kept) {
+                (Some(moved), Some(true)) => {
+                    format!("{moved}\n{removed}, and delete its data directory")
+                }
+                (Some(loss), _) => {
+                    format!("{removed}, and keep its data directory for now\n{loss}")
+                }
+                (None, _) if has_store => {
+                    format!(
+                        "{removed}, and keep its data directory for now\nits stored messages may not have gone along"
+                    )
+                }
+                (None, _) => format!("{removed}, and delete its data directory"),
             }
-            (None, _) => format!("{removed}, and delete its data directory"),
-        }
-    })
+        },
+    )
 }
 
 /// Id of the member with this id, host name or peer address.
@@ -171,17 +248,31 @@ async fn id_of(name: &str, api: &ApiOptions) -> Result<u64, CommandError> {
     }
     let cluster: Cluster = print::body("members", &ApiClient::new(api)?.get("/v1/cluster").await?)?;
     let listed = |members: &[&Member]| {
-        members.iter().map(|member| format!("{} at {}", member.id, member.peer)).collect::<Vec<_>>().join(", ")
+        members
+            .iter()
+            .map(|member| format!("{} at {}", member.id, member.peer))
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     let all: Vec<&Member> = cluster.members.iter().collect();
-    let named: Vec<&Member> = all.iter().copied().filter(|member| is_name_of(name, &member.peer)).collect();
+    let named: Vec<&Member> = all
+        .iter()
+        .copied()
+        .filter(|member| is_name_of(name, &member.peer))
+        .collect();
     match named[..] {
         [member] => Ok(member.id),
         [] => Err(CommandError::new(
             Exit::NotFound,
-            format!("no member has the name {name:?}; there are {}", listed(&all)),
+            format!(
+                "no member has the name {name:?}; there are {}",
+                listed(&all)
+            ),
         )),
-        _ => Err(CommandError::new(Exit::Usage, format!("{name:?} is the name of {}; give an id", listed(&named)))),
+        _ => Err(CommandError::new(
+            Exit::Usage,
+            format!("{name:?} is the name of {}; give an id", listed(&named)),
+        )),
     }
 }
 
@@ -193,7 +284,8 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
         Err(error) => return api.output.body(&answer.body).and(Err(error)),
     };
     let store = store_state::ask(&caller, answer.url()).await;
-    api.output.body(&store_state::added_to(&answer.body, &store))?;
+    api.output
+        .body(&store_state::added_to(&answer.body, &store))?;
     if api.output.is_text() {
         print::line(votes(&cluster).as_bytes())?;
         show(&cluster, api.output)?;
@@ -204,15 +296,28 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
 
 /// Summary of voters, quorum and learners.
 pub(super) fn votes(cluster: &Cluster) -> String {
-    let voters = cluster.members.iter().filter(|member| member.role == "voter").count();
+    let voters = cluster
+        .members
+        .iter()
+        .filter(|member| member.role == "voter")
+        .count();
     let learners = cluster.members.len() - voters;
-    let changing = if cluster.changing { "   a change of the voters is under way" } else { "" };
-    format!("{voters} voters, {} must answer   {learners} learners{changing}", cluster.quorum)
+    let changing = if cluster.changing {
+        "   a change of the voters is under way"
+    } else {
+        ""
+    };
+    format!(
+        "{voters} voters, {} must answer   {learners} learners{changing}",
+        cluster.quorum
+    )
 }
 
 /// Prints a table of the members.
 pub(super) fn show(cluster: &Cluster, output: OutputOptions) -> Result<(), CommandError> {
-    let columns = ["id", "role", "state", "applied", "last log", "lag", "peer", "api"];
+    let columns = [
+        "id", "role", "state", "applied", "last log", "lag", "peer", "api",
+    ];
     let mut table = output.table(&columns, &[]);
     for member in &cluster.members {
         let cells = [
@@ -231,16 +336,25 @@ pub(super) fn show(cluster: &Cluster, output: OutputOptions) -> Result<(), Comma
     for member in &cluster.members {
         if let Some(free) = member.short_of_space {
             let free = bytesize::ByteSize(free);
-            let short =
-                format!("node {} has only {free} of disk left and refuses new writes; free some there", member.id);
+            let short = format!(
+                "node {} has only {free} of disk left and refuses new writes; free some there",
+                member.id
+            );
             print::line(short.as_bytes())?;
         }
     }
     Ok(())
 }
 
-async fn change(api: &ApiOptions, method: Method, path: &str, body: Bytes) -> Result<Answer, CommandError> {
-    ApiClient::new(api)?.send(method, path, body, None, CHANGE_WITHIN).await
+async fn change(
+    api: &ApiOptions,
+    method: Method,
+    path: &str,
+    body: Bytes,
+) -> Result<Answer, CommandError> {
+    ApiClient::new(api)?
+        .send(method, path, body, None, CHANGE_WITHIN)
+        .await
 }
 
 /// Prints the body, or a sentence about it.
@@ -278,13 +392,22 @@ async fn add(wanted: AddMemberBody, waits: bool, api: &ApiOptions) -> Result<(),
     } else {
         ""
     };
-    tell(api, "members add", &answer, |MemberAnswer { id, role, .. }| match role {
-        MemberRole::Voter => format!("node {id} is a voter"),
-        _ if wanted.role == MemberRole::Voter => {
-            format!("node {id} is a learner{caught_up}; when it has caught up: switchboard members promote {id}")
-        }
-        _ => format!("node {id} is a learner{caught_up}; to let it vote: switchboard members promote {id}"),
-    })
+    tell(
+        api,
+        "members add",
+        &answer,
+        |MemberAnswer { id, role, .. }| match role {
+            MemberRole::Voter => format!("node {id} is a voter"),
+            _ if wanted.role == MemberRole::Voter => {
+                format!(
+                    "node {id} is a learner{caught_up}; when it has caught up: switchboard members promote {id}"
+                )
+            }
+            _ => format!(
+                "node {id} is a learner{caught_up}; to let it vote: switchboard members promote {id}"
+            ),
+        },
+    )
 }
 
 /// Returns the node if it is listed with this address, and needs neither a change nor a wait. The
@@ -293,24 +416,42 @@ async fn add(wanted: AddMemberBody, waits: bool, api: &ApiOptions) -> Result<(),
 async fn member_already(wanted: &AddMemberBody, api: &ApiOptions) -> Option<(Member, u64)> {
     let answer = ApiClient::new(api).ok()?.get("/v1/cluster").await.ok()?;
     let cluster: Cluster = print::body("members add", &answer).ok()?;
-    let member = cluster.members.into_iter().find(|member| member.id == wanted.id && member.peer == wanted.peer)?;
-    let is_done = member.role == "voter" || (wanted.role == MemberRole::Learner && member.state != "unknown");
+    let member = cluster
+        .members
+        .into_iter()
+        .find(|member| member.id == wanted.id && member.peer == wanted.peer)?;
+    let is_done =
+        member.role == "voter" || (wanted.role == MemberRole::Learner && member.state != "unknown");
     is_done.then_some((member, cluster.applied))
 }
 
 fn tell_of_member((member, revision): (Member, u64), api: &ApiOptions) -> Result<(), CommandError> {
     let id = member.id;
     let (role, message) = if member.role == "voter" {
-        (MemberRole::Voter, format!("node {id} is a member already: a voter"))
+        (
+            MemberRole::Voter,
+            format!("node {id} is a member already: a voter"),
+        )
     } else {
-        let lag = member.lag.map(|lag| format!(" that lacks {lag} entries")).unwrap_or_default();
+        let lag = member
+            .lag
+            .map(|lag| format!(" that lacks {lag} entries"))
+            .unwrap_or_default();
         let promote = format!("to let it vote: switchboard members promote {id}");
-        (MemberRole::Learner, format!("node {id} is a member already: a learner{lag}; {promote}"))
+        (
+            MemberRole::Learner,
+            format!("node {id} is a member already: a learner{lag}; {promote}"),
+        )
     };
     if api.output.is_text() {
         return print::line(message.as_bytes());
     }
-    api.output.value(&MemberAnswer { id, role, revision, message: Some(message) })
+    api.output.value(&MemberAnswer {
+        id,
+        role,
+        revision,
+        message: Some(message),
+    })
 }
 
 /// Waits until a new node has caught up, and shows the progress on a terminal.
@@ -321,14 +462,24 @@ async fn catch_up(id: u64, api: &ApiOptions) -> Result<(), CommandError> {
     loop {
         // The request fails during a change of leader. That is temporary, or `STUCK_AFTER` ends the
         // wait.
-        let cluster = caller.get("/v1/cluster").await.and_then(|answer| print::body::<Cluster>("members add", &answer));
-        let member = cluster.ok().and_then(|cluster| cluster.members.into_iter().find(|member| member.id == id));
-        let lag = member.as_ref().and_then(|member| member.lag.filter(|_| member.state != "unknown"));
+        let cluster = caller
+            .get("/v1/cluster")
+            .await
+            .and_then(|answer| print::body::<Cluster>("members add", &answer));
+        let member = cluster
+            .ok()
+            .and_then(|cluster| cluster.members.into_iter().find(|member| member.id == id));
+        let lag = member
+            .as_ref()
+            .and_then(|member| member.lag.filter(|_| member.state != "unknown"));
         if let Some(lag) = lag.filter(|lag| *lag < least) {
             (least, moved) = (lag, Instant::now());
         }
         if shows {
-            let lag = lag.map_or_else(|| String::from("it does not answer yet"), |lag| format!("{lag} entries to go"));
+            let lag = lag.map_or_else(
+                || String::from("it does not answer yet"),
+                |lag| format!("{lag} entries to go"),
+            );
             print::progress(&format!("node {id} catches up: {lag}"));
         }
         let done = lag.is_some_and(|lag| lag <= CAUGHT_UP);

@@ -9,24 +9,38 @@ use switchboard_runtime::net::decode_text;
 use super::{CommandError, Exit};
 
 /// JSON of `--data` or `--file`, if one of them is given.
-pub(super) fn data(data: Option<&str>, file: Option<&Path>) -> Result<Option<Box<RawValue>>, CommandError> {
+pub(super) fn data(
+    data: Option<&str>,
+    file: Option<&Path>,
+) -> Result<Option<Box<RawValue>>, CommandError> {
     let (from, text) = match (data, file) {
         (Some(data), _) => (String::from("--data"), data.to_owned()),
         (None, Some(file)) => (file.display().to_string(), read(file)?),
         (None, None) => return Ok(None),
     };
-    RawValue::from_string(text.trim().to_owned()).map(Some).map_err(|error| {
-        CommandError::new(Exit::Usage, format!("{from} is not JSON ({error}); a text needs quotes: --data '\"hello\"'"))
-    })
+    RawValue::from_string(text.trim().to_owned())
+        .map(Some)
+        .map_err(|error| {
+            CommandError::new(
+                Exit::Usage,
+                format!("{from} is not JSON ({error}); a text needs quotes: --data '\"hello\"'"),
+            )
+        })
 }
 
 /// Names in a list with commas. A flag without any is an error, because the message would reach
 /// more connections than the caller expects.
 pub(super) fn named(flag: &str, names: &[String]) -> Result<Vec<String>, CommandError> {
-    let given = names.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
+    let given = names
+        .iter()
+        .map(|name| name.trim())
+        .filter(|name| !name.is_empty());
     let given: Vec<String> = given.map(str::to_owned).collect();
     if given.is_empty() && !names.is_empty() {
-        return Err(CommandError::new(Exit::Usage, format!("{flag} is empty: give a name, or omit the flag")));
+        return Err(CommandError::new(
+            Exit::Usage,
+            format!("{flag} is empty: give a name, or omit the flag"),
+        ));
     }
     Ok(given)
 }
@@ -38,7 +52,12 @@ fn read(file: &Path) -> Result<String, CommandError> {
     } else {
         std::fs::File::open(file).and_then(|mut file| file.read_to_end(&mut bytes))
     };
-    let failed = |why: &str| CommandError::new(Exit::Failed, format!("--file {}: {why}", file.display()));
-    read.map_err(|error| failed(&format!("{error}; give a file that this user may read, or - for stdin")))?;
+    let failed =
+        |why: &str| CommandError::new(Exit::Failed, format!("--file {}: {why}", file.display()));
+    read.map_err(|error| {
+        failed(&format!(
+            "{error}; give a file that this user may read, or - for stdin"
+        ))
+    })?;
     decode_text(&bytes).ok_or_else(|| failed("it is no text in UTF-8 or UTF-16"))
 }

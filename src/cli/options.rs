@@ -60,7 +60,13 @@ struct ApiFlags {
 
     /// Key for the API, as `switchboard keys create` prints it. Prefer --key-file or the
     /// environment variable, because other users of this machine can read flags
-    #[arg(long, value_name = "KEY", env = "SWITCHBOARD_KEY", hide_env_values = true, hide_default_value = true)]
+    #[arg(
+        long,
+        value_name = "KEY",
+        env = "SWITCHBOARD_KEY",
+        hide_env_values = true,
+        hide_default_value = true
+    )]
     key: Option<KeyText>,
 
     /// File with the key for the API
@@ -84,7 +90,11 @@ struct ApiFlags {
 
 /// Parses the value of `--app`.
 pub(super) fn app_id(text: &str) -> Result<String, &'static str> {
-    if is_app_key(text) { Ok(text.to_owned()) } else { Err("the id of an app has letters, digits, `_`, `-` and `.`") }
+    if is_app_key(text) {
+        Ok(text.to_owned())
+    } else {
+        Err("the id of an app has letters, digits, `_`, `-` and `.`")
+    }
 }
 
 /// Text of a key.
@@ -113,7 +123,10 @@ impl KeyText {
         let refused = |why: String| CommandError::new(Exit::Usage, format!("--key-file: {why}"));
         let text = read_secret(file).map_err(|error| refused(error.to_string()))?;
         match text.trim() {
-            "" => Err(refused(format!("{} is empty; it has to contain a key", file.display()))),
+            "" => Err(refused(format!(
+                "{} is empty; it has to contain a key",
+                file.display()
+            ))),
             key => Ok(Self(key.to_owned())),
         }
     }
@@ -140,7 +153,9 @@ impl Source {
             Some(ValueSource::CommandLine) => Self::Flag,
             Some(ValueSource::EnvVariable) => Self::Environment,
             // A variable whose value had to be cleaned arrives as a default.
-            Some(_) if std::env::var_os(variable).as_deref().is_some_and(is_set) => Self::Environment,
+            Some(_) if std::env::var_os(variable).as_deref().is_some_and(is_set) => {
+                Self::Environment
+            }
             _ => Self::Default,
         }
     }
@@ -162,7 +177,14 @@ impl FromArgMatches for ApiOptions {
             .map(|(id, variable)| Source::of(matches, id, variable));
         let flags = ApiFlags::from_arg_matches(matches)?;
         let (timeout, output) = (flags.timeout, flags.output);
-        Ok(Self { flags, api, key, key_file, timeout, output })
+        Ok(Self {
+            flags,
+            api,
+            key,
+            key_file,
+            timeout,
+            output,
+        })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -185,9 +207,24 @@ impl ApiOptions {
     pub(super) fn of(api: &str) -> Self {
         let output = OutputOptions::default();
         let api = vec![api.to_owned()];
-        let flags = ApiFlags { api, key: None, app: None, key_file: None, profile: None, timeout: None, output };
+        let flags = ApiFlags {
+            api,
+            key: None,
+            app: None,
+            key_file: None,
+            profile: None,
+            timeout: None,
+            output,
+        };
         let [key, key_file] = [Source::Default; 2];
-        Self { flags, api: Source::Flag, key, key_file, timeout: None, output }
+        Self {
+            flags,
+            api: Source::Flag,
+            key,
+            key_file,
+            timeout: None,
+            output,
+        }
     }
 
     /// Selected app, if any.
@@ -197,8 +234,15 @@ impl ApiOptions {
 
     /// Key file that does not exist, from any source.
     pub(super) fn missing_key_file(&self) -> Option<PathBuf> {
-        let of_profile = Profile::chosen(self.flags.profile.as_deref()).ok().and_then(|profile| profile.key_file);
-        self.flags.key_file.clone().into_iter().chain(of_profile).find(|file| matches!(file.try_exists(), Ok(false)))
+        let of_profile = Profile::chosen(self.flags.profile.as_deref())
+            .ok()
+            .and_then(|profile| profile.key_file);
+        self.flags
+            .key_file
+            .clone()
+            .into_iter()
+            .chain(of_profile)
+            .find(|file| matches!(file.try_exists(), Ok(false)))
     }
 
     /// API to call, from all sources. Trusts the authorities of the profile.
@@ -208,7 +252,9 @@ impl ApiOptions {
             // --ca-file has been applied already, and overrides this one.
             let authorities = Authorities::read(file);
             authorities
-                .map_err(|error| CommandError::new(Exit::Usage, format!("ca_file of the profile: {error}")))?
+                .map_err(|error| {
+                    CommandError::new(Exit::Usage, format!("ca_file of the profile: {error}"))
+                })?
                 .trust();
         }
         self.with(profile)
@@ -220,21 +266,39 @@ impl ApiOptions {
             Some(key) => Some(key),
             None => match self.key_from(Source::Environment)? {
                 Some(key) => Some(key),
-                None => profile.key()?.map_or_else(|| self.key_from(Source::Default), |key| Ok(Some(key)))?,
+                None => profile
+                    .key()?
+                    .map_or_else(|| self.key_from(Source::Default), |key| Ok(Some(key)))?,
             },
         };
         let is_of_profile = self.api == Source::Default && !profile.api.is_empty();
-        Ok(Endpoint { apis: if is_of_profile { profile.api } else { self.flags.api.clone() }, key })
+        Ok(Endpoint {
+            apis: if is_of_profile {
+                profile.api
+            } else {
+                self.flags.api.clone()
+            },
+            key,
+        })
     }
 
     /// Key that was given by this source, as text or in a file.
     fn key_from(&self, source: Source) -> Result<Option<KeyText>, CommandError> {
-        let text = self.flags.key.as_ref().filter(|key| self.key == source && !key.0.is_empty());
-        let file = self.flags.key_file.as_deref().filter(|_| self.key_file == source);
+        let text = self
+            .flags
+            .key
+            .as_ref()
+            .filter(|key| self.key == source && !key.0.is_empty());
+        let file = self
+            .flags
+            .key_file
+            .as_deref()
+            .filter(|_| self.key_file == source);
         match (text, file) {
-            (Some(_), Some(_)) if source == Source::Flag => {
-                Err(CommandError::new(Exit::Usage, "--key, --key-file: only one of them is allowed"))
-            }
+            (Some(_), Some(_)) if source == Source::Flag => Err(CommandError::new(
+                Exit::Usage,
+                "--key, --key-file: only one of them is allowed",
+            )),
             (Some(key), _) => Ok(Some(key.clone())),
             (None, Some(file)) => {
                 let key = KeyText::read(file)?;
@@ -258,7 +322,10 @@ mod tests {
     }
 
     fn endpoint(words: &[&str], profile: Profile) -> Result<Endpoint, CommandError> {
-        Line::try_parse_from(["x"].iter().chain(words)).unwrap().api.with(profile)
+        Line::try_parse_from(["x"].iter().chain(words))
+            .unwrap()
+            .api
+            .with(profile)
     }
 
     fn key(text: &str) -> Option<KeyText> {
@@ -267,11 +334,27 @@ mod tests {
 
     #[test]
     fn a_flag_overrides_the_profile_and_the_profile_the_default() {
-        let profile = Profile { api: vec!["https://p".into()], key: key("of-profile"), ..Profile::default() };
+        let profile = Profile {
+            api: vec!["https://p".into()],
+            key: key("of-profile"),
+            ..Profile::default()
+        };
         let chosen = endpoint(&[], profile.clone()).unwrap();
-        assert_eq!(chosen, Endpoint { apis: vec!["https://p".into()], key: key("of-profile") });
+        assert_eq!(
+            chosen,
+            Endpoint {
+                apis: vec!["https://p".into()],
+                key: key("of-profile")
+            }
+        );
         let chosen = endpoint(&["--api", "a:1", "--key", " of-flag\n"], profile).unwrap();
-        assert_eq!(chosen, Endpoint { apis: vec!["a:1".into()], key: key("of-flag") });
+        assert_eq!(
+            chosen,
+            Endpoint {
+                apis: vec!["a:1".into()],
+                key: key("of-flag")
+            }
+        );
         let chosen = endpoint(&[], Profile::default()).unwrap();
         assert_eq!((chosen.apis.len(), chosen.key), (2, None));
     }
@@ -288,6 +371,9 @@ mod tests {
         assert!(both.message.contains("only one"), "{both}");
         std::fs::write(path, "\n").unwrap();
         let empty = endpoint(&["--key-file", path], Profile::default()).unwrap_err();
-        assert!(empty.exit == Exit::Usage && empty.message.contains("is empty"), "{empty}");
+        assert!(
+            empty.exit == Exit::Usage && empty.message.contains("is empty"),
+            "{empty}"
+        );
     }
 }

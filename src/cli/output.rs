@@ -24,7 +24,13 @@ pub enum Output {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Args)]
 pub struct OutputOptions {
     /// Output format
-    #[arg(short = 'o', long = "output", value_name = "FORMAT", value_enum, default_value_t)]
+    #[arg(
+        short = 'o',
+        long = "output",
+        value_name = "FORMAT",
+        value_enum,
+        default_value_t
+    )]
     pub format: Output,
 
     /// Omit the names of the columns
@@ -35,7 +41,10 @@ pub struct OutputOptions {
 impl OutputOptions {
     /// Options for YAML.
     pub fn yaml() -> Self {
-        Self { format: Output::Yaml, no_headers: false }
+        Self {
+            format: Output::Yaml,
+            no_headers: false,
+        }
     }
 
     /// Whether people read the output.
@@ -83,8 +92,11 @@ impl OutputOptions {
 
 /// Converts the body of an answer. An error page that is not JSON becomes one text.
 fn as_yaml(json: &[u8]) -> String {
-    let text = || serde_json::to_vec(&String::from_utf8_lossy(json)).expect("a text has a JSON form");
-    yaml::of_json(json).or_else(|_| yaml::of_json(&text())).expect("a text has a YAML form")
+    let text =
+        || serde_json::to_vec(&String::from_utf8_lossy(json)).expect("a text has a JSON form");
+    yaml::of_json(json)
+        .or_else(|_| yaml::of_json(&text()))
+        .expect("a text has a YAML form")
 }
 
 /// Table for people.
@@ -95,9 +107,18 @@ pub(super) struct Table {
 
 impl Table {
     /// Adds a row with the further cells of `-o wide`.
-    pub(super) fn row<const N: usize, const M: usize>(&mut self, cells: [String; N], wide: [String; M]) {
+    pub(super) fn row<const N: usize, const M: usize>(
+        &mut self,
+        cells: [String; N],
+        wide: [String; M],
+    ) {
         let wide = wide.into_iter().filter(|_| self.is_wide);
-        self.cells.add_row(cells.into_iter().chain(wide).map(|cell| print::visible(&cell).into_owned()));
+        self.cells.add_row(
+            cells
+                .into_iter()
+                .chain(wide)
+                .map(|cell| print::visible(&cell).into_owned()),
+        );
     }
 
     /// Prints the table.
@@ -114,7 +135,8 @@ mod tests {
     use super::*;
 
     fn shown(format: Output, no_headers: bool) -> String {
-        let mut table = OutputOptions { format, no_headers }.table(&["user", "gateway"], &["epoch"]);
+        let mut table =
+            OutputOptions { format, no_headers }.table(&["user", "gateway"], &["epoch"]);
         for (user, epoch) in [("a", "7"), ("用户", "8"), ("\u{1b}[2Jx", "9")] {
             table.row([user.into(), "gw-1".into()], [epoch.into()]);
         }
@@ -125,17 +147,33 @@ mod tests {
     fn wide_characters_align_and_control_characters_are_visible() {
         let table = shown(Output::Table, false);
         let lines: Vec<&str> = table.lines().collect();
-        assert!(lines[0].contains("USER") && !lines[0].contains("EPOCH"), "{table}");
+        assert!(
+            lines[0].contains("USER") && !lines[0].contains("EPOCH"),
+            "{table}"
+        );
         // Each of the two characters takes two columns.
         let column = |line: &str, word: &str| line.find(word).map(|at| line[..at].chars().count());
-        assert_eq!(column(lines[1], "gw-1"), column(lines[2], "gw-1").map(|at| at + 2), "{table}");
+        assert_eq!(
+            column(lines[1], "gw-1"),
+            column(lines[2], "gw-1").map(|at| at + 2),
+            "{table}"
+        );
         assert!(lines[3].contains("\\u{1b}[2Jx"), "{table}");
     }
 
     #[test]
     fn wide_has_more_columns_and_headers_can_be_left_out() {
-        assert!(shown(Output::Wide, false).lines().next().unwrap().contains("EPOCH"));
+        assert!(
+            shown(Output::Wide, false)
+                .lines()
+                .next()
+                .unwrap()
+                .contains("EPOCH")
+        );
         let bare = shown(Output::Wide, true);
-        assert!(bare.lines().count() == 3 && bare.lines().next().unwrap().ends_with('7'), "{bare}");
+        assert!(
+            bare.lines().count() == 3 && bare.lines().next().unwrap().ends_with('7'),
+            "{bare}"
+        );
     }
 }

@@ -14,19 +14,26 @@ pub(super) fn check_data_dir(flag: &str, dir: &Path) -> Result<(), CommandError>
     let shown = dir.display();
     let why = match std::fs::read_dir(dir) {
         Ok(_) if is_data_dir(dir) => return Ok(()),
-        Ok(_) => String::from("this is no data directory of a node; give the one that a node was started with"),
+        Ok(_) => String::from(
+            "this is no data directory of a node; give the one that a node was started with",
+        ),
         Err(error) => match error.kind() {
-            ErrorKind::NotFound => {
-                String::from("there is no such directory; give the one that a node was started with")
+            ErrorKind::NotFound => String::from(
+                "there is no such directory; give the one that a node was started with",
+            ),
+            ErrorKind::NotADirectory => {
+                String::from("this is a file; give the data directory of a node")
             }
-            ErrorKind::NotADirectory => String::from("this is a file; give the data directory of a node"),
-            ErrorKind::PermissionDenied => {
-                String::from("this user may not read the directory; run the command as the user of the node")
-            }
+            ErrorKind::PermissionDenied => String::from(
+                "this user may not read the directory; run the command as the user of the node",
+            ),
             _ => format!("the directory can't be read: {error}"),
         },
     };
-    Err(CommandError::new(Exit::Failed, format!("{flag} {shown}: {why}")))
+    Err(CommandError::new(
+        Exit::Failed,
+        format!("{flag} {shown}: {why}"),
+    ))
 }
 
 /// Checks that a backup exists and is readable. `verb` is the verb whose `save` writes one.
@@ -46,14 +53,19 @@ pub(super) fn check_backup(file: &Path, verb: &str) -> Result<(), CommandError> 
             _ => format!("the file can't be read: {error}"),
         },
     };
-    Err(CommandError::new(Exit::Failed, format!("{}: {why}", file.display())))
+    Err(CommandError::new(
+        Exit::Failed,
+        format!("{}: {why}", file.display()),
+    ))
 }
 
 /// Gives new files to the user of their folder. They are complete also if that fails.
 pub(super) fn change_owner(owner: &OwnerChange, path: &Path) {
     if let Err(error) = owner.apply() {
         let path = path.display();
-        print::note(&format!("switchboard: warning: {path} still belongs to root ({error}); give it to its user"));
+        print::note(&format!(
+            "switchboard: warning: {path} still belongs to root ({error}); give it to its user"
+        ));
     }
 }
 
@@ -67,16 +79,31 @@ mod tests {
         let (file, missing) = (dir.path().join("file"), dir.path().join("missing"));
         std::fs::write(&file, "").unwrap();
         let refused = |path: &Path| check_data_dir("--data-dir", path).unwrap_err().message;
-        for (path, why) in
-            [(&*missing, "no such directory"), (&*file, "this is a file"), (dir.path(), "no data directory")]
-        {
+        for (path, why) in [
+            (&*missing, "no such directory"),
+            (&*file, "this is a file"),
+            (dir.path(), "no data directory"),
+        ] {
             let message = refused(path);
-            assert!(message.contains(why) && message.contains(path.to_str().unwrap()), "{message}");
+            assert!(
+                message.contains(why) && message.contains(path.to_str().unwrap()),
+                "{message}"
+            );
         }
         std::fs::write(dir.path().join("identity"), "").unwrap();
         assert_eq!(check_data_dir("--data-dir", dir.path()), Ok(()));
         assert_eq!(check_backup(&file, "snapshot"), Ok(()));
-        assert!(check_backup(&missing, "snapshot").unwrap_err().message.contains("no such file"));
-        assert!(check_backup(dir.path(), "snapshot").unwrap_err().message.contains("this is a directory"));
+        assert!(
+            check_backup(&missing, "snapshot")
+                .unwrap_err()
+                .message
+                .contains("no such file")
+        );
+        assert!(
+            check_backup(dir.path(), "snapshot")
+                .unwrap_err()
+                .message
+                .contains("this is a directory")
+        );
     }
 }

@@ -19,12 +19,20 @@ const NONE: &str = "-";
 /// When writing fails. If the reader has closed the pipe, the error ends the verb with success.
 pub fn line(bytes: &[u8]) -> Result<(), CommandError> {
     let mut to = io::stdout().lock();
-    let written = to.write_all(bytes).and_then(|()| if bytes.ends_with(b"\n") { Ok(()) } else { to.write_all(b"\n") });
-    written.and_then(|()| to.flush()).map_err(|error| match error.kind() {
-        // The reader has read enough, as `head` does. That is no failure.
-        io::ErrorKind::BrokenPipe => CommandError::new(Exit::Done, ""),
-        _ => CommandError::new(Exit::Failed, format!("can't write to stdout: {error}")),
-    })
+    let written = to.write_all(bytes).and_then(|()| {
+        if bytes.ends_with(b"\n") {
+            Ok(())
+        } else {
+            to.write_all(b"\n")
+        }
+    });
+    written
+        .and_then(|()| to.flush())
+        .map_err(|error| match error.kind() {
+            // The reader has read enough, as `head` does. That is no failure.
+            io::ErrorKind::BrokenPipe => CommandError::new(Exit::Done, ""),
+            _ => CommandError::new(Exit::Failed, format!("can't write to stdout: {error}")),
+        })
 }
 
 /// Writes a line to stderr. Errors are ignored, because a closed terminal or pipe must not affect
@@ -46,18 +54,29 @@ pub(super) fn body<T: DeserializeOwned>(what: &str, answer: &Answer) -> Result<T
         return Err(CommandError::of_answer(what, answer));
     }
     serde_json::from_slice(&answer.body).map_err(|error| {
-        CommandError::of_stranger(what, answer, &format!("gave an answer that can't be read ({error})"))
+        CommandError::of_stranger(
+            what,
+            answer,
+            &format!("gave an answer that can't be read ({error})"),
+        )
     })
 }
 
 /// Text with visible control characters, so that a name can't move the cursor of a terminal, break
 /// a row, or reverse the columns after it.
 pub(super) fn visible(text: &str) -> Cow<'_, str> {
-    let is_hidden = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let is_hidden =
+        |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     if !text.contains(is_hidden) {
         return Cow::Borrowed(text);
     }
-    let escaped = |c: char| if is_hidden(c) { c.escape_default().to_string() } else { c.to_string() };
+    let escaped = |c: char| {
+        if is_hidden(c) {
+            c.escape_default().to_string()
+        } else {
+            c.to_string()
+        }
+    };
     Cow::Owned(text.chars().map(escaped).collect())
 }
 

@@ -89,7 +89,10 @@ pub struct SaveArgs {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Profile {
-    #[serde(deserialize_with = "one_or_many", skip_serializing_if = "Vec::is_empty")]
+    #[serde(
+        deserialize_with = "one_or_many",
+        skip_serializing_if = "Vec::is_empty"
+    )]
     pub(super) api: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<KeyText>,
@@ -143,14 +146,21 @@ impl Profile {
 
 /// Path of the file of profiles; `None` if the user has no folder for configuration.
 fn path() -> Option<PathBuf> {
-    let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let variable = |name: &str| {
+        std::env::var_os(name)
+            .filter(|value| !value.is_empty())
+            .map(PathBuf::from)
+    };
     let config = || variable("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
     let home = || variable("HOME").map(|home| home.join(".config"));
     variable(FILE).or_else(|| config().or_else(home).map(|folder| folder.join(FILE_BELOW)))
 }
 
 fn no_path() -> CommandError {
-    CommandError::new(Exit::Usage, format!("profiles: there is no home directory; name a file with {FILE}"))
+    CommandError::new(
+        Exit::Usage,
+        format!("profiles: there is no home directory; name a file with {FILE}"),
+    )
 }
 
 impl ProfileFile {
@@ -166,38 +176,68 @@ impl ProfileFile {
         // The message of the parser may quote a key, so only its position is shown.
         toml::from_str(&text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start));
-            let line =
-                before.map_or_else(String::new, |before| format!(" in line {}", before.matches('\n').count() + 1));
+            let line = before.map_or_else(String::new, |before| {
+                format!(" in line {}", before.matches('\n').count() + 1)
+            });
             let form = "a profile is a table [NAME] with api, key or key_file, and ca_file";
-            refused(format!("{} can't be used: there is a mistake{line}; {form}", path.display()))
+            refused(format!(
+                "{} can't be used: there is a mistake{line}; {form}",
+                path.display()
+            ))
         })
     }
 
     /// Writes the file, which only its owner can read.
     fn write(&self, path: &Path) -> Result<(), CommandError> {
-        let unwritable =
-            |error: std::io::Error| CommandError::new(Exit::Failed, format!("profiles: {}: {error}", path.display()));
+        let unwritable = |error: std::io::Error| {
+            CommandError::new(
+                Exit::Failed,
+                format!("profiles: {}: {error}", path.display()),
+            )
+        };
         let text = toml::to_string(self).expect("profiles have a TOML form");
         // A link to the file stays one.
         let path = std::fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let folder = path
+            .parent()
+            .filter(|folder| !folder.as_os_str().is_empty())
+            .unwrap_or(Path::new("."));
         std::fs::create_dir_all(folder).map_err(unwritable)?;
         // A temporary file has the mode 0600.
-        let mut aside = tempfile::Builder::new().prefix(".profiles-").tempfile_in(folder).map_err(unwritable)?;
-        aside.write_all(text.as_bytes()).and_then(|()| aside.as_file().sync_all()).map_err(unwritable)?;
-        aside.persist(&path).map_err(|error| unwritable(error.error))?;
+        let mut aside = tempfile::Builder::new()
+            .prefix(".profiles-")
+            .tempfile_in(folder)
+            .map_err(unwritable)?;
+        aside
+            .write_all(text.as_bytes())
+            .and_then(|()| aside.as_file().sync_all())
+            .map_err(unwritable)?;
+        aside
+            .persist(&path)
+            .map_err(|error| unwritable(error.error))?;
         Ok(())
     }
 
     fn chosen(mut self, name: Option<&str>, path: &Path) -> Result<Profile, CommandError> {
-        let Some(name) = name.map(str::to_owned).or_else(|| self.current.take()) else { return Ok(Profile::default()) };
-        self.profiles.remove(&name).ok_or_else(|| self.missing(&name, path))
+        let Some(name) = name.map(str::to_owned).or_else(|| self.current.take()) else {
+            return Ok(Profile::default());
+        };
+        self.profiles
+            .remove(&name)
+            .ok_or_else(|| self.missing(&name, path))
     }
 
     fn missing(&self, name: &str, path: &Path) -> CommandError {
         let known: Vec<&str> = self.profiles.keys().map(String::as_str).collect();
-        let known = if known.is_empty() { String::from("none") } else { known.join(", ") };
-        let why = format!("there is no profile {name:?} in {}; it has: {known}", path.display());
+        let known = if known.is_empty() {
+            String::from("none")
+        } else {
+            known.join(", ")
+        };
+        let why = format!(
+            "there is no profile {name:?} in {}; it has: {known}",
+            path.display()
+        );
         CommandError::new(Exit::Usage, why)
     }
 }
@@ -206,14 +246,18 @@ impl ProfileFile {
 pub(super) fn run(args: &ProfilesArgs) -> Result<(), CommandError> {
     let path = path().ok_or_else(no_path)?;
     let mut file = ProfileFile::read(&path)?;
-    let Some(verb) = &args.verb else { return list(&file, args.list) };
+    let Some(verb) = &args.verb else {
+        return list(&file, args.list);
+    };
     match verb {
         ProfilesVerb::List { output } => return list(&file, *output),
         ProfilesVerb::Save(args) => {
             let profile = profile(args)?;
             file.profiles.insert(args.name.clone(), profile);
         }
-        ProfilesVerb::Use { name } if !file.profiles.contains_key(name) => return Err(file.missing(name, &path)),
+        ProfilesVerb::Use { name } if !file.profiles.contains_key(name) => {
+            return Err(file.missing(name, &path));
+        }
         ProfilesVerb::Use { name } => file.current = Some(name.clone()),
         ProfilesVerb::Remove { name } => {
             if file.profiles.remove(name).is_none() {
@@ -226,9 +270,13 @@ pub(super) fn run(args: &ProfilesArgs) -> Result<(), CommandError> {
     match verb {
         ProfilesVerb::Save(SaveArgs { name, .. }) => {
             let file = path.display();
-            print::note(&format!("{name} is saved in {file}; `switchboard profiles use {name}` makes it the default"));
+            print::note(&format!(
+                "{name} is saved in {file}; `switchboard profiles use {name}` makes it the default"
+            ));
         }
-        ProfilesVerb::Use { name } => print::note(&format!("commands use {name} unless they name another API")),
+        ProfilesVerb::Use { name } => {
+            print::note(&format!("commands use {name} unless they name another API"))
+        }
         ProfilesVerb::Remove { name } => print::note(&format!("{name} is removed")),
         ProfilesVerb::List { .. } => {}
     }
@@ -236,7 +284,13 @@ pub(super) fn run(args: &ProfilesArgs) -> Result<(), CommandError> {
 }
 
 fn profile(args: &SaveArgs) -> Result<Profile, CommandError> {
-    let SaveArgs { name, api, key, key_file, ca_file } = args;
+    let SaveArgs {
+        name,
+        api,
+        key,
+        key_file,
+        ca_file,
+    } = args;
     let refused = |why: &str| CommandError::new(Exit::Usage, format!("profiles save: {why}"));
     if name.is_empty() || name == "current" || name.chars().any(char::is_control) {
         return Err(refused("choose another name; this one can't be a profile"));
@@ -248,17 +302,25 @@ fn profile(args: &SaveArgs) -> Result<Profile, CommandError> {
         KeyText::read(file)?;
     }
     // The profile is also used from other directories.
-    let absolute = |path: &PathBuf| std::path::absolute(path).map_err(|error| refused(&error.to_string()));
+    let absolute =
+        |path: &PathBuf| std::path::absolute(path).map_err(|error| refused(&error.to_string()));
     let key_file = key_file.as_ref().map(absolute).transpose()?;
     let ca_file = ca_file.as_ref().map(absolute).transpose()?;
     // The configuration file can have a key, too.
     let key = key.clone().filter(|_| key_file.is_none());
-    Ok(Profile { api: api.clone(), key, key_file, ca_file })
+    Ok(Profile {
+        api: api.clone(),
+        key,
+        key_file,
+        ca_file,
+    })
 }
 
 /// Names of all profiles, for completion.
 pub(super) fn names() -> Vec<String> {
-    let file = path().and_then(|path| ProfileFile::read(&path).ok()).unwrap_or_default();
+    let file = path()
+        .and_then(|path| ProfileFile::read(&path).ok())
+        .unwrap_or_default();
     file.profiles.into_keys().collect()
 }
 
@@ -269,19 +331,36 @@ fn list(file: &ProfileFile, output: OutputOptions) -> Result<(), CommandError> {
             let api: Vec<String> = api.iter().map(|api| without_secrets(api)).collect();
             json!({ "name": name, "api": api, "has_key": key.is_some(), "key_file": key_file, "ca_file": ca_file })
         });
-        return output.value(&json!({ "current": file.current, "profiles": profiles.collect::<Vec<_>>() }));
+        return output
+            .value(&json!({ "current": file.current, "profiles": profiles.collect::<Vec<_>>() }));
     }
     let mut table = output.table(&["", "name", "api", "key", "ca file"], &[]);
     for (name, profile) in &file.profiles {
-        let mark = if file.current.as_ref() == Some(name) { "*" } else { "" };
+        let mark = if file.current.as_ref() == Some(name) {
+            "*"
+        } else {
+            ""
+        };
         let api: Vec<String> = profile.api.iter().map(|api| without_secrets(api)).collect();
         let key = match (&profile.key, &profile.key_file) {
             (Some(_), _) => Some(String::from("saved")),
             (None, file) => file.as_ref().map(|file| file.display().to_string()),
         };
         let api = Some(api.join(",")).filter(|api| !api.is_empty());
-        let ca_file = profile.ca_file.as_ref().map(|file| file.display().to_string());
-        table.row([mark.to_owned(), name.clone(), or_none(api), or_none(key), or_none(ca_file)], []);
+        let ca_file = profile
+            .ca_file
+            .as_ref()
+            .map(|file| file.display().to_string());
+        table.row(
+            [
+                mark.to_owned(),
+                name.clone(),
+                or_none(api),
+                or_none(key),
+                or_none(ca_file),
+            ],
+            [],
+        );
     }
     table.show()
 }
@@ -304,18 +383,37 @@ mod tests {
             key_file: None,
             ca_file: None,
         };
-        let mut file = ProfileFile { current: Some("a \"b\" ü".into()), ..ProfileFile::default() };
-        for args in [save("a \"b\" ü", &["https://a", "https://b"], Some("hush")), save("dev", &["http://c"], None)] {
-            file.profiles.insert(args.name.clone(), profile(&args).unwrap());
+        let mut file = ProfileFile {
+            current: Some("a \"b\" ü".into()),
+            ..ProfileFile::default()
+        };
+        for args in [
+            save("a \"b\" ü", &["https://a", "https://b"], Some("hush")),
+            save("dev", &["http://c"], None),
+        ] {
+            file.profiles
+                .insert(args.name.clone(), profile(&args).unwrap());
         }
         file.write(&path).unwrap();
-        assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+        assert_eq!(
+            std::fs::metadata(&path).unwrap().permissions().mode() & 0o777,
+            0o600
+        );
         let read = ProfileFile::read(&path).unwrap();
         assert_eq!(read, file);
-        assert_eq!(read.clone().chosen(None, &path).unwrap().api, ["https://a", "https://b"]);
-        assert_eq!(read.clone().chosen(Some("dev"), &path).unwrap().api, ["http://c"]);
+        assert_eq!(
+            read.clone().chosen(None, &path).unwrap().api,
+            ["https://a", "https://b"]
+        );
+        assert_eq!(
+            read.clone().chosen(Some("dev"), &path).unwrap().api,
+            ["http://c"]
+        );
         let missing = read.chosen(Some("prod"), &path).unwrap_err();
-        assert!(missing.message.contains("dev") && !missing.message.contains("hush"), "{missing}");
+        assert!(
+            missing.message.contains("dev") && !missing.message.contains("hush"),
+            "{missing}"
+        );
         for refused in [save("current", &["http://a"], None), save("a", &[], None)] {
             assert_eq!(profile(&refused).unwrap_err().exit, Exit::Usage);
         }
@@ -327,10 +425,18 @@ mod tests {
         std::fs::write(file.path(), "[prod]\napi = 'https://a'\nkey = 'hush'\n").unwrap();
         let read = ProfileFile::read(file.path()).unwrap();
         assert_eq!(read.profiles["prod"].api, ["https://a"]);
-        for text in ["[prod]\nkey = 'hush\n", "[prod]\nkeyy = 'hush'\n", "[prod]\nkey = ['hush']\n", "key = 'hush'"] {
+        for text in [
+            "[prod]\nkey = 'hush\n",
+            "[prod]\nkeyy = 'hush'\n",
+            "[prod]\nkey = ['hush']\n",
+            "key = 'hush'",
+        ] {
             std::fs::write(file.path(), text).unwrap();
             let refused = ProfileFile::read(file.path()).unwrap_err();
-            assert!(refused.exit == Exit::Usage && !refused.message.contains("hush"), "{refused}");
+            assert!(
+                refused.exit == Exit::Usage && !refused.message.contains("hush"),
+                "{refused}"
+            );
         }
     }
 }

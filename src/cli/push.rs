@@ -119,7 +119,12 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 #[command(mut_arg("timeout", |arg| arg.help("Maximum wait for the condition of --ack [default: 2s]")))]
 pub struct MessageArgs {
     /// Message, any JSON value
-    #[arg(long, value_name = "JSON", required_unless_present = "file", conflicts_with = "file")]
+    #[arg(
+        long,
+        value_name = "JSON",
+        required_unless_present = "file",
+        conflicts_with = "file"
+    )]
     pub data: Option<String>,
     /// File with the message, any JSON value; `-` is stdin
     #[arg(long, value_name = "FILE")]
@@ -176,20 +181,46 @@ impl From<AckArg> for Ack {
 pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
     let unpaced = RateArgs::default();
     let (what, path, pace, message) = match &args.target {
-        PushTarget::User { user, message } => (&**user, format!("/v1/users/{}/push", encoded(user)), unpaced, message),
-        PushTarget::Connection { id, message } => {
-            (&**id, format!("/v1/connections/{}/push", encoded(id)), unpaced, message)
+        PushTarget::User { user, message } => (
+            &**user,
+            format!("/v1/users/{}/push", encoded(user)),
+            unpaced,
+            message,
+        ),
+        PushTarget::Connection { id, message } => (
+            &**id,
+            format!("/v1/connections/{}/push", encoded(id)),
+            unpaced,
+            message,
+        ),
+        PushTarget::Topic {
+            topic,
+            pace,
+            message,
+        } => (
+            &**topic,
+            format!("/v1/topics/{}/push", encoded(topic)),
+            *pace,
+            message,
+        ),
+        PushTarget::All { pace, message } => {
+            ("everybody", String::from("/v1/broadcast"), *pace, message)
         }
-        PushTarget::Topic { topic, pace, message } => {
-            (&**topic, format!("/v1/topics/{}/push", encoded(topic)), *pace, message)
-        }
-        PushTarget::All { pace, message } => ("everybody", String::from("/v1/broadcast"), *pace, message),
     };
     let what = format!("push to {what}");
-    let body = PushBody { rate_per_s: pace.rate.into(), ..body(message)? };
+    let body = PushBody {
+        rate_per_s: pace.rate.into(),
+        ..body(message)?
+    };
     let body = serde_json::to_vec(&body).expect("a push has a JSON form");
-    let key = message.idempotency_key.as_deref().map(HeaderValue::try_from).transpose();
-    let key = key.map_err(|_| CommandError::new(Exit::Usage, "--idempotency-key: a key is one line of text"))?;
+    let key = message
+        .idempotency_key
+        .as_deref()
+        .map(HeaderValue::try_from)
+        .transpose();
+    let key = key.map_err(|_| {
+        CommandError::new(Exit::Usage, "--idempotency-key: a key is one line of text")
+    })?;
     let key = key.map(|key| (HeaderName::from_static("idempotency-key"), key));
     let answer = ApiClient::new(&message.api)?
         .with_timeout(None)
@@ -202,11 +233,16 @@ pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
         show(&pushed, &later, message.api.output)?;
     }
     let problem = match (later.position, message.storing.store, pushed.outcome) {
-        (None, Some(true), _) => "the message was not stored, because the API is of an earlier release",
+        (None, Some(true), _) => {
+            "the message was not stored, because the API is of an earlier release"
+        }
         (None, _, PushOutcome::Failed) => "no target was reached; try again",
         _ => return Ok(()),
     };
-    Err(CommandError::new(Exit::Failed, format!("{what}: {problem}")))
+    Err(CommandError::new(
+        Exit::Failed,
+        format!("{what}: {problem}"),
+    ))
 }
 
 impl MessageArgs {
@@ -217,7 +253,8 @@ impl MessageArgs {
 
 fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
     let data = message_flags::data(message.data.as_deref(), message.file.as_deref())?;
-    let data = data.ok_or_else(|| CommandError::new(Exit::Usage, "give the message with --data or --file"))?;
+    let data = data
+        .ok_or_else(|| CommandError::new(Exit::Usage, "give the message with --data or --file"))?;
     Ok(PushBody {
         data: Some(data),
         event: message.event.clone(),
@@ -231,15 +268,28 @@ fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
     })
 }
 
-fn show(pushed: &PushAnswer, later: &LaterFields, output: OutputOptions) -> Result<(), CommandError> {
+fn show(
+    pushed: &PushAnswer,
+    later: &LaterFields,
+    output: OutputOptions,
+) -> Result<(), CommandError> {
     let outcome = match pushed.outcome {
         PushOutcome::Delivered => "delivered",
         PushOutcome::Partial => "partly delivered",
         PushOutcome::Failed => "failed",
         PushOutcome::Accepted => "accepted",
     };
-    let PushAnswer { id, delivered, failed, revision, .. } = pushed;
-    print::line(format!("{id}   {outcome}: {delivered} reached, {failed} not   revision {revision}").as_bytes())?;
+    let PushAnswer {
+        id,
+        delivered,
+        failed,
+        revision,
+        ..
+    } = pushed;
+    print::line(
+        format!("{id}   {outcome}: {delivered} reached, {failed} not   revision {revision}")
+            .as_bytes(),
+    )?;
     if let Some(position) = &later.position {
         let presence = match later.offline {
             Some(true) => "offline",
@@ -250,7 +300,10 @@ fn show(pushed: &PushAnswer, later: &LaterFields, output: OutputOptions) -> Resu
     }
     for gateway in &pushed.unanswered {
         print::line(
-            format!("gateway {gateway} did not answer; its clients may not have received the message").as_bytes(),
+            format!(
+                "gateway {gateway} did not answer; its clients may not have received the message"
+            )
+            .as_bytes(),
         )?;
     }
     show_reply_errors(later)?;
@@ -263,14 +316,21 @@ fn show(pushed: &PushAnswer, later: &LaterFields, output: OutputOptions) -> Resu
         let status = status.as_str().unwrap_or_default().to_owned();
         let reply = target.reply.as_ref().map(|reply| reply.0.get());
         let wide = [target.epoch.to_string(), or_none(reply)];
-        table.row([target.connection.clone(), target.gateway.clone(), status], wide);
+        table.row(
+            [target.connection.clone(), target.gateway.clone(), status],
+            wide,
+        );
     }
     table.show()
 }
 
 fn show_reply_errors(later: &LaterFields) -> Result<(), CommandError> {
     let mut unlisted = later.reply_errors;
-    for LaterResultFields { connection, reply_error } in &later.results {
+    for LaterResultFields {
+        connection,
+        reply_error,
+    } in &later.results
+    {
         let why = match reply_error {
             None => continue,
             Some(ReplyError::ListenerFailed) => "its listener failed",
@@ -284,6 +344,8 @@ fn show_reply_errors(later: &LaterFields) -> Result<(), CommandError> {
     }
     match unlisted {
         0 => Ok(()),
-        _ => print::sentence(&format!("further acknowledgements that lack their reply: {unlisted}")),
+        _ => print::sentence(&format!(
+            "further acknowledgements that lack their reply: {unlisted}"
+        )),
     }
 }

@@ -42,7 +42,11 @@ enum NotReady {
 }
 
 /// Waits until the cluster is in this state, and returns its client.
-pub(super) async fn wait(api: &ApiOptions, wanted: Readiness, limit: Duration) -> Result<ApiClient, CommandError> {
+pub(super) async fn wait(
+    api: &ApiOptions,
+    wanted: Readiness,
+    limit: Duration,
+) -> Result<ApiClient, CommandError> {
     let deadline = Deadline::after(limit);
     let caller = client(api, deadline).await?.with_timeout(None);
     let mut why = String::from("no process has answered yet");
@@ -52,7 +56,11 @@ pub(super) async fn wait(api: &ApiOptions, wanted: Readiness, limit: Duration) -
             Ok(Ok(())) => return Ok(caller),
             Ok(Err(NotReady::Ever(failed))) => return Err(failed),
             Ok(Err(NotReady::Key(failed))) => {
-                if refusal.get_or_insert((Deadline::after(FIRST_KEY_WITHIN), failed)).0.has_passed() {
+                if refusal
+                    .get_or_insert((Deadline::after(FIRST_KEY_WITHIN), failed))
+                    .0
+                    .has_passed()
+                {
                     break;
                 }
             }
@@ -65,7 +73,10 @@ pub(super) async fn wait(api: &ApiOptions, wanted: Readiness, limit: Duration) -
         return Err(failed);
     }
     let advice = "start the missing processes, or wait longer with --timeout";
-    Err(CommandError::new(Exit::Timeout, format!("the cluster is not ready after {limit:?}: {why}; {advice}")))
+    Err(CommandError::new(
+        Exit::Timeout,
+        format!("the cluster is not ready after {limit:?}: {why}; {advice}"),
+    ))
 }
 
 /// Creates the client as soon as its key file exists: `standalone` writes that at its first start.
@@ -75,7 +86,10 @@ async fn client(api: &ApiOptions, deadline: Deadline) -> Result<ApiClient, Comma
         match (api.missing_key_file(), ApiClient::new(api)) {
             (Some(file), Err(_)) if deadline.has_passed() => {
                 let advice = "correct the path, or start the process that writes the file";
-                let message = format!("the key file {} has not appeared in time; {advice}", file.display());
+                let message = format!(
+                    "the key file {} has not appeared in time; {advice}",
+                    file.display()
+                );
                 return Err(CommandError::new(Exit::Timeout, message));
             }
             (Some(_), Err(_)) => sleep(LOOK_EVERY.min(deadline.left())).await,
@@ -91,18 +105,29 @@ async fn look(caller: &ApiClient, wanted: Readiness) -> Result<(), NotReady> {
         match caller.get_at(api, "/readyz", WITHIN).await {
             Ok(answer) => return look_at(caller, api, answer, wanted).await,
             Err(error @ ClientError::Url { .. }) => {
-                return Err(NotReady::Ever(CommandError::new(Exit::Usage, format!("--api: {error}"))));
+                return Err(NotReady::Ever(CommandError::new(
+                    Exit::Usage,
+                    format!("--api: {error}"),
+                )));
             }
             Err(error) => silent.push(explain(&error).await),
         }
     }
     if silent.is_empty() {
-        return Err(NotReady::Ever(CommandError::new(Exit::Usage, "--api: name at least one URL")));
+        return Err(NotReady::Ever(CommandError::new(
+            Exit::Usage,
+            "--api: name at least one URL",
+        )));
     }
     Err(NotReady::Yet(silent.join("; ")))
 }
 
-async fn look_at(caller: &ApiClient, api: &str, process: Response, wanted: Readiness) -> Result<(), NotReady> {
+async fn look_at(
+    caller: &ApiClient,
+    api: &str,
+    process: Response,
+    wanted: Readiness,
+) -> Result<(), NotReady> {
     // Without this route, as behind some proxies, the directory alone decides.
     if process.status.is_server_error() {
         return Err(NotReady::Yet(reason(api, &process)));
@@ -110,11 +135,23 @@ async fn look_at(caller: &ApiClient, api: &str, process: Response, wanted: Readi
     // A linearizable read proves that a majority confirms the process.
     let answer = caller.get_at(api, "/v1/gateways", WITHIN).await;
     let answer = answer.map_err(|error| NotReady::Yet(error.to_string()))?;
-    if matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-        let not_ready = if answer.status == StatusCode::UNAUTHORIZED { NotReady::Key } else { NotReady::Ever };
-        return Err(not_ready(CommandError::of_answer("status", &Answer::new(api, answer))));
+    if matches!(
+        answer.status,
+        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
+    ) {
+        let not_ready = if answer.status == StatusCode::UNAUTHORIZED {
+            NotReady::Key
+        } else {
+            NotReady::Ever
+        };
+        return Err(not_ready(CommandError::of_answer(
+            "status",
+            &Answer::new(api, answer),
+        )));
     }
-    let Some(list) = serde_json::from_slice::<Gateways>(&answer.body).ok().filter(|_| answer.status.is_success())
+    let Some(list) = serde_json::from_slice::<Gateways>(&answer.body)
+        .ok()
+        .filter(|_| answer.status.is_success())
     else {
         return Err(NotReady::Yet(reason(api, &answer)));
     };

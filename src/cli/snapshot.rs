@@ -6,7 +6,9 @@ mod source;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use switchboard_node::offline::{self, BackupFacts, FilesError, MessageCarryover, NewCluster, StoreFacts};
+use switchboard_node::offline::{
+    self, BackupFacts, FilesError, MessageCarryover, NewCluster, StoreFacts,
+};
 
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};
@@ -87,7 +89,12 @@ pub(super) async fn run(args: &SnapshotArgs) -> Result<(), CommandError> {
     match &args.verb {
         SnapshotVerb::Save(args) => save::run(args).await,
         SnapshotVerb::Inspect { file, output } => inspect(file, *output),
-        SnapshotVerb::Restore { file, data_dir, revisions, output } => {
+        SnapshotVerb::Restore {
+            file,
+            data_dir,
+            revisions,
+            output,
+        } => {
             let mut source = Source::open(file)?;
             let owner = OwnerChange::plan(data_dir);
             let begun = offline::restore(&mut source.reader, data_dir, revisions.above());
@@ -99,7 +106,10 @@ pub(super) async fn run(args: &SnapshotArgs) -> Result<(), CommandError> {
 }
 
 /// Converts an error of a verb that works on files.
-#[expect(clippy::needless_pass_by_value, reason = "map_err hands the error over")]
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "map_err hands the error over"
+)]
 pub(super) fn failed(error: FilesError) -> CommandError {
     CommandError::new(Exit::Failed, error.to_string())
 }
@@ -113,16 +123,25 @@ fn inspect(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
         output.value(&facts)?;
     }
     match &facts.damage {
-        Some(damage) => Err(CommandError::new(Exit::Failed, format!("{}: {damage}", source.name))),
+        Some(damage) => Err(CommandError::new(
+            Exit::Failed,
+            format!("{}: {damage}", source.name),
+        )),
         None if facts.is_sound() => Ok(()),
-        None => Err(CommandError::new(Exit::Failed, format!("{}: the state is not sound", source.name))),
+        None => Err(CommandError::new(
+            Exit::Failed,
+            format!("{}: the state is not sound", source.name),
+        )),
     }
 }
 
 fn show(facts: &BackupFacts) -> Result<(), CommandError> {
     let state = facts.state.as_ref();
-    let members: Vec<String> =
-        facts.members.iter().map(|member| format!("{} {} {}", member.id, member.role, member.peer)).collect();
+    let members: Vec<String> = facts
+        .members
+        .iter()
+        .map(|member| format!("{} {} {}", member.id, member.role, member.peer))
+        .collect();
     print::facts([
         ("format", facts.format.to_string()),
         ("cluster", facts.cluster.clone()),
@@ -135,10 +154,19 @@ fn show(facts: &BackupFacts) -> Result<(), CommandError> {
         ("users", or_none(state.map(|state| state.users))),
         ("sessions", or_none(state.map(|state| state.sessions))),
         ("gateways", or_none(state.map(|state| state.gateways))),
-        ("message store", store_place(state.and_then(|state| state.message_store))),
+        (
+            "message store",
+            store_place(state.and_then(|state| state.message_store)),
+        ),
         ("sha256", or_none(state.map(|state| state.sha256.clone()))),
-        ("checksums", facts.damage.clone().unwrap_or_else(|| "hold".to_owned())),
-        ("invariants", or_none(state.map(|state| state.invariants.clone()))),
+        (
+            "checksums",
+            facts.damage.clone().unwrap_or_else(|| "hold".to_owned()),
+        ),
+        (
+            "invariants",
+            or_none(state.map(|state| state.invariants.clone())),
+        ),
     ])
 }
 
@@ -152,8 +180,13 @@ pub(super) fn store_place(store: Option<StoreFacts>) -> String {
 
 /// Warns that a new cluster lacks the stored messages, and names the way to bring them back.
 pub(super) fn warn_of_messages(messages: &MessageCarryover) {
-    let MessageCarryover::NotKept { node, error } = messages else { return };
-    let why = error.as_ref().map(|error| format!(" ({error})")).unwrap_or_default();
+    let MessageCarryover::NotKept { node, error } = messages else {
+        return;
+    };
+    let why = error
+        .as_ref()
+        .map(|error| format!(" ({error})"))
+        .unwrap_or_default();
     print::note(&format!(
         "switchboard: warning: the new cluster has no stored messages{why}, so clients see a gap. Node {node} had them. \
          If its data directory still exists, save them:\n  switchboard messages save --data-dir DIR FILE\nWhen the new \
@@ -177,7 +210,9 @@ pub(super) fn show_begun(begun: &NewCluster, output: OutputOptions) -> Result<()
         MessageCarryover::None => "none",
         MessageCarryover::InRedis => "stay in Redis",
         MessageCarryover::Kept { gap: false } => "kept",
-        MessageCarryover::Kept { gap: true } => "kept; they may be an old copy, so every stream shows a gap",
+        MessageCarryover::Kept { gap: true } => {
+            "kept; they may be an old copy, so every stream shows a gap"
+        }
         MessageCarryover::NotKept { .. } => "not kept",
     };
     print::facts([

@@ -48,7 +48,9 @@ pub struct StatusArgs {
 /// an error if there is no quorum; the state of the store does not change the exit code.
 pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
     let caller = match args.wait {
-        Some(wanted) => readiness::wait(&args.api, wanted, args.api.timeout.unwrap_or(WAIT_MAX)).await?,
+        Some(wanted) => {
+            readiness::wait(&args.api, wanted, args.api.timeout.unwrap_or(WAIT_MAX)).await?
+        }
         None => ApiClient::new(&args.api)?,
     };
     let mut found = find(&caller, args.api.output).await?;
@@ -65,11 +67,23 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
     found.body = store_state::added_to(&found.body, &store);
     if let Some(roll) = roll {
         roll.correct(&mut found.cluster);
-        args.api.output.body(&roll.json(&found.body, &found.cluster))?;
+        args.api
+            .output
+            .body(&roll.json(&found.body, &found.cluster))?;
         if args.api.output.is_text() {
-            show(&found, &store, &roll.count(&found.cluster), &caller, args.api.output).await?;
+            show(
+                &found,
+                &store,
+                &roll.count(&found.cluster),
+                &caller,
+                args.api.output,
+            )
+            .await?;
         }
-        let sentence = roll.sentence(&found.cluster, roll.obstacle(&caller, &found.cluster).await.as_deref());
+        let sentence = roll.sentence(
+            &found.cluster,
+            roll.obstacle(&caller, &found.cluster).await.as_deref(),
+        );
         return Err(CommandError::new(Exit::NoQuorum, sentence));
     }
     args.api.output.body(&found.body)?;
@@ -108,18 +122,28 @@ async fn find(caller: &ApiClient, output: OutputOptions) -> Result<GroupReport, 
                 continue;
             }
             // The process may have a quorum, but not for this key.
-            Ok(read) if matches!(read.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) => {
+            Ok(read)
+                if matches!(
+                    read.status,
+                    StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
+                ) =>
+            {
                 return Err(CommandError::of_answer("status", &Answer::new(api, read)));
             }
             Ok(read) => read,
         };
         match look(caller, api, read.status.is_success()).await {
-            Err(failed) if failed.exit == Exit::NoQuorum => failures.push(format!("{api}: {}", failed.message)),
+            Err(failed) if failed.exit == Exit::NoQuorum => {
+                failures.push(format!("{api}: {}", failed.message))
+            }
             found => return found,
         }
     }
     if failures.is_empty() {
-        return Err(CommandError::new(Exit::Usage, "--api: name at least one URL"));
+        return Err(CommandError::new(
+            Exit::Usage,
+            "--api: name at least one URL",
+        ));
     }
     let message = format!(
         "no directory node answers ({}); start the cluster, or name one that runs with --api",
@@ -129,23 +153,44 @@ async fn find(caller: &ApiClient, output: OutputOptions) -> Result<GroupReport, 
     Err(CommandError::new(Exit::NoQuorum, message))
 }
 
-async fn look(caller: &ApiClient, api: &str, is_confirmed: bool) -> Result<GroupReport, CommandError> {
+async fn look(
+    caller: &ApiClient,
+    api: &str,
+    is_confirmed: bool,
+) -> Result<GroupReport, CommandError> {
     let unreachable = |error: ClientError| CommandError::new(Exit::NoQuorum, error.to_string());
-    let answer = Answer::new(api, caller.get_at(api, "/v1/cluster", WITHIN).await.map_err(unreachable)?);
+    let answer = Answer::new(
+        api,
+        caller
+            .get_at(api, "/v1/cluster", WITHIN)
+            .await
+            .map_err(unreachable)?,
+    );
     if let Some(why) = unavailable(&answer) {
         return Err(CommandError::new(Exit::NoQuorum, why));
     }
     let cluster: Cluster = print::body("status", &answer)?;
     // Between two leaders there is none, even if a majority confirmed the process before.
     let is_confirmed = is_confirmed && cluster.leader.is_some();
-    Ok(GroupReport { api: api.to_owned(), cluster, body: answer.body.to_vec(), is_confirmed })
+    Ok(GroupReport {
+        api: api.to_owned(),
+        cluster,
+        body: answer.body.to_vec(),
+        is_confirmed,
+    })
 }
 
 /// Message of a process that can't reach the directory.
 fn unavailable(answer: &Answer) -> Option<String> {
-    let refused = matches!(answer.status, StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT);
-    let body: ErrorBody = serde_json::from_slice(&answer.body).ok().filter(|_| refused)?;
-    matches!(body.error.code, ErrorCode::Unavailable | ErrorCode::Timeout).then_some(body.error.message)
+    let refused = matches!(
+        answer.status,
+        StatusCode::SERVICE_UNAVAILABLE | StatusCode::GATEWAY_TIMEOUT
+    );
+    let body: ErrorBody = serde_json::from_slice(&answer.body)
+        .ok()
+        .filter(|_| refused)?;
+    matches!(body.error.code, ErrorCode::Unavailable | ErrorCode::Timeout)
+        .then_some(body.error.message)
 }
 
 async fn show(
@@ -156,17 +201,35 @@ async fn show(
     output: OutputOptions,
 ) -> Result<(), CommandError> {
     let cluster = &found.cluster;
-    let head = format!("cluster {}   {leads}   term {}   {}", cluster.cluster, cluster.term, members::votes(cluster));
+    let head = format!(
+        "cluster {}   {leads}   term {}   {}",
+        cluster.cluster,
+        cluster.term,
+        members::votes(cluster)
+    );
     print::line(head.as_bytes())?;
     // Cached counts are useful even without a quorum.
-    let stats = caller.get_at(&found.api, "/v1/stats?all_apps=true&consistency=cached", WITHIN).await;
+    let stats = caller
+        .get_at(
+            &found.api,
+            "/v1/stats?all_apps=true&consistency=cached",
+            WITHIN,
+        )
+        .await;
     let stats = stats.map(|stats| Answer::new(&found.api, stats));
     let stats = stats.map_err(|error| CommandError::new(Exit::Failed, error.to_string()));
-    if let Ok(Stats { connections, users, gateways, revision, .. }) =
-        stats.and_then(|stats| print::body("status", &stats))
+    if let Ok(Stats {
+        connections,
+        users,
+        gateways,
+        revision,
+        ..
+    }) = stats.and_then(|stats| print::body("status", &stats))
     {
-        let counts =
-            format!("{connections} connections   {users} users   {} gateways   revision {revision}", gateways.len());
+        let counts = format!(
+            "{connections} connections   {users} users   {} gateways   revision {revision}",
+            gateways.len()
+        );
         print::line(counts.as_bytes())?;
     }
     store_state::show(store)?;
@@ -176,10 +239,19 @@ async fn show(
 
 /// Reason why the process at the address of a member is not that member, as after a lost disk.
 async fn other_node(caller: &ApiClient, member: &Member) -> Option<String> {
-    let answer = Answer::new(&member.api, caller.get_at(&member.api, "/v1/cluster", WITHIN).await.ok()?);
+    let answer = Answer::new(
+        &member.api,
+        caller
+            .get_at(&member.api, "/v1/cluster", WITHIN)
+            .await
+            .ok()?,
+    );
     // A member answers this route without a majority, too. An empty node lacks the keys for it.
     unavailable(&answer).or_else(|| {
-        let node = serde_json::from_slice::<Cluster>(&answer.body).ok()?.node.filter(|node| *node != member.id)?;
+        let node = serde_json::from_slice::<Cluster>(&answer.body)
+            .ok()?
+            .node
+            .filter(|node| *node != member.id)?;
         Some(format!("node {node} runs in its place, without its data"))
     })
 }
@@ -194,17 +266,25 @@ struct RollCall {
 
 impl RollCall {
     async fn call(caller: &ApiClient, cluster: &Cluster) -> Self {
-        let asked = cluster.members.iter().map(|member| caller.get_at_node(member, CONFIRMED, WITHIN));
+        let asked = cluster
+            .members
+            .iter()
+            .map(|member| caller.get_at_node(member, CONFIRMED, WITHIN));
         let (mut absentees, mut confirmed_by) = (Vec::new(), None);
         for (member, answer) in cluster.members.iter().zip(join_all(asked).await) {
             match answer {
                 Ok(answer) if answer.headers.contains_key(X_NODE) => {}
                 Ok(answer) if answer.status.is_success() => confirmed_by = Some(member.api.clone()),
-                Ok(_) => absentees.extend(other_node(caller, member).await.map(|why| (member.id, why))),
+                Ok(_) => {
+                    absentees.extend(other_node(caller, member).await.map(|why| (member.id, why)))
+                }
                 Err(error) => absentees.push((member.id, error.to_string())),
             }
         }
-        Self { absentees, confirmed_by }
+        Self {
+            absentees,
+            confirmed_by,
+        }
     }
 
     fn answers(&self, id: u64) -> bool {
@@ -223,8 +303,16 @@ impl RollCall {
 
     /// Number of voters that answer, and number of all voters.
     fn voters(&self, cluster: &Cluster) -> (usize, usize) {
-        let voters = || cluster.members.iter().filter(|member| member.role == "voter");
-        (voters().filter(|member| self.answers(member.id)).count(), voters().count())
+        let voters = || {
+            cluster
+                .members
+                .iter()
+                .filter(|member| member.role == "voter")
+        };
+        (
+            voters().filter(|member| self.answers(member.id)).count(),
+            voters().count(),
+        )
     }
 
     fn count(&self, cluster: &Cluster) -> String {
@@ -250,8 +338,14 @@ impl RollCall {
         if (self.voters(cluster).0 as u64) < cluster.quorum {
             return None;
         }
-        let voter = cluster.members.iter().find(|member| member.role == "voter" && self.answers(member.id))?;
-        let answer = Answer::new(&voter.api, caller.get_at_node(voter, "/readyz", WITHIN).await.ok()?);
+        let voter = cluster
+            .members
+            .iter()
+            .find(|member| member.role == "voter" && self.answers(member.id))?;
+        let answer = Answer::new(
+            &voter.api,
+            caller.get_at_node(voter, "/readyz", WITHIN).await.ok()?,
+        );
         unavailable(&answer).map(|why| format!("Node {} is not ready: {why}", voter.id))
     }
 
@@ -262,10 +356,22 @@ impl RollCall {
             );
         }
         let (answering, voters) = self.voters(cluster);
-        let why: Vec<String> = self.absentees.iter().map(|(id, why)| format!("node {id}: {why}")).collect();
-        let why = if why.is_empty() { String::new() } else { format!(" ({})", why.join("; ")) };
-        let remedy =
-            obstacle.unwrap_or("Nothing can be registered until a majority of the voters runs and can be reached");
-        format!("no quorum: {answering} of {voters} voters answer, {} must{why}. {remedy}", cluster.quorum)
+        let why: Vec<String> = self
+            .absentees
+            .iter()
+            .map(|(id, why)| format!("node {id}: {why}"))
+            .collect();
+        let why = if why.is_empty() {
+            String::new()
+        } else {
+            format!(" ({})", why.join("; "))
+        };
+        let remedy = obstacle.unwrap_or(
+            "Nothing can be registered until a majority of the voters runs and can be reached",
+        );
+        format!(
+            "no quorum: {answering} of {voters} voters answer, {} must{why}. {remedy}",
+            cluster.quorum
+        )
     }
 }

@@ -20,21 +20,38 @@ const WITHIN: Duration = Duration::from_secs(5);
 pub(super) async fn ask(caller: &ApiClient, api: &str) -> MessageStoreReport {
     let why = match caller.get_at(api, PATH, WITHIN).await {
         // Releases before 0.3.0 have no store.
-        Ok(answer) if answer.status == StatusCode::NOT_FOUND => return MessageStoreReport::default(),
-        Ok(answer) => match (serde_json::from_slice(&answer.body), serde_json::from_slice::<ErrorBody>(&answer.body)) {
+        Ok(answer) if answer.status == StatusCode::NOT_FOUND => {
+            return MessageStoreReport::default();
+        }
+        Ok(answer) => match (
+            serde_json::from_slice(&answer.body),
+            serde_json::from_slice::<ErrorBody>(&answer.body),
+        ) {
             (Ok(report), _) if answer.status.is_success() => return with_state(report),
             (_, Ok(body)) => body.error.message,
             _ => format!("the API answered {}", answer.status),
         },
         Err(error) => error.to_string(),
     };
-    MessageStoreReport { state: Some(StoreState::Unknown), message: Some(why), ..MessageStoreReport::default() }
+    MessageStoreReport {
+        state: Some(StoreState::Unknown),
+        message: Some(why),
+        ..MessageStoreReport::default()
+    }
 }
 
 /// Warns if the store is full after a move: its new node may have a lower limit, or less disk.
 pub(super) async fn warn_if_full(caller: &ApiClient, api: &str) {
-    if let MessageStoreReport { state: Some(StoreState::Full), message: Some(why), .. } = ask(caller, api).await {
-        print::note(&format!("switchboard: warning: the store is full on its new node: {}", print::visible(&why)));
+    if let MessageStoreReport {
+        state: Some(StoreState::Full),
+        message: Some(why),
+        ..
+    } = ask(caller, api).await
+    {
+        print::note(&format!(
+            "switchboard: warning: the store is full on its new node: {}",
+            print::visible(&why)
+        ));
     }
 }
 
@@ -42,7 +59,9 @@ pub(super) async fn warn_if_full(caller: &ApiClient, api: &str) {
 pub(super) fn with_state(mut report: MessageStoreReport) -> MessageStoreReport {
     if report.place.engine.is_some() && report.state.is_none() {
         report.state = Some(StoreState::Unknown);
-        report.message = Some(String::from("the process at --api runs a release that does not tell it; upgrade it"));
+        report.message = Some(String::from(
+            "the process at --api runs a release that does not tell it; upgrade it",
+        ));
     }
     report
 }
@@ -71,13 +90,25 @@ pub(super) fn show(report: &MessageStoreReport) -> Result<(), CommandError> {
 
 /// Like [`show`], with another start of the line.
 pub(super) fn show_after(start: &str, report: &MessageStoreReport) -> Result<(), CommandError> {
-    let Some(state) = report.state else { return Ok(()) };
+    let Some(state) = report.state else {
+        return Ok(());
+    };
     let room = match (report.bytes.map(ByteSize), report.bytes_max.map(ByteSize)) {
-        (Some(used), Some(max)) => format!("   {used} of {max} used ({} %)", used.0.saturating_mul(100) / max.0.max(1)),
+        (Some(used), Some(max)) => format!(
+            "   {used} of {max} used ({} %)",
+            used.0.saturating_mul(100) / max.0.max(1)
+        ),
         (Some(used), None) => format!("   {used} used, no limit"),
         (None, _) => String::new(),
     };
-    let idle = if report.in_use == Some(false) { "   no rule needs it" } else { "" };
+    let idle = if report.in_use == Some(false) {
+        "   no rule needs it"
+    } else {
+        ""
+    };
     print::sentence(&format!("{start}: {}{room}{idle}", state.name()))?;
-    report.message.as_ref().map_or(Ok(()), |message| print::sentence(&format!("  {message}")))
+    report
+        .message
+        .as_ref()
+        .map_or(Ok(()), |message| print::sentence(&format!("  {message}")))
 }

@@ -42,23 +42,48 @@ impl Server {
         let noted = Arc::clone(&seen);
         let keys: Arc<Mutex<Vec<String>>> = Arc::default();
         let noted_keys = Arc::clone(&keys);
-        let router =
-            Router::new().fallback(move |request: Request| {
-                noted.lock().unwrap().push(format!("{} {}", request.method(), request.uri()));
-                let headers =
-                    request.headers().iter().map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()));
-                noted_keys.lock().unwrap().extend(headers.filter(|header| header.contains("swk_")));
-                let mut answers = answers.lock().unwrap();
-                let (status, body) = if answers.len() > 1 { answers.remove(0) } else { answers[0] };
-                async move {
-                    Response::builder().status(StatusCode::from_u16(status).unwrap()).body(Body::from(body)).unwrap()
-                }
-            });
+        let router = Router::new().fallback(move |request: Request| {
+            noted
+                .lock()
+                .unwrap()
+                .push(format!("{} {}", request.method(), request.uri()));
+            let headers = request
+                .headers()
+                .iter()
+                .map(|(name, value)| format!("{name}: {}", value.to_str().unwrap()));
+            noted_keys
+                .lock()
+                .unwrap()
+                .extend(headers.filter(|header| header.contains("swk_")));
+            let mut answers = answers.lock().unwrap();
+            let (status, body) = if answers.len() > 1 {
+                answers.remove(0)
+            } else {
+                answers[0]
+            };
+            async move {
+                Response::builder()
+                    .status(StatusCode::from_u16(status).unwrap())
+                    .body(Body::from(body))
+                    .unwrap()
+            }
+        });
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.address());
         let stop = CancellationToken::new();
-        let served = tokio::spawn(serve(listener, router, ServeLimits::default(), stop.clone()));
-        Self { url, seen, keys, stop, _served: served }
+        let served = tokio::spawn(serve(
+            listener,
+            router,
+            ServeLimits::default(),
+            stop.clone(),
+        ));
+        Self {
+            url,
+            seen,
+            keys,
+            stop,
+            _served: served,
+        }
     }
 
     fn keys(&self) -> Vec<String> {
@@ -71,7 +96,11 @@ impl Server {
 }
 
 async fn run(api: &str, words: &[&str]) -> Exit {
-    let line = ["switchboard"].iter().chain(words).copied().chain(["--api", api]);
+    let line = ["switchboard"]
+        .iter()
+        .chain(words)
+        .copied()
+        .chain(["--api", api]);
     let run = Line::try_parse_from(line).unwrap().verb.run();
     timeout(patience(), run).await.expect("a verb ends")
 }
@@ -82,7 +111,8 @@ async fn nowhere() -> String {
     format!("http://{}", listener.address())
 }
 
-const OFFLINE: &str = r#"{"user":"a","online":false,"connections":[],"last_seen":null,"revision":5}"#;
+const OFFLINE: &str =
+    r#"{"user":"a","online":false,"connections":[],"last_seen":null,"revision":5}"#;
 const HISTORY: &str = r#"{"events":[{"revision":9,"n":2,"type":"connection.closed","user":"a","connection":"c-1-2",
     "gateway":"g","epoch":1,"granted":5,"reason":"died","at":"2026-01-01T00:00:00.000Z"},
     {"revision":9,"n":3,"type":"user.offline","user":"a","at":"2026-01-01T00:00:00.000Z"}],"oldest_revision":7}"#;
@@ -92,17 +122,19 @@ const INVALID: &str = r#"{"error":{"code":"bad_request","message":"user: no","te
 const PUSHED: &str = r#"{"id":"m-1","outcome":"partial","delivered":1,"failed":1,"revision":9,"results":[
     {"connection":"c-1-1","gateway":"g","epoch":1,"status":"written"},
     {"connection":"c-1-2","gateway":"g","epoch":1,"status":"gone"}]}"#;
-const MISSED: &str = r#"{"id":"m-1","outcome":"failed","delivered":0,"failed":0,"revision":9,"results":[]}"#;
-const LEADERLESS: &str = r#"{"cluster":"c","node":1,"leader":null,"term":3,"members":[],"applied":1,"committed":1}"#;
+const MISSED: &str =
+    r#"{"id":"m-1","outcome":"failed","delivered":0,"failed":0,"revision":9,"results":[]}"#;
+const LEADERLESS: &str =
+    r#"{"cluster":"c","node":1,"leader":null,"term":3,"members":[],"applied":1,"committed":1}"#;
 
 const KICKED: &str = r#"{"disconnected":2,"pending":["c-1-2"],"revision":9}"#;
 const NOT_KICKED: &str = r#"{"disconnected":0,"pending":[],"revision":9}"#;
-const MISSING: &str = r#"{"error":{"code":"not_found","message":"a is not banned","temporary":false}}"#;
-const BANNED: &str =
-    r#"{"user":"a","until":"2030-01-31T12:00:00.000Z","reason":null,"revision":9,"disconnected":0,"pending":[]}"#;
-const BANS: &str =
-    r#"{"bans":[{"user":"a","until":null,"reason":"spam","revision":9}],"next_cursor":"1.YQ","revision":9}"#;
-const TOPICS: &str = r#"{"topics":[{"topic":"room:7","connections":3,"gateways":2}],"at_least":true,"revision":9}"#;
+const MISSING: &str =
+    r#"{"error":{"code":"not_found","message":"a is not banned","temporary":false}}"#;
+const BANNED: &str = r#"{"user":"a","until":"2030-01-31T12:00:00.000Z","reason":null,"revision":9,"disconnected":0,"pending":[]}"#;
+const BANS: &str = r#"{"bans":[{"user":"a","until":null,"reason":"spam","revision":9}],"next_cursor":"1.YQ","revision":9}"#;
+const TOPICS: &str =
+    r#"{"topics":[{"topic":"room:7","connections":3,"gateways":2}],"at_least":true,"revision":9}"#;
 const WEBHOOKS: &str = r#"{"webhooks":[{"id":"w-9","url":"http://a/","types":[],"user":null,"prefix":null,"signed":true,
     "delivered":5,"dead":2,"mark":"9.2","behind":[],"failing":{"since":"2026-01-01T00:00:00.000Z","error":"no"}}],"revision":9}"#;
 const WEBHOOK: &str = r#"{"id":"w-9","url":"http://a/","secret":"whsec_MfKQ","revision":9}"#;
@@ -115,11 +147,12 @@ const KEY: &str = r#"{"key":"swk_x","name":"ci","roles":["push"],"users":[],"top
     "expires":"2030-01-31T12:00:00.000Z","created":"2026-01-01T00:00:00.000Z","revision":9}"#;
 const AUDIT: &str = r#"{"entries":[{"at":"2026-01-01T00:00:00.000Z","key":null,"from":"127.0.0.1","process":"node 1",
     "action":"user.ban","target":"a","status":200,"request_id":"r"}],"next_cursor":"9.0","revision":9}"#;
-const NO_KEY: &str = r#"{"error":{"code":"unauthorized","message":"this request needs a key","temporary":false}}"#;
-const NO_ROLE: &str =
-    r#"{"error":{"code":"forbidden","message":"needs the role `admin`","temporary":false},"role":"admin"}"#;
+const NO_KEY: &str =
+    r#"{"error":{"code":"unauthorized","message":"this request needs a key","temporary":false}}"#;
+const NO_ROLE: &str = r#"{"error":{"code":"forbidden","message":"needs the role `admin`","temporary":false},"role":"admin"}"#;
 
 #[tokio::test]
+#[expect(clippy::too_many_lines, reason = "a list of cases")]
 async fn exit_codes_tell_what_became_of_it() {
     let push = ["push", "user", "a", "--data", "1"];
     for (words, status, body, exit) in [
@@ -130,42 +163,126 @@ async fn exit_codes_tell_what_became_of_it() {
         (&["gateways", "list"], 502, "bad gateway", Exit::Failed),
         (&["history", "a"], 200, HISTORY, Exit::Done),
         (&["history", "a", "-o", "json"], 200, HISTORY, Exit::Done),
-        (&["history", "a"], 200, r#"{"events":[],"oldest_revision":7}"#, Exit::NotFound),
-        (&["history", "a"], 200, r#"{"events":[{"revision":"x"}],"oldest_revision":7}"#, Exit::Failed),
+        (
+            &["history", "a"],
+            200,
+            r#"{"events":[],"oldest_revision":7}"#,
+            Exit::NotFound,
+        ),
+        (
+            &["history", "a"],
+            200,
+            r#"{"events":[{"revision":"x"}],"oldest_revision":7}"#,
+            Exit::Failed,
+        ),
         (&["history", "a"], 503, REFUSED, Exit::NoQuorum),
         (&["history", ""], 400, INVALID, Exit::Usage),
         (&["status"], 200, LEADERLESS, Exit::NoQuorum),
         (&push, 200, PUSHED, Exit::Done),
         (&push, 200, MISSED, Exit::Failed),
         (&push, 404, NOBODY, Exit::NotFound),
-        (&["push", "user", "a", "--data", "hello"], 200, PUSHED, Exit::Usage),
+        (
+            &["push", "user", "a", "--data", "hello"],
+            200,
+            PUSHED,
+            Exit::Usage,
+        ),
         (&["kick", "a", "--device", "web"], 200, KICKED, Exit::Done),
         (&["kick", "a"], 200, NOT_KICKED, Exit::NotFound),
         (&["kick", "a", "--code", "7"], 400, INVALID, Exit::Usage),
         (&["kick", "--connection", "c-1-2"], 204, "", Exit::Done),
-        (&["kick", "--connection", "c-1-2"], 404, MISSING, Exit::NotFound),
-        (&["kick", "--connection", "c-1-2"], 503, REFUSED, Exit::NoQuorum),
+        (
+            &["kick", "--connection", "c-1-2"],
+            404,
+            MISSING,
+            Exit::NotFound,
+        ),
+        (
+            &["kick", "--connection", "c-1-2"],
+            503,
+            REFUSED,
+            Exit::NoQuorum,
+        ),
         (&["bans", "list"], 200, BANS, Exit::Done),
         (&["bans", "add", "a"], 200, BANNED, Exit::Done),
-        (&["bans", "add", "a", "--until", "2001-01-01T00:00:00Z"], 400, INVALID, Exit::Usage),
-        (&["bans", "add", "a", "--until", "2030-01-31"], 200, BANNED, Exit::Done),
-        (&["bans", "add", "a", "--for", "1h"], 200, BANNED, Exit::Done),
+        (
+            &["bans", "add", "a", "--until", "2001-01-01T00:00:00Z"],
+            400,
+            INVALID,
+            Exit::Usage,
+        ),
+        (
+            &["bans", "add", "a", "--until", "2030-01-31"],
+            200,
+            BANNED,
+            Exit::Done,
+        ),
+        (
+            &["bans", "add", "a", "--for", "1h"],
+            200,
+            BANNED,
+            Exit::Done,
+        ),
         (&["bans", "remove", "a"], 204, "", Exit::Done),
-        (&["bans", "remove", "a", "-o", "json"], 404, MISSING, Exit::NotFound),
+        (
+            &["bans", "remove", "a", "-o", "json"],
+            404,
+            MISSING,
+            Exit::NotFound,
+        ),
         (&["topics"], 200, TOPICS, Exit::Done),
         (&["topics", "-o", "json"], 503, REFUSED, Exit::NoQuorum),
         (&["webhooks", "list"], 200, WEBHOOKS, Exit::Done),
         (&["webhooks", "add", "http://a/"], 201, WEBHOOK, Exit::Done),
-        (&["webhooks", "add", "http://a/", "--types", "x"], 400, INVALID, Exit::Usage),
-        (&["webhooks", "add", "http://a/", "--secret-file", "/no/such/file"], 201, WEBHOOK, Exit::Usage),
+        (
+            &["webhooks", "add", "http://a/", "--types", "x"],
+            400,
+            INVALID,
+            Exit::Usage,
+        ),
+        (
+            &[
+                "webhooks",
+                "add",
+                "http://a/",
+                "--secret-file",
+                "/no/such/file",
+            ],
+            201,
+            WEBHOOK,
+            Exit::Usage,
+        ),
         (&["webhooks", "remove", "w-9"], 204, "", Exit::Done),
         (&["webhooks", "remove", "w-9"], 404, MISSING, Exit::NotFound),
         (&["webhooks", "dead", "w-9"], 200, DEAD, Exit::Done),
-        (&["webhooks", "dead", "w-9", "-o", "json"], 404, MISSING, Exit::NotFound),
+        (
+            &["webhooks", "dead", "w-9", "-o", "json"],
+            404,
+            MISSING,
+            Exit::NotFound,
+        ),
         (&["keys", "list"], 200, KEYS, Exit::Done),
         (&["keys", "list"], 403, NO_ROLE, Exit::Failed),
-        (&["keys", "create", "ci", "--role", "push,read", "--for", "90d"], 201, KEY, Exit::Done),
-        (&["keys", "create", "ci", "--role", "root"], 400, INVALID, Exit::Usage),
+        (
+            &[
+                "keys",
+                "create",
+                "ci",
+                "--role",
+                "push,read",
+                "--for",
+                "90d",
+            ],
+            201,
+            KEY,
+            Exit::Done,
+        ),
+        (
+            &["keys", "create", "ci", "--role", "root"],
+            400,
+            INVALID,
+            Exit::Usage,
+        ),
         (&["keys", "revoke", "ci"], 204, "", Exit::Done),
         (&["keys", "revoke", "ci"], 404, MISSING, Exit::NotFound),
         (&["audit"], 200, AUDIT, Exit::Done),
@@ -176,14 +293,19 @@ async fn exit_codes_tell_what_became_of_it() {
         (&["watch"], 503, REFUSED, Exit::NoQuorum),
     ] {
         let server = Server::answering(&[(status, body)]).await;
-        assert_eq!(run(&server.url, words).await, exit, "{words:?} with {status}");
+        assert_eq!(
+            run(&server.url, words).await,
+            exit,
+            "{words:?} with {status}"
+        );
         server.stop.cancel();
     }
 }
 
 #[tokio::test]
 async fn the_exit_code_of_a_call_says_whether_it_may_have_run() {
-    let unknown = r#"{"error":{"code":"timeout","message":"m","temporary":true,"applied":"unknown"}}"#;
+    let unknown =
+        r#"{"error":{"code":"timeout","message":"m","temporary":true,"applied":"unknown"}}"#;
     for (status, body, exit) in [
         (404, NOBODY, Exit::NotFound),
         (404, MISSING, Exit::Failed),
@@ -193,7 +315,11 @@ async fn the_exit_code_of_a_call_says_whether_it_may_have_run() {
     ] {
         let server = Server::answering(&[(status, body)]).await;
         let apis = format!("{0},{0}", server.url);
-        assert_eq!(run(&apis, &["call", "user", "a/b", "--event", "e"]).await, exit, "{body}");
+        assert_eq!(
+            run(&apis, &["call", "user", "a/b", "--event", "e"]).await,
+            exit,
+            "{body}"
+        );
         assert_eq!(server.seen(), ["POST /v1/users/a%2Fb/call"]);
         server.stop.cancel();
     }
@@ -203,23 +329,44 @@ async fn the_exit_code_of_a_call_says_whether_it_may_have_run() {
 async fn the_next_api_is_asked_when_one_can_not_be_reached() {
     let server = Server::answering(&[(200, OFFLINE)]).await;
     let apis = format!("{},{}/", nowhere().await, server.url);
-    assert_eq!(run(&apis, &["whereis", "a/b ü", "-o", "json"]).await, Exit::NotFound);
+    assert_eq!(
+        run(&apis, &["whereis", "a/b ü", "-o", "json"]).await,
+        Exit::NotFound
+    );
     assert_eq!(server.seen(), ["GET /v1/users/a%2Fb%20%C3%BC"]);
-    assert_eq!(run(&apis, &["push", "connection", "c-1-2", "--data", "{}"]).await, Exit::Failed);
+    assert_eq!(
+        run(&apis, &["push", "connection", "c-1-2", "--data", "{}"]).await,
+        Exit::Failed
+    );
     assert_eq!(server.seen(), ["POST /v1/connections/c-1-2/push"]);
-    assert_eq!(run(&apis, &["connections", "list", "--user", "a&b"]).await, Exit::Done);
+    assert_eq!(
+        run(&apis, &["connections", "list", "--user", "a&b"]).await,
+        Exit::Done
+    );
     assert_eq!(server.seen(), ["GET /v1/connections?user=a%26b&limit=100"]);
     for (words, request) in [
-        (&["topics", "--prefix", "a b", "--limit", "7"][..], "GET /v1/topics?prefix=a%20b&limit=7"),
-        (&["bans", "list", "--cursor", "1.YQ"], "GET /v1/bans?limit=100&cursor=1.YQ"),
+        (
+            &["topics", "--prefix", "a b", "--limit", "7"][..],
+            "GET /v1/topics?prefix=a%20b&limit=7",
+        ),
+        (
+            &["bans", "list", "--cursor", "1.YQ"],
+            "GET /v1/bans?limit=100&cursor=1.YQ",
+        ),
         (&["bans", "add", "a/b"], "PUT /v1/bans/a%2Fb"),
         (&["bans", "remove", "a/b"], "DELETE /v1/bans/a%2Fb"),
         (&["webhooks", "list"], "GET /v1/webhooks"),
         (&["webhooks", "add", "http://a/"], "POST /v1/webhooks"),
         (&["webhooks", "remove", "w/9"], "DELETE /v1/webhooks/w%2F9"),
         (&["webhooks", "dead", "w-9"], "GET /v1/webhooks/w-9/dead"),
-        (&["keys", "create", "a/b", "--role", "push"], "POST /v1/keys"),
-        (&["audit", "--by", "a b", "--user", "c&d", "--limit", "7"], "GET /v1/audit?limit=7&key=a%20b&user=c%26d"),
+        (
+            &["keys", "create", "a/b", "--role", "push"],
+            "POST /v1/keys",
+        ),
+        (
+            &["audit", "--by", "a b", "--user", "c&d", "--limit", "7"],
+            "GET /v1/audit?limit=7&key=a%20b&user=c%26d",
+        ),
         (&["kick", "a/b"], "POST /v1/users/a%2Fb/disconnect"),
         (
             &["kick", "--connection", "c-1-2", "--reason", "go away"],
@@ -242,13 +389,25 @@ async fn files_are_read_as_editors_save_them() {
     let data = tempfile::tempdir().unwrap();
     let file = data.path().join("message.json");
     let text = "{\"greeting\":\"Grüße\"}\r\n";
-    let utf16: Vec<u8> = "\u{feff}".encode_utf16().chain(text.encode_utf16()).flat_map(u16::to_le_bytes).collect();
-    for bytes in [text.as_bytes(), format!("\u{feff}{text}").as_bytes(), &utf16] {
+    let utf16: Vec<u8> = "\u{feff}"
+        .encode_utf16()
+        .chain(text.encode_utf16())
+        .flat_map(u16::to_le_bytes)
+        .collect();
+    for bytes in [
+        text.as_bytes(),
+        format!("\u{feff}{text}").as_bytes(),
+        &utf16,
+    ] {
         std::fs::write(&file, bytes).unwrap();
         let path = file.to_str().unwrap();
         run(&server.url, &["push", "user", "a", "--file", path]).await;
         assert_eq!(server.seen(), ["POST /v1/users/a/push"]);
-        run(&server.url, &["webhooks", "add", "http://a/", "--secret-file", path]).await;
+        run(
+            &server.url,
+            &["webhooks", "add", "http://a/", "--secret-file", path],
+        )
+        .await;
         assert_eq!(server.seen(), ["POST /v1/webhooks"]);
     }
 }
@@ -261,30 +420,55 @@ async fn every_reason_for_no_answer_reads_differently_and_names_the_address() {
             let answer = ApiClient::new(&options)?.get("/v1/gateways").await?;
             print::body::<Gateways>("gateways list", &answer)
         };
-        timeout(patience(), verb).await.expect("a verb ends").unwrap_err().message
+        timeout(patience(), verb)
+            .await
+            .expect("a verb ends")
+            .unwrap_err()
+            .message
     };
     let stranger = Server::answering(&[(200, "<html>")]).await;
     let refusing = Server::answering(&[(404, "no such page")]).await;
     for (api, words) in [
-        (nowhere().await.replace("http://", "http://user:hush@"), "start the process there"),
+        (
+            nowhere().await.replace("http://", "http://user:hush@"),
+            "start the process there",
+        ),
         // No valid name has an empty part, so the resolver fails without a query.
         (String::from("http://no..host:1"), "no host has this name"),
         (stranger.url.clone(), "can't be read"),
-        (refusing.url.clone(), "answered 404 Not Found: this is no API of Switchboard"),
+        (
+            refusing.url.clone(),
+            "answered 404 Not Found: this is no API of Switchboard",
+        ),
     ] {
         let message = told(&api).await;
-        let address = api.rsplit_once('@').map_or(api.trim_start_matches("http://"), |(_, address)| address);
-        assert!(message.contains(words) && message.contains(address) && !message.contains("hush"), "{message}");
+        let address = api
+            .rsplit_once('@')
+            .map_or(api.trim_start_matches("http://"), |(_, address)| address);
+        assert!(
+            message.contains(words) && message.contains(address) && !message.contains("hush"),
+            "{message}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_missing_key_or_role_is_explained_with_the_option_that_helps() {
-    for (status, body, words) in [(401, NO_KEY, "needs a key"), (403, NO_ROLE, "the role `admin`")] {
+    for (status, body, words) in [
+        (401, NO_KEY, "needs a key"),
+        (403, NO_ROLE, "the role `admin`"),
+    ] {
         let server = Server::answering(&[(status, body)]).await;
-        let answer = ApiClient::new(&ApiOptions::of(&server.url)).unwrap().get("/v1/keys").await.unwrap();
+        let answer = ApiClient::new(&ApiOptions::of(&server.url))
+            .unwrap()
+            .get("/v1/keys")
+            .await
+            .unwrap();
         let refused = CommandError::of_answer("keys list", &answer).message;
-        assert!(refused.contains(words) && refused.contains("--key-file"), "{refused}");
+        assert!(
+            refused.contains(words) && refused.contains("--key-file"),
+            "{refused}"
+        );
     }
 }
 
@@ -292,8 +476,12 @@ async fn a_missing_key_or_role_is_explained_with_the_option_that_helps() {
 async fn a_key_is_sent_beside_the_credentials_for_a_proxy() {
     let server = Server::answering(&[(200, OFFLINE)]).await;
     let proxied = server.url.replace("http://", "http://me:pass@");
-    for (api, header) in [(&server.url, "authorization: Bearer swk_x"), (&proxied, "x-api-key: swk_x")] {
-        let Line { verb } = Line::try_parse_from(["x", "whereis", "a", "--api", api, "--key", "swk_x"]).unwrap();
+    for (api, header) in [
+        (&server.url, "authorization: Bearer swk_x"),
+        (&proxied, "x-api-key: swk_x"),
+    ] {
+        let Line { verb } =
+            Line::try_parse_from(["x", "whereis", "a", "--api", api, "--key", "swk_x"]).unwrap();
         timeout(patience(), verb.run()).await.expect("a verb ends");
         assert_eq!(server.keys(), [header]);
     }
@@ -304,8 +492,18 @@ async fn a_watch_goes_on_after_its_last_mark() {
     let first = "{\"revision\":7,\"n\":1,\"type\":\"user.online\",\"user\":\"a\"}\n";
     let second = "\n{\"revision\":9,\"type\":\"progress\"}\n";
     let gone = r#"{"error":{"code":"compacted","message":"too old","temporary":false},"oldest_revision":42}"#;
-    let server = Server::answering(&[(200, first), (403, NO_ROLE), (503, REFUSED), (200, second), (410, gone)]).await;
-    assert_eq!(run(&server.url, &["watch", "--types", "user.online"]).await, Exit::Failed);
+    let server = Server::answering(&[
+        (200, first),
+        (403, NO_ROLE),
+        (503, REFUSED),
+        (200, second),
+        (410, gone),
+    ])
+    .await;
+    assert_eq!(
+        run(&server.url, &["watch", "--types", "user.online"]).await,
+        Exit::Failed
+    );
     let expected = [
         "GET /v1/watch?types=user.online",
         // The revision of a watch from now on, which this key may not read.
@@ -320,10 +518,21 @@ async fn a_watch_goes_on_after_its_last_mark() {
 #[test]
 fn apis_and_messages_are_checked_before_anything_is_sent() {
     let parse = |words: &[&str]| Line::try_parse_from(["switchboard"].iter().chain(words));
-    let Ok(Line { verb: ClientVerb::Status(args) }) = parse(&["status"]) else { panic!("status needs nothing") };
+    let Ok(Line {
+        verb: ClientVerb::Status(args),
+    }) = parse(&["status"])
+    else {
+        panic!("status needs nothing")
+    };
     let apis = |options: &ApiOptions| options.with(Profile::default()).unwrap().apis;
-    assert_eq!(apis(&args.api), ["http://127.0.0.1:8101", "http://127.0.0.1:7101"]);
-    let Ok(Line { verb: ClientVerb::Status(args) }) = parse(&["status", "--api", "a:1", "--api", "b:2"]) else {
+    assert_eq!(
+        apis(&args.api),
+        ["http://127.0.0.1:8101", "http://127.0.0.1:7101"]
+    );
+    let Ok(Line {
+        verb: ClientVerb::Status(args),
+    }) = parse(&["status", "--api", "a:1", "--api", "b:2"])
+    else {
         panic!("--api is repeatable")
     };
     assert_eq!(apis(&args.api), ["a:1", "b:2"]);
@@ -332,8 +541,14 @@ fn apis_and_messages_are_checked_before_anything_is_sent() {
     assert!(parse(&["push", "user", "a", "--data", "1", "--ack", "maybe"]).is_err());
     assert!(parse(&["whereis"]).is_err());
     assert!(parse(&["bans", "add", "a", "--until", "2030-01-31", "--for", "1h"]).is_err());
-    for (flag, example) in [("--until", "2030-01-31T12:00:00Z"), ("--for", "such as 90s")] {
-        let refused = parse(&["bans", "add", "a", flag, "soon"]).err().unwrap().to_string();
+    for (flag, example) in [
+        ("--until", "2030-01-31T12:00:00Z"),
+        ("--for", "such as 90s"),
+    ] {
+        let refused = parse(&["bans", "add", "a", flag, "soon"])
+            .err()
+            .unwrap()
+            .to_string();
         assert!(refused.contains(example), "{refused}");
     }
     assert!(parse(&["kick"]).is_err());

@@ -13,19 +13,27 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
         ));
     }
     let parsed = humantime::parse_duration(text);
-    parsed.map_err(|error| format!("{error}; give numbers with units, such as 90s, 10m, 1h 30m or 7d"))
+    parsed.map_err(|error| {
+        format!("{error}; give numbers with units, such as 90s, 10m, 1h 30m or 7d")
+    })
 }
 
 /// Parses a duration that is longer than zero.
 pub(super) fn time_limit(text: &str) -> Result<Duration, String> {
     let time = duration(text)?;
-    if time.is_zero() { Err(String::from("it must be longer than 0, such as 5s")) } else { Ok(time) }
+    if time.is_zero() {
+        Err(String::from("it must be longer than 0, such as 5s"))
+    } else {
+        Ok(time)
+    }
 }
 
 /// Parses a time and returns it as RFC 3339 text.
 pub(super) fn moment(text: &str) -> Result<String, String> {
     clock::wall_ms_of(text).map(clock::rfc3339).ok_or_else(|| {
-        String::from("it is no time; give a date such as 2030-01-31, or a time such as 2030-01-31T12:00:00Z")
+        String::from(
+            "it is no time; give a date such as 2030-01-31, or a time such as 2030-01-31T12:00:00Z",
+        )
     })
 }
 
@@ -40,17 +48,33 @@ mod tests {
 
     #[test]
     fn a_moment_may_be_a_date() {
-        assert_eq!(moment("2030-01-31").as_deref(), Ok("2030-01-31T00:00:00.000Z"));
-        assert!(moment("31.01.2030").unwrap_err().contains("2030-01-31T12:00:00Z"));
+        assert_eq!(
+            moment("2030-01-31").as_deref(),
+            Ok("2030-01-31T00:00:00.000Z")
+        );
+        assert!(
+            moment("31.01.2030")
+                .unwrap_err()
+                .contains("2030-01-31T12:00:00Z")
+        );
     }
 
     #[test]
     fn a_length_of_time_has_a_unit() {
-        for (text, seconds) in [("90s", 90), ("10m", 600), ("1h 30m", 5400), ("1h30m", 5400), (" 7d ", 604_800)] {
+        for (text, seconds) in [
+            ("90s", 90),
+            ("10m", 600),
+            ("1h 30m", 5400),
+            ("1h30m", 5400),
+            (" 7d ", 604_800),
+        ] {
             assert_eq!(duration(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
         for text in ["", "90", "soon"] {
-            assert!(duration(text).unwrap_err().contains("such as 90s"), "{text}");
+            assert!(
+                duration(text).unwrap_err().contains("such as 90s"),
+                "{text}"
+            );
         }
         assert!(duration("90").unwrap_err().contains("90s is seconds"));
         assert!(time_limit("0s").is_err() && time_limit("1ms").is_ok());

@@ -8,7 +8,8 @@ use clap::{Args, Subcommand};
 use humantime::format_duration;
 use serde_json::{Map, Value, json};
 use switchboard_gateway::tokens::{
-    ANY_AUDIENCE, Grant, JwksLocation, KeySet, Minter, Secret, Settings, TOKEN_BYTES_MAX, TokenError, Verifier,
+    ANY_AUDIENCE, Grant, JwksLocation, KeySet, Minter, Secret, Settings, TOKEN_BYTES_MAX,
+    TokenError, Verifier,
 };
 use switchboard_runtime::clock;
 use switchboard_runtime::net::read_text;
@@ -67,10 +68,20 @@ pub struct MintArgs {
     #[arg(long, value_name = "JSON")]
     pub claims: Option<String>,
     /// Audience (aud)
-    #[arg(long, value_name = "NAME", env = "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE",
+        value_delimiter = ','
+    )]
     pub audience: Vec<String>,
     /// Issuer (iss)
-    #[arg(long, value_name = "NAME", env = "SWITCHBOARD_CLIENT_TOKEN_ISSUER", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "SWITCHBOARD_CLIENT_TOKEN_ISSUER",
+        value_delimiter = ','
+    )]
     pub issuer: Vec<String>,
     /// Claim that contains the user
     #[arg(long, value_name = "CLAIM", env = "SWITCHBOARD_CLIENT_TOKEN_USER_CLAIM", default_value = Settings::default().user_claim)]
@@ -97,11 +108,21 @@ pub struct MintArgs {
 #[derive(Debug, Clone, Args)]
 pub struct SecretArgs {
     /// Files with the secret. The first one signs
-    #[arg(long, value_name = "FILE", env = "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE",
+        value_delimiter = ','
+    )]
     pub secret_file: Vec<PathBuf>,
     /// The secret itself. Prefer the environment variable, because other users of this machine can
     /// read flags
-    #[arg(long, env = "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_KEY", hide_env_values = true, hide_default_value = true)]
+    #[arg(
+        long,
+        env = "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_KEY",
+        hide_env_values = true,
+        hide_default_value = true
+    )]
     pub secret: Option<Secret>,
 }
 
@@ -115,7 +136,12 @@ pub struct VerifyArgs {
     #[command(flatten)]
     pub secret: SecretArgs,
     /// Files with public keys, in PEM
-    #[arg(long, value_name = "FILE", env = "SWITCHBOARD_CLIENT_TOKEN_PUBLIC_KEY_FILE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "SWITCHBOARD_CLIENT_TOKEN_PUBLIC_KEY_FILE",
+        value_delimiter = ','
+    )]
     pub key_file: Vec<PathBuf>,
     /// File with a JSON Web Key Set
     #[arg(long, value_name = "FILE", env = "SWITCHBOARD_CLIENT_TOKEN_JWKS_FILE")]
@@ -125,10 +151,20 @@ pub struct VerifyArgs {
     pub jwks_url: Option<String>,
     /// Accept only tokens for one of these audiences (aud); * is any. By default, only tokens
     /// without an audience are accepted
-    #[arg(long, value_name = "NAME", env = "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE",
+        value_delimiter = ','
+    )]
     pub audience: Vec<String>,
     /// Accept only tokens from one of these issuers (iss)
-    #[arg(long, value_name = "NAME", env = "SWITCHBOARD_CLIENT_TOKEN_ISSUER", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "SWITCHBOARD_CLIENT_TOKEN_ISSUER",
+        value_delimiter = ','
+    )]
     pub issuer: Vec<String>,
     /// Claim that contains the user
     #[arg(long, value_name = "CLAIM", env = "SWITCHBOARD_CLIENT_TOKEN_USER_CLAIM", default_value = Settings::default().user_claim)]
@@ -151,7 +187,8 @@ pub(super) async fn run(args: &TokenArgs) -> Result<(), CommandError> {
 fn mint(args: &MintArgs) -> Result<(), CommandError> {
     let minter = minter(args)?.key_id(args.key_id.clone());
     let claims = claims(args)?;
-    let refused = |refused: TokenError| usage(format!("a gateway would refuse this token: {refused}"));
+    let refused =
+        |refused: TokenError| usage(format!("a gateway would refuse this token: {refused}"));
     Grant::read(claims.clone(), &args.user_claim).map_err(refused)?;
     let token = minter.mint(&claims);
     if token.len() > TOKEN_BYTES_MAX {
@@ -160,35 +197,43 @@ fn mint(args: &MintArgs) -> Result<(), CommandError> {
     if args.output.is_text() {
         return print::line(token.as_bytes());
     }
-    args.output.value(&json!({ "token": token, "algorithm": minter.algorithm(), "claims": claims }))
+    args.output
+        .value(&json!({ "token": token, "algorithm": minter.algorithm(), "claims": claims }))
 }
 
 pub(super) fn minter(args: &MintArgs) -> Result<Minter, CommandError> {
     let algorithm = args.algorithm.as_deref();
     if let Some(path) = &args.key_file {
         let pem = read_text(path).map_err(|error| usage(format!("--key-file: {error}")))?;
-        return Minter::private_pem(pem.as_bytes(), algorithm).map_err(|error| unusable("key-file", path, error));
+        return Minter::private_pem(pem.as_bytes(), algorithm)
+            .map_err(|error| unusable("key-file", path, error));
     }
     if let Some(path) = args.secret.secret_file.first() {
-        let secret = Secret::read(path).map_err(|error| usage(format!("--secret-file: {error}")))?;
-        return Minter::secret(secret.as_bytes(), algorithm).map_err(|error| unusable("secret-file", path, error));
+        let secret =
+            Secret::read(path).map_err(|error| usage(format!("--secret-file: {error}")))?;
+        return Minter::secret(secret.as_bytes(), algorithm)
+            .map_err(|error| unusable("secret-file", path, error));
     }
     let secret = args.secret.secret.as_ref().ok_or_else(|| {
         usage(String::from(
             "nothing to sign with: give --key-file, a private key, or --secret-file, what gateways have",
         ))
     })?;
-    Minter::secret(secret.as_bytes(), algorithm).map_err(|error| usage(format!("the secret can't be used: {error}")))
+    Minter::secret(secret.as_bytes(), algorithm)
+        .map_err(|error| usage(format!("the secret can't be used: {error}")))
 }
 
 pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError> {
     let further = args.claims.as_deref().unwrap_or("{}");
-    let mut claims: Map<String, Value> =
-        serde_json::from_str(further).map_err(|error| usage(format!("--claims is no JSON object: {error}")))?;
+    let mut claims: Map<String, Value> = serde_json::from_str(further)
+        .map_err(|error| usage(format!("--claims is no JSON object: {error}")))?;
     let now_s = clock::wall_ms() / 1000;
     claims.insert(args.user_claim.clone(), json!(args.user));
     claims.entry("iat").or_insert_with(|| json!(now_s));
-    claims.insert(String::from("exp"), json!(now_s.saturating_add(args.expires.as_secs())));
+    claims.insert(
+        String::from("exp"),
+        json!(now_s.saturating_add(args.expires.as_secs())),
+    );
     if let Some(app) = &args.app {
         claims.insert(String::from("app"), json!(app));
     }
@@ -196,8 +241,17 @@ pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError
         claims.insert(String::from("device"), json!(device));
     }
     // `*` configures gateways that accept any audience. It is not an audience itself.
-    let audience = args.audience.iter().filter(|name| *name != ANY_AUDIENCE).cloned().collect();
-    let rights = [("topics", &args.topics), ("subscribe", &args.subscribe), ("publish", &args.publish)];
+    let audience = args
+        .audience
+        .iter()
+        .filter(|name| *name != ANY_AUDIENCE)
+        .cloned()
+        .collect();
+    let rights = [
+        ("topics", &args.topics),
+        ("subscribe", &args.subscribe),
+        ("publish", &args.publish),
+    ];
     for (name, texts) in rights.into_iter().chain([("aud", &audience)]) {
         if !texts.is_empty() {
             claims.insert(name.to_owned(), json!(texts));
@@ -214,31 +268,52 @@ async fn verify(args: &VerifyArgs) -> Result<(), CommandError> {
     let token = match args.token.as_str() {
         "-" => {
             let mut token = String::new();
-            let read = std::io::stdin().lock().take(READ_MAX).read_to_string(&mut token);
-            read.map_err(|error| CommandError::new(Exit::Failed, format!("can't read the token from stdin: {error}")))?;
+            let read = std::io::stdin()
+                .lock()
+                .take(READ_MAX)
+                .read_to_string(&mut token);
+            read.map_err(|error| {
+                CommandError::new(
+                    Exit::Failed,
+                    format!("can't read the token from stdin: {error}"),
+                )
+            })?;
             token
         }
         token => token.to_owned(),
     };
-    let verified = Verifier::new(settings, &"token verify".into()).verify(token.trim()).await;
+    let verified = Verifier::new(settings, &"token verify".into())
+        .verify(token.trim())
+        .await;
     if !args.output.is_text() {
         let shown = match &verified {
             Ok(grant) => described(grant),
-            Err(refused) => json!({ "valid": false, "reason": refused.reason(), "message": refused.to_string() }),
+            Err(refused) => {
+                json!({ "valid": false, "reason": refused.reason(), "message": refused.to_string() })
+            }
         };
         args.output.value(&shown)?;
     }
     let grant = verified.map_err(|refused| {
-        let here = if refused == TokenError::NoAudience { ", which is --audience here" } else { "" };
+        let here = if refused == TokenError::NoAudience {
+            ", which is --audience here"
+        } else {
+            ""
+        };
         CommandError::new(Exit::Failed, format!("{refused}{here}"))
     })?;
-    if args.output.is_text() { show(&grant) } else { Ok(()) }
+    if args.output.is_text() {
+        show(&grant)
+    } else {
+        Ok(())
+    }
 }
 
 async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
     let mut keys = KeySet::default();
     for path in &args.secret.secret_file {
-        let secret = Secret::read(path).map_err(|error| usage(format!("--secret-file: {error}")))?;
+        let secret =
+            Secret::read(path).map_err(|error| usage(format!("--secret-file: {error}")))?;
         keys.add(KeySet::shared(&secret).map_err(|error| unusable("secret-file", path, error))?);
     }
     if let Some(secret) = &args.secret.secret {
@@ -247,13 +322,27 @@ async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
     }
     for path in &args.key_file {
         let pem = read_text(path).map_err(|error| usage(format!("--key-file: {error}")))?;
-        keys.add(KeySet::public_pem(pem.as_bytes()).map_err(|error| unusable("key-file", path, error))?);
+        keys.add(
+            KeySet::public_pem(pem.as_bytes())
+                .map_err(|error| unusable("key-file", path, error))?,
+        );
     }
-    let of_file = args.jwks_file.clone().map(|path| ("jwks-file", JwksLocation::File(path)));
-    let of_url = args.jwks_url.clone().map(|url| ("jwks-url", JwksLocation::Url(url)));
+    let of_file = args
+        .jwks_file
+        .clone()
+        .map(|path| ("jwks-file", JwksLocation::File(path)));
+    let of_url = args
+        .jwks_url
+        .clone()
+        .map(|url| ("jwks-url", JwksLocation::Url(url)));
     for (flag, place) in of_file.into_iter().chain(of_url) {
         let set = place.load().await;
-        keys.add(set.map_err(|why| CommandError::new(Exit::Failed, format!("--{flag} {place} can't be read: {why}")))?);
+        keys.add(set.map_err(|why| {
+            CommandError::new(
+                Exit::Failed,
+                format!("--{flag} {place} can't be read: {why}"),
+            )
+        })?);
     }
     if keys.is_empty() {
         return Err(usage(String::from(
@@ -262,11 +351,21 @@ async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
     }
     let (audience, issuer) = (args.audience.clone(), args.issuer.clone());
     let user_claim = args.user_claim.clone();
-    Ok(Settings { keys, audience, issuer, user_claim, leeway: args.leeway, ..Settings::default() })
+    Ok(Settings {
+        keys,
+        audience,
+        issuer,
+        user_claim,
+        leeway: args.leeway,
+        ..Settings::default()
+    })
 }
 
 fn described(grant: &Grant) -> Value {
-    let meta: Option<Value> = grant.meta.as_deref().and_then(|meta| serde_json::from_str(meta).ok());
+    let meta: Option<Value> = grant
+        .meta
+        .as_deref()
+        .and_then(|meta| serde_json::from_str(meta).ok());
     let rights = &grant.rights;
     let described = json!({
         "valid": true,
@@ -288,10 +387,24 @@ fn show(grant: &Grant) -> Result<(), CommandError> {
         ("user", grant.user.to_string()),
         ("app", or_none(grant.app.as_deref())),
         ("device", or_none(grant.device.as_deref())),
-        ("expires", grant.expires_ms.map_or_else(|| String::from("never"), clock::rfc3339)),
-        ("topics", listed(rights.topics.iter().map(ToString::to_string).collect())),
-        ("subscribe", listed(rights.subscribe.iter().map(ToString::to_string).collect())),
-        ("publish", listed(rights.publish.iter().map(ToString::to_string).collect())),
+        (
+            "expires",
+            grant
+                .expires_ms
+                .map_or_else(|| String::from("never"), clock::rfc3339),
+        ),
+        (
+            "topics",
+            listed(rights.topics.iter().map(ToString::to_string).collect()),
+        ),
+        (
+            "subscribe",
+            listed(rights.subscribe.iter().map(ToString::to_string).collect()),
+        ),
+        (
+            "publish",
+            listed(rights.publish.iter().map(ToString::to_string).collect()),
+        ),
         ("meta", or_none(grant.meta.as_deref())),
     ])
 }

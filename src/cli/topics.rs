@@ -22,16 +22,31 @@ pub struct TopicsArgs {
 
 /// Lists topics.
 pub(super) async fn run(args: &TopicsArgs) -> Result<(), CommandError> {
-    let query = query(&[("prefix", args.prefix.as_deref()), ("limit", Some(&args.limit.to_string()))]);
-    let answer = ApiClient::new(&args.api)?.get(&format!("/v1/topics{query}")).await?;
+    let query = query(&[
+        ("prefix", args.prefix.as_deref()),
+        ("limit", Some(&args.limit.to_string())),
+    ]);
+    let answer = ApiClient::new(&args.api)?
+        .get(&format!("/v1/topics{query}"))
+        .await?;
     args.api.output.body(&answer.body)?;
     let list: TopicList = print::body("topics", &answer)?;
     if args.api.output.is_text() {
         // A gateway that does not answer counts as one subscriber, which is its minimum.
         let at_least = if list.at_least { "at least " } else { "" };
-        let mut table = args.api.output.table(&["topic", "connections", "gateways"], &[]);
+        let mut table = args
+            .api
+            .output
+            .table(&["topic", "connections", "gateways"], &[]);
         for topic in list.topics {
-            table.row([topic.topic, format!("{at_least}{}", topic.connections), topic.gateways.to_string()], []);
+            table.row(
+                [
+                    topic.topic,
+                    format!("{at_least}{}", topic.connections),
+                    topic.gateways.to_string(),
+                ],
+                [],
+            );
         }
         table.show()?;
     }

@@ -95,8 +95,14 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
                 if from.is_none() {
                     from = revision(&caller, &api).await;
                 }
-                let marks = from.as_deref().map_or_else(|| String::from("from now on"), |mark| format!("after {mark}"));
-                print::note(&format!("switchboard: connected to {}, changes {marks}", without_secrets(&api)));
+                let marks = from.as_deref().map_or_else(
+                    || String::from("from now on"),
+                    |mark| format!("after {mark}"),
+                );
+                print::note(&format!(
+                    "switchboard: connected to {}, changes {marks}",
+                    without_secrets(&api)
+                ));
                 opened = true;
                 match follow(&mut stream, args.api.output, &mut from, &mut wait).await? {
                     None => String::from("the watch ended"),
@@ -106,7 +112,10 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
             Err(OpenError::Later(failed)) if opened => failed.message,
             Err(OpenError::Later(failed) | OpenError::Never(failed)) => return Err(failed),
         };
-        let going_on = from.as_deref().map_or_else(|| String::from("from now on"), |mark| format!("after {mark}"));
+        let going_on = from.as_deref().map_or_else(
+            || String::from("from now on"),
+            |mark| format!("after {mark}"),
+        );
         print::note(&format!("switchboard: {why}; going on {going_on}"));
         sleep(random::jittered(wait, 0.3)).await;
         wait = (wait * 2).min(WAIT_MAX);
@@ -116,8 +125,13 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
 /// Present revision. An open watch shows every change after it, because it has begun before. Some
 /// keys may not read it.
 async fn revision(caller: &ApiClient, api: &str) -> Option<String> {
-    let answer = caller.get_at(api, "/v1/stats", REVISION_WITHIN).await.ok()?;
-    let stats: Stats = serde_json::from_slice(&answer.body).ok().filter(|_| answer.status.is_success())?;
+    let answer = caller
+        .get_at(api, "/v1/stats", REVISION_WITHIN)
+        .await
+        .ok()?;
+    let stats: Stats = serde_json::from_slice(&answer.body)
+        .ok()
+        .filter(|_| answer.status.is_success())?;
     Some(stats.revision.to_string())
 }
 
@@ -136,7 +150,17 @@ async fn open(caller: &ApiClient, path: &str) -> Result<(String, ResponseStream)
     }
     let (status, headers) = (stream.status, stream.headers.clone());
     let body = stream.rest(ERROR_BYTES_MAX).await.unwrap_or_default();
-    let failed = CommandError::of_answer("watch", &Answer::new(api, Response { status, headers, body }));
+    let failed = CommandError::of_answer(
+        "watch",
+        &Answer::new(
+            api,
+            Response {
+                status,
+                headers,
+                body,
+            },
+        ),
+    );
     if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
         Err(OpenError::Later(failed))
     } else {
@@ -160,13 +184,22 @@ async fn follow(
         if line.is_empty() {
             continue;
         }
-        let change: Change = serde_json::from_slice(&line)
-            .map_err(|error| CommandError::new(Exit::Failed, format!("watch: a line that can't be read ({error})")))?;
+        let change: Change = serde_json::from_slice(&line).map_err(|error| {
+            CommandError::new(
+                Exit::Failed,
+                format!("watch: a line that can't be read ({error})"),
+            )
+        })?;
         output.next_body(&line)?;
         if output.is_text() && change.kind != "progress" {
             print::line(text(&change, output).as_bytes())?;
         }
-        let plain = || change.n.map_or_else(|| change.revision.to_string(), |n| format!("{}.{n}", change.revision));
+        let plain = || {
+            change.n.map_or_else(
+                || change.revision.to_string(),
+                |n| format!("{}.{n}", change.revision),
+            )
+        };
         *from = Some(change.mark.clone().unwrap_or_else(plain));
         *wait = WAIT_MIN;
     }
@@ -174,15 +207,33 @@ async fn follow(
 
 fn text(change: &Change, output: OutputOptions) -> String {
     let mark = format!("{}.{}", change.revision, change.n.unwrap_or(0));
-    let mut text = format!("{}  {mark:<10}  {:<18}", change.at.as_deref().unwrap_or("-"), change.kind);
-    for part in [&change.user, &change.connection, &change.topic, &change.gateway, &change.reason].into_iter().flatten()
+    let mut text = format!(
+        "{}  {mark:<10}  {:<18}",
+        change.at.as_deref().unwrap_or("-"),
+        change.kind
+    );
+    for part in [
+        &change.user,
+        &change.connection,
+        &change.topic,
+        &change.gateway,
+        &change.reason,
+    ]
+    .into_iter()
+    .flatten()
     {
         text.push_str("  ");
         text.push_str(&print::visible(part));
     }
     if output.format == Output::Wide {
-        let facts = [("device", change.device.clone()), ("epoch", change.epoch.map(|epoch| epoch.to_string()))];
-        for (name, value) in facts.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+        let facts = [
+            ("device", change.device.clone()),
+            ("epoch", change.epoch.map(|epoch| epoch.to_string())),
+        ];
+        for (name, value) in facts
+            .into_iter()
+            .filter_map(|(name, value)| Some((name, value?)))
+        {
             text.push_str(&format!("  {name}={}", print::visible(&value)));
         }
     }

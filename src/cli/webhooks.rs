@@ -107,11 +107,23 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     api.output.body(&answer.body)?;
     let list: WebhookList = print::body("webhooks list", &answer)?;
     if api.output.is_text() {
-        let columns = ["id", "url", "types", "delivered", "dead", "up to", "failing since", "error"];
+        let columns = [
+            "id",
+            "url",
+            "types",
+            "delivered",
+            "dead",
+            "up to",
+            "failing since",
+            "error",
+        ];
         let mut table = api.output.table(&columns, &["user", "prefix", "signed"]);
         for known in list.webhooks {
             let types = Some(known.types.join(",")).filter(|types| !types.is_empty());
-            let (since, error) = known.failing.map(|failing| (failing.since, failing.error)).unzip();
+            let (since, error) = known
+                .failing
+                .map(|failing| (failing.since, failing.error))
+                .unzip();
             let (delivered, dead) = (known.delivered.to_string(), known.dead.to_string());
             let cells = [
                 known.id,
@@ -123,7 +135,14 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
                 or_none(since),
                 or_none(error),
             ];
-            table.row(cells, [or_none(known.user), or_none(known.prefix), known.signed.to_string()]);
+            table.row(
+                cells,
+                [
+                    or_none(known.user),
+                    or_none(known.prefix),
+                    known.signed.to_string(),
+                ],
+            );
         }
         table.show()?;
     }
@@ -131,20 +150,45 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
 }
 
 async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
-    let WebhookArgs { url, types, user, prefix, offline_after, secret_file, api } = args;
+    let WebhookArgs {
+        url,
+        types,
+        user,
+        prefix,
+        offline_after,
+        secret_file,
+        api,
+    } = args;
     let secret = secret_file.as_deref().map(secret_in).transpose()?;
     let (types, user, prefix) = (types.clone(), user.clone(), prefix.clone());
     let offline_after = offline_after.unwrap_or_default().as_millis();
     let offline_after_ms = u32::try_from(offline_after).unwrap_or(u32::MAX);
-    let body = WebhookBody { url: url.clone(), types, user, prefix, offline_after_ms, secret };
+    let body = WebhookBody {
+        url: url.clone(),
+        types,
+        user,
+        prefix,
+        offline_after_ms,
+        secret,
+    };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
-    let answer = ApiClient::new(api)?.post("/v1/webhooks", body.into(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .post("/v1/webhooks", body.into(), None, WITHIN)
+        .await?;
     api.output.body(&answer.body)?;
     let added: WebhookAnswer = print::body("webhooks add", &answer)?;
     if api.output.is_text() {
-        print::line(format!("{} receives all changes after revision {}", added.id, added.revision).as_bytes())?;
+        print::line(
+            format!(
+                "{} receives all changes after revision {}",
+                added.id, added.revision
+            )
+            .as_bytes(),
+        )?;
         if let Some(secret) = added.webhook.secret {
-            print::line(format!("requests are signed with {secret}, which is not shown again").as_bytes())?;
+            print::line(
+                format!("requests are signed with {secret}, which is not shown again").as_bytes(),
+            )?;
         }
     }
     Ok(())
@@ -152,20 +196,29 @@ async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
 
 fn secret_in(file: &Path) -> Result<String, CommandError> {
     let text = read_secret(file).map_err(|error| {
-        CommandError::new(Exit::Usage, format!("--secret-file: {error}; give a file with a secret"))
+        CommandError::new(
+            Exit::Usage,
+            format!("--secret-file: {error}; give a file with a secret"),
+        )
     })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 async fn remove(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
     let path = format!("/v1/webhooks/{}", encoded(id));
-    let answer = ApiClient::new(api)?.send(Method::DELETE, &path, Bytes::new(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
+        .await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("webhooks remove", &answer));
     }
     // The answer of this route has no body.
-    if api.output.is_text() { print::line(format!("{id} is removed").as_bytes()) } else { Ok(()) }
+    if api.output.is_text() {
+        print::line(format!("{id} is removed").as_bytes())
+    } else {
+        Ok(())
+    }
 }
 
 /// Fields of a change that the table shows.
@@ -179,23 +232,48 @@ struct ChangeSummary {
 }
 
 async fn dead(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?.get(&format!("/v1/webhooks/{}/dead", encoded(id))).await?;
+    let answer = ApiClient::new(api)?
+        .get(&format!("/v1/webhooks/{}/dead", encoded(id)))
+        .await?;
     api.output.body(&answer.body)?;
     let list: DeadLetters = print::body("webhooks dead", &answer)?;
     if api.output.is_text() {
-        let mut table = api.output.table(&["mark", "type", "user", "given up at", "attempts", "error"], &[]);
+        let mut table = api.output.table(
+            &["mark", "type", "user", "given up at", "attempts", "error"],
+            &[],
+        );
         let shown = list.letters.len() as u64;
         for letter in list.letters {
-            let line: ChangeSummary = serde_json::from_str(letter.event.get()).map_err(|error| {
-                CommandError::new(Exit::Failed, format!("webhooks dead: a change can't be read ({error}); see -o json"))
-            })?;
-            let mark = line.revision.zip(line.n).map(|(revision, n)| format!("{revision}.{n}"));
+            let line: ChangeSummary =
+                serde_json::from_str(letter.event.get()).map_err(|error| {
+                    CommandError::new(
+                        Exit::Failed,
+                        format!("webhooks dead: a change can't be read ({error}); see -o json"),
+                    )
+                })?;
+            let mark = line
+                .revision
+                .zip(line.n)
+                .map(|(revision, n)| format!("{revision}.{n}"));
             let attempts = letter.attempts.to_string();
-            table.row([or_none(mark), line.kind, or_none(line.user), letter.at, attempts, letter.error], []);
+            table.row(
+                [
+                    or_none(mark),
+                    line.kind,
+                    or_none(line.user),
+                    letter.at,
+                    attempts,
+                    letter.error,
+                ],
+                [],
+            );
         }
         table.show()?;
         if list.dead > shown {
-            print::note(&format!("{} were given up in all; the newest are kept", list.dead));
+            print::note(&format!(
+                "{} were given up in all; the newest are kept",
+                list.dead
+            ));
         }
     }
     Ok(())

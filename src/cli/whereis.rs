@@ -24,12 +24,19 @@ pub struct WhereisArgs {
 
 /// Shows the connections of a user. If the user is offline, the error is "not found".
 pub(super) async fn run(args: &WhereisArgs) -> Result<(), CommandError> {
-    let answer = ApiClient::new(&args.api)?.get(&format!("/v1/users/{}", encoded(&args.user))).await?;
+    let answer = ApiClient::new(&args.api)?
+        .get(&format!("/v1/users/{}", encoded(&args.user)))
+        .await?;
     args.api.output.body(&answer.body)?;
     let user: UserBody = print::body(&format!("whereis {}", args.user), &answer)?;
     if !user.online {
-        let as_of = user.revision.map_or_else(String::new, |revision| format!(" as of revision {revision}"));
-        return Err(CommandError::new(Exit::NotFound, format!("{} is offline{as_of}", args.user)));
+        let as_of = user.revision.map_or_else(String::new, |revision| {
+            format!(" as of revision {revision}")
+        });
+        return Err(CommandError::new(
+            Exit::NotFound,
+            format!("{} is offline{as_of}", args.user),
+        ));
     }
     if args.api.output.is_text() {
         connections::show(&user.connections, Some(&args.user), args.api.output)?;

@@ -53,7 +53,14 @@ impl<'de> Deserialize<'de> for Text {
 
             fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Text, E> {
                 let parts = bytes.utf8_chunks().flat_map(|chunk| {
-                    [chunk.valid(), if chunk.invalid().starts_with(&[SURROGATE]) { "\u{fffd}" } else { "" }]
+                    [
+                        chunk.valid(),
+                        if chunk.invalid().starts_with(&[SURROGATE]) {
+                            "\u{fffd}"
+                        } else {
+                            ""
+                        },
+                    ]
                 });
                 Ok(Text(parts.collect()))
             }
@@ -144,19 +151,25 @@ fn is_block(value: &RawValue) -> bool {
 /// Whether the value is an object or a list without contents.
 fn is_empty(value: &RawValue) -> bool {
     let mut characters = value.get().chars();
-    matches!(characters.next(), Some('{' | '[')) && matches!(characters.find(|c| !c.is_whitespace()), Some('}' | ']'))
+    matches!(characters.next(), Some('{' | '['))
+        && matches!(characters.find(|c| !c.is_whitespace()), Some('}' | ']'))
 }
 
 /// Number, `true`, `false` or `null`. YAML 1.1 needs a point in a number with an exponent, and a
 /// sign in the exponent.
 fn number(json: &str) -> String {
-    let Some((mantissa, exponent)) =
-        json.split_once(['e', 'E']).filter(|_| json.ends_with(|c: char| c.is_ascii_digit()))
+    let Some((mantissa, exponent)) = json
+        .split_once(['e', 'E'])
+        .filter(|_| json.ends_with(|c: char| c.is_ascii_digit()))
     else {
         return json.to_owned();
     };
     let point = if mantissa.contains('.') { "" } else { ".0" };
-    let sign = if exponent.starts_with(['+', '-']) { "" } else { "+" };
+    let sign = if exponent.starts_with(['+', '-']) {
+        ""
+    } else {
+        "+"
+    };
     format!("{mantissa}{point}e{sign}{exponent}")
 }
 
@@ -175,7 +188,12 @@ fn text(text: &str) -> String {
     for c in json.chars() {
         match c {
             // JSON allows these as they are, and YAML reads them as line ends or not at all.
-            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+            '\u{7f}'..='\u{9f}'
+            | '\u{2028}'
+            | '\u{2029}'
+            | '\u{feff}'
+            | '\u{fffe}'
+            | '\u{ffff}' => {
                 let _ = write!(quoted, "\\u{:04x}", u32::from(c));
             }
             _ => quoted.push(c),
@@ -197,7 +215,10 @@ mod tests {
         let json = r#"{"b":[{"id":"gw-1","up":true},{"id":"gw 2","x":null}],"a":{"k":1,"m":{}},"l":[[1,2],[]]}"#;
         let expected = "b:\n  - id: gw-1\n    up: true\n  - id: \"gw 2\"\n    x: null\na:\n  k: 1\n  m: {}\nl:\n  - - 1\n    - 2\n  - []";
         assert_eq!(yaml(json), expected);
-        assert_eq!((yaml("[ ]"), yaml("{ }"), yaml("\"\"")), ("[]".into(), "{}".into(), "\"\"".into()));
+        assert_eq!(
+            (yaml("[ ]"), yaml("{ }"), yaml("\"\"")),
+            ("[]".into(), "{}".into(), "\"\"".into())
+        );
     }
 
     #[test]
@@ -214,7 +235,10 @@ mod tests {
             (r#""end:""#, r#""end:""#),
             ("1e3", "1.0e+3"),
             ("1.5E-7", "1.5e-7"),
-            ("123456789012345678901234567890", "123456789012345678901234567890"),
+            (
+                "123456789012345678901234567890",
+                "123456789012345678901234567890",
+            ),
             ("false", "false"),
         ] {
             assert_eq!(yaml(json), expected, "{json}");
@@ -225,7 +249,10 @@ mod tests {
 
     #[test]
     fn a_value_that_yaml_lacks_changes_no_other_one() {
-        assert_eq!(yaml(r#"{"a\ude00":["b\ud83d","\ud83d\ud83d\ude00\n"]}"#), "\"a�\":\n  - \"b�\"\n  - \"�😀\\n\"");
+        assert_eq!(
+            yaml(r#"{"a\ude00":["b\ud83d","\ud83d\ud83d\ude00\n"]}"#),
+            "\"a�\":\n  - \"b�\"\n  - \"�😀\\n\""
+        );
         assert_eq!(yaml(r#"{"a":1e999}"#), "a: 1.0e+999");
         let deep = "[".repeat(DEPTH_MAX + 2) + &"]".repeat(DEPTH_MAX + 2);
         assert_eq!(yaml(&deep), "- ".repeat(DEPTH_MAX) + "\"[[]]\"");
@@ -234,6 +261,9 @@ mod tests {
     #[test]
     fn a_long_key_has_a_question_mark() {
         let key = "k".repeat(KEY_CHARACTERS_MAX + 1);
-        assert_eq!(yaml(&format!("{{\"a\":{{\"{key}\":1}}}}")), format!("a:\n  ? {key}\n  : 1"));
+        assert_eq!(
+            yaml(&format!("{{\"a\":{{\"{key}\":1}}}}")),
+            format!("a:\n  ? {key}\n  : 1")
+        );
     }
 }

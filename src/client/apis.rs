@@ -10,7 +10,11 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// All characters except the unreserved ones of RFC 3986, so that any name fits into a segment of a
 /// path or a value of a query.
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const RESERVED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~');
 
 /// APIs, and the one at which the next request begins.
 #[derive(Debug)]
@@ -23,7 +27,10 @@ pub struct Failover<A> {
 impl<A> Failover<A> {
     /// Begins with the first of these APIs.
     pub fn new(apis: Vec<A>) -> Self {
-        Self { apis, first: AtomicUsize::new(0) }
+        Self {
+            apis,
+            first: AtomicUsize::new(0),
+        }
     }
 
     /// All APIs, in the given order.
@@ -53,7 +60,9 @@ impl<A> Failover<A> {
 
     /// Lets further requests begin after this turn, unless they have gone on already.
     pub fn avoid(&self, turn: usize) {
-        let _ = self.first.compare_exchange(turn, turn + 1, Ordering::Relaxed, Ordering::Relaxed);
+        let _ = self
+            .first
+            .compare_exchange(turn, turn + 1, Ordering::Relaxed, Ordering::Relaxed);
     }
 
     /// Makes an attempt at one API after another, from the turn `first` on, until one breaks with a
@@ -90,9 +99,15 @@ pub fn encoded(text: &str) -> String {
 
 /// Query of the existing values, with its question mark.
 pub fn query(pairs: &[(&str, Option<&str>)]) -> String {
-    let pairs: Vec<_> =
-        pairs.iter().filter_map(|(name, value)| value.map(|value| format!("{name}={}", encoded(value)))).collect();
-    if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
+    let pairs: Vec<_> = pairs
+        .iter()
+        .filter_map(|(name, value)| value.map(|value| format!("{name}={}", encoded(value))))
+        .collect();
+    if pairs.is_empty() {
+        String::new()
+    } else {
+        format!("?{}", pairs.join("&"))
+    }
 }
 
 #[cfg(test)]
@@ -106,10 +121,22 @@ mod tests {
         let apis = Failover::new(vec!["a", "b", "c"]);
         apis.prefer(4);
         let only = |good: &'static str| {
-            move |_, api: &&'static str, left| ready(until_success(if *api == good { Ok(left) } else { Err(*api) }))
+            move |_, api: &&'static str, left| {
+                ready(until_success(if *api == good {
+                    Ok(left)
+                } else {
+                    Err(*api)
+                }))
+            }
         };
-        assert_eq!(apis.try_each(apis.first(), only("a")).await, (Some(1), vec!["b", "c"]));
-        assert_eq!(apis.try_each(apis.first(), only("d")).await, (None, vec!["b", "c", "a"]));
+        assert_eq!(
+            apis.try_each(apis.first(), only("a")).await,
+            (Some(1), vec!["b", "c"])
+        );
+        assert_eq!(
+            apis.try_each(apis.first(), only("d")).await,
+            (None, vec!["b", "c", "a"])
+        );
     }
 
     #[test]

@@ -35,17 +35,20 @@ mod random;
 mod worker;
 
 pub use http_api::{
-    Answer, Call, CallError, Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter, ConnectionPages,
-    Error, MessagePages, Push, ReplyErrors, Stored, StoredForUser, To, Watch, WatchItem,
+    Answer, Call, CallError, Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter,
+    ConnectionPages, Error, MessagePages, Push, ReplyErrors, Stored, StoredForUser, To, Watch,
+    WatchItem,
 };
 #[cfg(feature = "directory")]
 pub use switchboard_peer::{
-    AppReplica, Cause, Directory, KeyRing, RevokedTokens, Settings, Stamper, Trouble, WatchStream, lease, links as peer,
+    AppReplica, Cause, Directory, KeyRing, RevokedTokens, Settings, Stamper, Trouble, WatchStream,
+    lease, links as peer,
 };
 pub use switchboard_wire as wire;
 pub use wire::http::{
-    ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode, HandlerError, MessagePage,
-    MetaAnswer, OwnerBody as Owner, PushAnswer, PushOutcome, PushTarget as PushResult, ReplyError,
-    StoredMessageBody as StoredMessage, TargetStatus, UserBody as User, UserPushed, UsersPushAnswer,
+    ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode,
+    HandlerError, MessagePage, MetaAnswer, OwnerBody as Owner, PushAnswer, PushOutcome,
+    PushTarget as PushResult, ReplyError, StoredMessageBody as StoredMessage, TargetStatus,
+    UserBody as User, UserPushed, UsersPushAnswer,
 };
 pub use worker::{Claim, ClaimError, Loss, Message, OwnedName, Worker, WorkerBuilder};

@@ -18,7 +18,9 @@ pub(crate) fn jittered(around: Duration) -> Duration {
 }
 
 fn random<const N: usize>() -> [u8; N] {
-    rand::generate(&SystemRandom::new()).expect("an operating system gives random numbers").expose()
+    rand::generate(&SystemRandom::new())
+        .expect("an operating system gives random numbers")
+        .expose()
 }
 
 #[cfg(test)]
@@ -31,7 +33,10 @@ mod tests {
         assert_eq!(token().len(), 32);
         let second = Duration::from_secs(1);
         for _ in 0..100 {
-            assert!((Duration::from_millis(799)..Duration::from_millis(1201)).contains(&jittered(second)));
+            assert!(
+                (Duration::from_millis(799)..Duration::from_millis(1201))
+                    .contains(&jittered(second))
+            );
         }
     }
 }

@@ -39,7 +39,9 @@ pub(super) fn of_directory(args: &mut DirectoryArgs) -> Result<(), ConfigError> 
     clean("listen-peer", &mut args.listen_peer, Protocol::Peer)?;
     args.nodes.retain(|address| !address.trim().is_empty());
     for address in &mut args.nodes {
-        *address = peer(address).map_err(|why| refused("nodes", address, &why))?.to_ascii_lowercase();
+        *address = peer(address)
+            .map_err(|why| refused("nodes", address, &why))?
+            .to_ascii_lowercase();
     }
     of_advertised(&mut args.advertise_peer, &mut args.advertise_api)
 }
@@ -57,7 +59,11 @@ pub(super) fn of_gateway(args: &mut GatewayArgs) -> Result<(), ConfigError> {
             ));
         }
     }
-    clean("listen-clients", &mut args.listen_clients, Protocol::WebSocket)?;
+    clean(
+        "listen-clients",
+        &mut args.listen_clients,
+        Protocol::WebSocket,
+    )?;
     if let Some(address) = &mut args.goim.listen_goim {
         clean("listen-goim", address, Protocol::Tcp)?;
     }
@@ -71,7 +77,10 @@ pub(super) fn of_gateway(args: &mut GatewayArgs) -> Result<(), ConfigError> {
 
 /// Checks announced addresses. The cluster records them, so a node with an unreachable address
 /// would be excluded permanently.
-fn of_advertised(peer_address: &mut Option<String>, api: &mut Option<String>) -> Result<(), ConfigError> {
+fn of_advertised(
+    peer_address: &mut Option<String>,
+    api: &mut Option<String>,
+) -> Result<(), ConfigError> {
     if let Some(address) = peer_address {
         *address = peer(address).map_err(|why| refused("advertise-peer", address, &why))?;
     }
@@ -86,10 +95,12 @@ fn of_advertised(peer_address: &mut Option<String>, api: &mut Option<String>) ->
 fn api_address(text: &str) -> Result<String, String> {
     let text = trimmed(text);
     let Some((scheme, rest)) = split_scheme(text) else {
-        return check_reachable(text).map(|()| text.to_owned()).map_err(|why| match text.contains(':') {
-            false if !text.is_empty() => format!("{why}, or http://{text} for port 80"),
-            _ => why,
-        });
+        return check_reachable(text)
+            .map(|()| text.to_owned())
+            .map_err(|why| match text.contains(':') {
+                false if !text.is_empty() => format!("{why}, or http://{text} for port 80"),
+                _ => why,
+            });
     };
     let port = match &*scheme {
         "http" => 80,
@@ -99,7 +110,11 @@ fn api_address(text: &str) -> Result<String, String> {
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
     let with_port = with_port(authority, port);
     check_reachable(&with_port)?;
-    Ok(if scheme == "https" { format!("https://{rest}") } else { format!("{with_port}{path}") })
+    Ok(if scheme == "https" {
+        format!("https://{rest}")
+    } else {
+        format!("{with_port}{path}")
+    })
 }
 
 fn clean(setting: &str, address: &mut String, protocol: Protocol) -> Result<(), ConfigError> {
@@ -128,7 +143,9 @@ fn host_and_port(text: &str, protocol: Protocol) -> Result<String, String> {
                  it is, give {address}"
             ));
         }
-        Some((scheme, address)) => return Err(format!("{scheme}:// is not spoken there; give {address}")),
+        Some((scheme, address)) => {
+            return Err(format!("{scheme}:// is not spoken there; give {address}"));
+        }
     };
     split_address(address).map(|_| address.to_owned())
 }
@@ -136,10 +153,17 @@ fn host_and_port(text: &str, protocol: Protocol) -> Result<String, String> {
 /// Normalises the URL that is announced to clients.
 fn web_socket_url(text: &str) -> Result<String, String> {
     let text = text.trim();
-    let (scheme, rest) = match split_scheme(text).as_ref().map(|(scheme, rest)| (&**scheme, *rest)) {
+    let (scheme, rest) = match split_scheme(text)
+        .as_ref()
+        .map(|(scheme, rest)| (&**scheme, *rest))
+    {
         Some(("ws" | "http", rest)) => ("ws", rest),
         Some(("wss" | "https", rest)) => ("wss", rest),
-        _ => return Err(format!("it is the URL that clients connect to; give wss://{text}, or ws:// without TLS")),
+        _ => {
+            return Err(format!(
+                "it is the URL that clients connect to; give wss://{text}, or ws:// without TLS"
+            ));
+        }
     };
     let url = format!("{scheme}://{rest}");
     check_reachable_url(&url).map(|()| url)
@@ -147,12 +171,14 @@ fn web_socket_url(text: &str) -> Result<String, String> {
 
 /// Splits a URL into its scheme, in lower case, and the rest.
 fn split_scheme(text: &str) -> Option<(String, &str)> {
-    text.split_once("://").map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest))
+    text.split_once("://")
+        .map(|(scheme, rest)| (scheme.to_ascii_lowercase(), rest))
 }
 
 /// Removes white space around a text, and slashes at its end.
 fn trimmed(text: &str) -> &str {
-    text.trim_start().trim_end_matches(|c: char| c == '/' || c.is_whitespace())
+    text.trim_start()
+        .trim_end_matches(|c: char| c == '/' || c.is_whitespace())
 }
 
 #[cfg(test)]
@@ -169,12 +195,21 @@ mod tests {
             ("http://127.0.0.1:7100/ ", Protocol::Http, "127.0.0.1:7100"),
             ("WS://127.0.0.1:8000", Protocol::WebSocket, "127.0.0.1:8000"),
         ] {
-            assert_eq!(host_and_port(text, protocol).as_deref(), Ok(meant), "{text}");
-            assert_eq!(host_and_port(meant, protocol).as_deref(), Ok(meant), "{text}");
+            assert_eq!(
+                host_and_port(text, protocol).as_deref(),
+                Ok(meant),
+                "{text}"
+            );
+            assert_eq!(
+                host_and_port(meant, protocol).as_deref(),
+                Ok(meant),
+                "{text}"
+            );
         }
-        for (text, meant) in
-            [(" wss://a.example/ws ", "wss://a.example/ws"), ("HTTPS://a.example/ws", "wss://a.example/ws")]
-        {
+        for (text, meant) in [
+            (" wss://a.example/ws ", "wss://a.example/ws"),
+            ("HTTPS://a.example/ws", "wss://a.example/ws"),
+        ] {
             assert_eq!(web_socket_url(text).as_deref(), Ok(meant));
         }
     }
@@ -189,7 +224,11 @@ mod tests {
             (":7100", Protocol::Http, "127.0.0.1:7100"),
             ("a:1 b:1", Protocol::Peer, "commas"),
             ("127.0.0.1:8000/ws", Protocol::WebSocket, "without a path"),
-            ("wss://127.0.0.1:8000", Protocol::WebSocket, "give 127.0.0.1:8000"),
+            (
+                "wss://127.0.0.1:8000",
+                Protocol::WebSocket,
+                "give 127.0.0.1:8000",
+            ),
             ("10.0.0.1:70000", Protocol::Peer, "65535"),
             ("", Protocol::Peer, "PORT"),
         ] {
@@ -211,7 +250,9 @@ mod tests {
     fn the_address_of_an_api_may_be_that_of_a_load_balancer() {
         let read = |peer: Option<&str>, api: Option<&str>| {
             let (mut peer, mut api) = (peer.map(str::to_owned), api.map(str::to_owned));
-            of_advertised(&mut peer, &mut api).map(|()| peer.or(api).unwrap()).map_err(|refused| refused.0)
+            of_advertised(&mut peer, &mut api)
+                .map(|()| peer.or(api).unwrap())
+                .map_err(|refused| refused.0)
         };
         for (text, meant) in [
             (" http://a:81/", "a:81"),
@@ -227,7 +268,11 @@ mod tests {
             (Some("0.0.0.0:7200"), None, "nobody can connect"),
             (Some("10.0.0.1:0"), None, "port 0"),
             (Some("http://10.0.0.1:7100"), None, "without a scheme"),
-            (None, Some("api.example"), "or http://api.example for port 80"),
+            (
+                None,
+                Some("api.example"),
+                "or http://api.example for port 80",
+            ),
             (None, Some("ftp://api.example"), "http:// or https://"),
             (None, Some("https://0.0.0.0"), "nobody can connect"),
             (None, Some(""), "it is empty"),

@@ -14,10 +14,13 @@ use super::ConfigError;
 
 /// Reads the file of `--apps-file`, if there is one.
 pub(super) fn read(path: Option<&Path>) -> Result<ConfiguredApps, ConfigError> {
-    let Some(path) = path else { return Ok(ConfiguredApps::None) };
+    let Some(path) = path else {
+        return Ok(ConfiguredApps::None);
+    };
     let text = read_text(path).map_err(|error| ConfigError(format!("--apps-file: {error}")))?;
     let read_ms = clock::wall_ms();
-    let apps = parse(&text, read_ms).map_err(|why| ConfigError(format!("--apps-file {}: {why}", path.display())))?;
+    let apps = parse(&text, read_ms)
+        .map_err(|why| ConfigError(format!("--apps-file {}: {why}", path.display())))?;
     Ok(ConfiguredApps::Fixed { apps, read_ms })
 }
 
@@ -28,13 +31,21 @@ fn parse(text: &str, read_ms: u64) -> Result<Apps, String> {
     }
     let mut apps = Apps::default();
     for (number, entry) in (1..).zip(entries) {
-        let Value::Object(fields) = entry else { return Err(format!("entry {number} is no table of fields")) };
+        let Value::Object(fields) = entry else {
+            return Err(format!("entry {number} is no table of fields"));
+        };
         let app = fixed_app(fields, read_ms).map_err(|why| format!("entry {number}: {why}"))?;
         if apps.get(&app.id).is_some() {
-            return Err(format!("entry {number}: an earlier entry has the id {}", app.id));
+            return Err(format!(
+                "entry {number}: an earlier entry has the id {}",
+                app.id
+            ));
         }
         if let Some(other) = apps.with_key(&app.key) {
-            return Err(format!("entry {number}: the app {} has the same key", other.id));
+            return Err(format!(
+                "entry {number}: the app {} has the same key",
+                other.id
+            ));
         }
         apps.change(AppChange::Put(app.into()));
     }
@@ -44,19 +55,33 @@ fn parse(text: &str, read_ms: u64) -> Result<Apps, String> {
 /// Parses JSON or TOML, whatever the name of the file.
 fn document(text: &str) -> Result<Value, String> {
     let start = text.trim_start();
-    if start.strip_prefix('[').unwrap_or(start).trim_start().starts_with(['{', ']']) {
+    if start
+        .strip_prefix('[')
+        .unwrap_or(start)
+        .trim_start()
+        .starts_with(['{', ']'])
+    {
         return serde_json::from_str(text).map_err(|error| format!("not JSON: {error}"));
     }
     toml::from_str(text).map_err(|error| {
         let before = text.bytes().take(error.span().map_or(0, |span| span.start));
-        format!("not TOML: line {}: {}", before.filter(|byte| *byte == b'\n').count() + 1, error.message())
+        format!(
+            "not TOML: line {}: {}",
+            before.filter(|byte| *byte == b'\n').count() + 1,
+            error.message()
+        )
     })
 }
 
 /// List of apps in a document. An empty file is refused, because it would remove all fixed apps.
 fn entries(document: Value) -> Result<Vec<Value>, String> {
-    if document.as_object().is_some_and(|fields| fields.keys().any(|name| name.starts_with("appManager"))) {
-        return Err(String::from("this is a file of soketi; docs/migrate/pusher.md has the names of its fields here"));
+    if document
+        .as_object()
+        .is_some_and(|fields| fields.keys().any(|name| name.starts_with("appManager")))
+    {
+        return Err(String::from(
+            "this is a file of soketi; docs/migrate/pusher.md has the names of its fields here",
+        ));
     }
     let list = match document {
         Value::Object(mut tables) if tables.len() == 1 => tables.remove("apps"),

@@ -12,16 +12,30 @@ use super::{ConfigError, ROLES};
 ///
 /// # Errors
 /// When a value is empty or missing, as after a shell has expanded an unset variable.
-pub fn clean_arguments(command: &Command, arguments: Vec<OsString>) -> Result<Vec<OsString>, ConfigError> {
-    let role = arguments.get(1..).into_iter().flatten().find_map(|word| command.find_subcommand(word));
-    let Some(role) = role.filter(|role| ROLES.contains(&role.get_name())) else { return Ok(arguments) };
-    let known = |flag: &str| role.get_arguments().find(|arg| arg.get_long() == Some(flag));
+pub fn clean_arguments(
+    command: &Command,
+    arguments: Vec<OsString>,
+) -> Result<Vec<OsString>, ConfigError> {
+    let role = arguments
+        .get(1..)
+        .into_iter()
+        .flatten()
+        .find_map(|word| command.find_subcommand(word));
+    let Some(role) = role.filter(|role| ROLES.contains(&role.get_name())) else {
+        return Ok(arguments);
+    };
+    let known = |flag: &str| {
+        role.get_arguments()
+            .find(|arg| arg.get_long() == Some(flag))
+    };
     let mut clean = Vec::with_capacity(arguments.len());
     let mut rest = arguments.into_iter();
     while let Some(argument) = rest.next() {
         let flag = argument.to_str().and_then(|text| text.strip_prefix("--"));
-        let (flag, value) =
-            flag.map_or(("", None), |flag| flag.split_once('=').map_or((flag, None), |(f, v)| (f, Some(v))));
+        let (flag, value) = flag.map_or(("", None), |flag| {
+            flag.split_once('=')
+                .map_or((flag, None), |(f, v)| (f, Some(v)))
+        });
         let Some(arg) = known(flag).filter(|arg| !is_switch(arg)) else {
             clean.push(argument);
             continue;
@@ -31,8 +45,9 @@ pub fn clean_arguments(command: &Command, arguments: Vec<OsString>) -> Result<Ve
             None => match rest.next() {
                 Some(next) if is_flag_after(command, arg.is_hide_env_values_set(), &next) => {
                     let value = placeholder(arg);
-                    let why =
-                        format!("--{flag} has no value, because a flag follows it; give {value}, or leave it out");
+                    let why = format!(
+                        "--{flag} has no value, because a flag follows it; give {value}, or leave it out"
+                    );
                     return Err(ConfigError(why));
                 }
                 Some(value) => value,
@@ -42,9 +57,14 @@ pub fn clean_arguments(command: &Command, arguments: Vec<OsString>) -> Result<Ve
                 }
             },
         };
-        let value = value.to_str().map_or_else(|| value.clone(), |text| cleaned(arg, text).into());
+        let value = value
+            .to_str()
+            .map_or_else(|| value.clone(), |text| cleaned(arg, text).into());
         if value.is_empty() {
-            return Err(ConfigError(format!("--{flag} is empty; give {}, or leave it out", placeholder(arg))));
+            return Err(ConfigError(format!(
+                "--{flag} is empty; give {}, or leave it out",
+                placeholder(arg)
+            )));
         }
         // As one word, a value may begin with a dash.
         let mut word = OsString::from(format!("--{flag}="));
@@ -59,23 +79,32 @@ pub fn clean_arguments(command: &Command, arguments: Vec<OsString>) -> Result<Ve
 /// almost any text passes for a secret. Other values may begin with dashes.
 pub(crate) fn is_flag_after(command: &Command, is_secret: bool, word: &OsStr) -> bool {
     let word = word.to_string_lossy();
-    let Some(flag) = word.strip_prefix("--") else { return word == "-h" };
+    let Some(flag) = word.strip_prefix("--") else {
+        return word == "-h";
+    };
     let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
     let is_name = name.starts_with(|c: char| c.is_ascii_lowercase())
-        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c));
-    name == "help" || has_flag(command, name) || is_secret && is_name && value.contains(|c| c != '=')
+        && name
+            .chars()
+            .all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c));
+    name == "help"
+        || has_flag(command, name)
+        || is_secret && is_name && value.contains(|c| c != '=')
 }
 
 /// Whether a command or one of its verbs has this flag.
 fn has_flag(command: &Command, name: &str) -> bool {
-    let is_named =
-        |arg: &Arg| arg.get_long() == Some(name) || arg.get_all_aliases().is_some_and(|all| all.contains(&name));
-    command.get_arguments().any(is_named) || command.get_subcommands().any(|verb| has_flag(verb, name))
+    let is_named = |arg: &Arg| {
+        arg.get_long() == Some(name) || arg.get_all_aliases().is_some_and(|all| all.contains(&name))
+    };
+    command.get_arguments().any(is_named)
+        || command.get_subcommands().any(|verb| has_flag(verb, name))
 }
 
 fn placeholder(arg: &Arg) -> String {
     let names = arg.get_value_names().unwrap_or_default();
-    names
-        .first()
-        .map_or_else(|| String::from("a value"), |name| format!("--{} {name}", arg.get_long().unwrap_or_default()))
+    names.first().map_or_else(
+        || String::from("a value"),
+        |name| format!("--{} {name}", arg.get_long().unwrap_or_default()),
+    )
 }

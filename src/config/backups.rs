@@ -14,7 +14,8 @@ use super::units::{duration, time_text};
 /// Heading of these settings in `--help`.
 const HEADING: &str = "Backups";
 
-const EVERY_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3600);
+const EVERY_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(30 * 24 * 3600);
 
 /// Each backup lists the whole directory.
 const KEEP_RANGE: RangeInclusive<usize> = 1..=10_000;
@@ -66,8 +67,11 @@ impl BackupArgs {
 /// Whether a path is below a directory, by their texts. The file system is not asked, because a
 /// volume that hangs must not keep a node from starting.
 fn is_inside(path: &Path, dir: &Path) -> bool {
-    let [Ok(path), Ok(dir)] = [path, dir].map(std::path::absolute) else { return false };
-    path.strip_prefix(dir).is_ok_and(|rest| !rest.starts_with(".."))
+    let [Ok(path), Ok(dir)] = [path, dir].map(std::path::absolute) else {
+        return false;
+    };
+    path.strip_prefix(dir)
+        .is_ok_and(|rest| !rest.starts_with(".."))
 }
 
 #[cfg(test)]
@@ -83,20 +87,29 @@ mod tests {
     }
 
     fn schedule(flags: &str) -> Result<Option<BackupSchedule>, ConfigError> {
-        Line::parse_from(["node"].into_iter().chain(flags.split_whitespace())).args.schedule(Path::new("data"))
+        Line::parse_from(["node"].into_iter().chain(flags.split_whitespace()))
+            .args
+            .schedule(Path::new("data"))
     }
 
     #[test]
     fn settings_that_would_make_no_lasting_backups_are_refused() {
         assert_eq!(schedule(""), Ok(None));
         for dir in ["data-backups", "data/../backups", "."] {
-            let expected = BackupSchedule { dir: dir.into(), every: Duration::from_secs(3600), keep: 24 };
+            let expected = BackupSchedule {
+                dir: dir.into(),
+                every: Duration::from_secs(3600),
+                keep: 24,
+            };
             assert_eq!(schedule(&format!("--backup-dir {dir}")), Ok(Some(expected)));
         }
         for (flags, why) in [
             ("--backup-every 5m", "without --backup-dir"),
             ("--backup-dir b --backup-keep 0", "--backup-keep is 1 to"),
-            ("--backup-dir b --backup-every 0s", "--backup-every is 1s to"),
+            (
+                "--backup-dir b --backup-every 0s",
+                "--backup-every is 1s to",
+            ),
             ("--backup-dir ./data/backups", "inside --data-dir"),
             ("--backup-dir data/", "inside --data-dir"),
         ] {

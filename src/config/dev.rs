@@ -27,11 +27,21 @@ const MEMBERS_MAX: u16 = 9;
 #[derive(Debug, Clone, Args)]
 pub struct DevArgs {
     /// Number of directory nodes
-    #[arg(long, value_name = "N", env = "SWITCHBOARD_DIRECTORIES", default_value_t = 3)]
+    #[arg(
+        long,
+        value_name = "N",
+        env = "SWITCHBOARD_DIRECTORIES",
+        default_value_t = 3
+    )]
     pub directories: u16,
 
     /// Number of gateways
-    #[arg(long, value_name = "N", env = "SWITCHBOARD_GATEWAYS", default_value_t = 2)]
+    #[arg(
+        long,
+        value_name = "N",
+        env = "SWITCHBOARD_GATEWAYS",
+        default_value_t = 2
+    )]
     pub gateways: u16,
 
     /// Directory that keeps the state. Without this flag, the state is temporary and removed at
@@ -140,7 +150,8 @@ impl DevArgs {
         self.pings.put(&mut clients)?;
         self.resume.put(&mut clients)?;
         // All gateways end together, and clients on loopback connect fast.
-        (clients.reconnect_jitter, clients.drain_grace) = (Duration::ZERO, Duration::from_millis(500));
+        (clients.reconnect_jitter, clients.drain_grace) =
+            (Duration::ZERO, Duration::from_millis(500));
         Ok(Settings {
             lease: self.lease,
             policy: self.policy.policy(),
@@ -163,7 +174,10 @@ impl DevArgs {
     fn check(&self) -> Result<(), ConfigError> {
         let refuse = |why: &str| Err(ConfigError(why.to_owned()));
         if !(1..=MEMBERS_MAX).contains(&self.directories) {
-            return refuse(&format!("--directories is 1 to 9, not {}; 3 survive the loss of one", self.directories));
+            return refuse(&format!(
+                "--directories is 1 to 9, not {}; 3 survive the loss of one",
+                self.directories
+            ));
         }
         if self.gateways > MEMBERS_MAX {
             return refuse(&format!("--gateways is at most 9, not {}", self.gateways));
@@ -197,26 +211,47 @@ mod tests {
     }
 
     fn policy(flags: &[&str]) -> Result<Policy, String> {
-        let args = Line::try_parse_from(["dev"].iter().chain(flags)).map_err(|error| error.to_string())?.args;
-        args.check().map(|()| args.policy.policy()).map_err(|error| error.to_string())
+        let args = Line::try_parse_from(["dev"].iter().chain(flags))
+            .map_err(|error| error.to_string())?
+            .args;
+        args.check()
+            .map(|()| args.policy.policy())
+            .map_err(|error| error.to_string())
     }
 
     #[tokio::test]
     async fn its_gateways_take_tokens_if_it_is_asked_to() {
         let gateways = async |flags: &[&str]| {
-            Line::try_parse_from(["dev"].iter().chain(flags)).unwrap().args.gateways().await.unwrap()
+            Line::try_parse_from(["dev"].iter().chain(flags))
+                .unwrap()
+                .args
+                .gateways()
+                .await
+                .unwrap()
         };
         assert!(gateways(&[]).await.tokens.is_none());
         let secret = "0123456789abcdef0123456789abcdef";
-        assert_eq!(gateways(&["--goim"]).await.goim, Some(GoimSettings::default()));
-        let given = gateways(&["--client-token-hmac-secret-key", secret, "--client-allowed-origins", "*"]).await;
+        assert_eq!(
+            gateways(&["--goim"]).await.goim,
+            Some(GoimSettings::default())
+        );
+        let given = gateways(&[
+            "--client-token-hmac-secret-key",
+            secret,
+            "--client-allowed-origins",
+            "*",
+        ])
+        .await;
         assert!(given.tokens.is_some() && given.origins.is_some());
     }
 
     #[tokio::test]
     async fn without_flags_its_gateways_have_the_defaults_of_the_settings() {
         let read = Line::parse_from(["dev"]).args.gateways().await.unwrap();
-        let defaults = Settings { clients: read.clients.clone(), ..Settings::default() };
+        let defaults = Settings {
+            clients: read.clients.clone(),
+            ..Settings::default()
+        };
         assert_eq!(format!("{read:?}"), format!("{defaults:?}"));
     }
 
@@ -224,22 +259,58 @@ mod tests {
     async fn it_takes_the_settings_of_an_application_and_checks_them() {
         let gateways = async |flags: &str| Line::parse_from(flags.split(' ')).args.gateways().await;
         let flags = "dev --resume-window 60s --ping 2s --subscriptions-max 3 --idempotency-memory 4s --cors-origins *";
-        let Settings { clients, peers, api, .. } = gateways(flags).await.unwrap();
-        assert_eq!((clients.resume_window.as_secs(), clients.heartbeat.as_secs()), (60, 2));
-        assert_eq!((clients.subscriptions_max, peers.remembered_for.as_secs(), api.cors_origins.len()), (3, 4, 1));
-        for flag in ["--resume-window 1h", "--ping 1ms", "--subscriptions-max 0", "--push-items-max 0"] {
+        let Settings {
+            clients,
+            peers,
+            api,
+            ..
+        } = gateways(flags).await.unwrap();
+        assert_eq!(
+            (clients.resume_window.as_secs(), clients.heartbeat.as_secs()),
+            (60, 2)
+        );
+        assert_eq!(
+            (
+                clients.subscriptions_max,
+                peers.remembered_for.as_secs(),
+                api.cors_origins.len()
+            ),
+            (3, 4, 1)
+        );
+        for flag in [
+            "--resume-window 1h",
+            "--ping 1ms",
+            "--subscriptions-max 0",
+            "--push-items-max 0",
+        ] {
             let refused = gateways(&format!("dev {flag}")).await.unwrap_err().0;
-            assert!(refused.starts_with(flag.split(' ').next().unwrap()), "{refused}");
+            assert!(
+                refused.starts_with(flag.split(' ').next().unwrap()),
+                "{refused}"
+            );
         }
     }
 
     #[test]
     fn its_gateways_have_the_policy_that_the_flags_say() {
         assert_eq!(policy(&[]), Ok(Policy::multi(16)));
-        let flags = ["--policy", "newest_wins", "--per", "device", "--handover", "immediate"];
-        let meant = Policy::NewestWins { per: Per::Device, handover: Handover::Immediate };
+        let flags = [
+            "--policy",
+            "newest_wins",
+            "--per",
+            "device",
+            "--handover",
+            "immediate",
+        ];
+        let meant = Policy::NewestWins {
+            per: Per::Device,
+            handover: Handover::Immediate,
+        };
         assert_eq!(policy(&flags), Ok(meant));
         assert!(policy(&["--max", "0"]).is_err_and(|why| why.contains("--max is at least 1")));
-        assert!(policy(&["--policy", "best"]).is_err_and(|why| why.contains("newest_wins, oldest_wins")));
+        assert!(
+            policy(&["--policy", "best"])
+                .is_err_and(|why| why.contains("newest_wins, oldest_wins"))
+        );
     }
 }

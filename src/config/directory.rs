@@ -32,7 +32,8 @@ const AUDIT_KEEP_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(24 * 3600)..=Duration::from_secs(10 * 365 * 24 * 3600);
 
 /// At least enough for one retry, at most a week.
-const WEBHOOK_DEAD_AFTER_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
+const WEBHOOK_DEAD_AFTER_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(7 * 24 * 3600);
 
 /// Run a directory node: a member of the Raft group that holds the map of connections
 #[derive(Debug, Clone, Args)]
@@ -56,7 +57,12 @@ pub struct DirectoryArgs {
 
     /// Peer addresses of all directory nodes, the same list on each of them. The node finds its own
     /// by its host name, and founds a cluster with the others or joins theirs
-    #[arg(long, value_name = "HOST:PORT,…", env = "SWITCHBOARD_NODES", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "HOST:PORT,…",
+        env = "SWITCHBOARD_NODES",
+        value_delimiter = ','
+    )]
     pub nodes: Vec<String>,
 
     /// As the leader, promote nodes with --nodes that have caught up, and replace the former member
@@ -181,10 +187,18 @@ const HEARTBEAT_MIN: Duration = Duration::from_millis(5);
 const HEARTBEATS_PER_ELECTION: (u32, u32) = (2, 4);
 
 /// Refuses incompatible timers, and names the one to change.
-fn check_timers(heartbeat: Duration, (shortest, longest): (Duration, Duration)) -> Result<(), ConfigError> {
-    let needed = (heartbeat * HEARTBEATS_PER_ELECTION.0, heartbeat * HEARTBEATS_PER_ELECTION.1);
+fn check_timers(
+    heartbeat: Duration,
+    (shortest, longest): (Duration, Duration),
+) -> Result<(), ConfigError> {
+    let needed = (
+        heartbeat * HEARTBEATS_PER_ELECTION.0,
+        heartbeat * HEARTBEATS_PER_ELECTION.1,
+    );
     if heartbeat < HEARTBEAT_MIN {
-        return Err(ConfigError(format!("--heartbeat is at least {HEARTBEAT_MIN:?}, not {heartbeat:?}")));
+        return Err(ConfigError(format!(
+            "--heartbeat is at least {HEARTBEAT_MIN:?}, not {heartbeat:?}"
+        )));
     }
     if shortest < needed.0 || longest < needed.1 {
         return Err(ConfigError(format!(
@@ -194,15 +208,23 @@ fn check_timers(heartbeat: Duration, (shortest, longest): (Duration, Duration)) 
             needed.0, needed.1
         )));
     }
-    lease::check_election(longest)
-        .map_err(|why| ConfigError(format!("--election can't work with --lease of gateways: {why}")))
+    lease::check_election(longest).map_err(|why| {
+        ConfigError(format!(
+            "--election can't work with --lease of gateways: {why}"
+        ))
+    })
 }
 
 impl DirectoryArgs {
     /// Founding members by number; empty if this node joins a group.
     fn founders(&self, own: u64) -> Result<BTreeMap<u64, String>, ConfigError> {
         let refuse = |why: String| Err(ConfigError(why));
-        if [!self.nodes.is_empty(), !self.peers.is_empty(), self.join].into_iter().filter(|given| *given).count() != 1 {
+        if [!self.nodes.is_empty(), !self.peers.is_empty(), self.join]
+            .into_iter()
+            .filter(|given| *given)
+            .count()
+            != 1
+        {
             return refuse(String::from(
                 "give either --peers, the founding members with this one among them, such as \
                  1=10.0.0.1:7200,2=10.0.0.2:7200,3=10.0.0.3:7200, or --join, to be added to a group, or --nodes, the \
@@ -212,11 +234,18 @@ impl DirectoryArgs {
         let peers: BTreeMap<u64, String> = self.peers.iter().cloned().collect();
         if peers.len() != self.peers.len() {
             let ids: Vec<String> = self.peers.iter().map(|(id, _)| id.to_string()).collect();
-            return refuse(format!("--peers names a node twice: {}; each has a number of its own", ids.join(", ")));
+            return refuse(format!(
+                "--peers names a node twice: {}; each has a number of its own",
+                ids.join(", ")
+            ));
         }
-        if let Some((id, _)) = peers.iter().find(|(id, peer)| **id != own && self.advertise_peer.as_ref() == Some(peer))
+        if let Some((id, _)) = peers
+            .iter()
+            .find(|(id, peer)| **id != own && self.advertise_peer.as_ref() == Some(peer))
         {
-            return refuse(format!("--advertise-peer is the address of node {id} in --peers; each node has its own"));
+            return refuse(format!(
+                "--advertise-peer is the address of node {id} in --peers; each node has its own"
+            ));
         }
         if !peers.is_empty() && !peers.contains_key(&own) {
             return refuse(format!(
@@ -257,8 +286,16 @@ impl DirectoryArgs {
         api.goim = self.goim.nodes()?;
         within("audit-keep", self.audit_keep, AUDIT_KEEP_RANGE, time_text)?;
         let first_key = self.first_key_file.as_deref().map(first_key).transpose()?;
-        within("webhook-dead-after", self.webhook_dead_after, WEBHOOK_DEAD_AFTER_RANGE, time_text)?;
-        let listeners = [("listen-api", &*self.listen_api), ("listen-peer", &*self.listen_peer)];
+        within(
+            "webhook-dead-after",
+            self.webhook_dead_after,
+            WEBHOOK_DEAD_AFTER_RANGE,
+            time_text,
+        )?;
+        let listeners = [
+            ("listen-api", &*self.listen_api),
+            ("listen-peer", &*self.listen_peer),
+        ];
         check_loopback(self.insecure || security.authenticates(), &listeners).await?;
         // `--peers` contains the announced address of a founding member.
         let has_peer = self.advertise_peer.is_some() || peers.contains_key(&id);
@@ -313,7 +350,12 @@ fn first_key(path: &Path) -> Result<ApiKey, ConfigError> {
             path.display()
         )));
     }
-    Ok(ApiKey::unlimited(FIRST_KEY, KeyHash::of(text), Role::Admin, clock::wall_ms()))
+    Ok(ApiKey::unlimited(
+        FIRST_KEY,
+        KeyHash::of(text),
+        Role::Admin,
+        clock::wall_ms(),
+    ))
 }
 
 #[cfg(test)]
@@ -331,7 +373,17 @@ mod tests {
     #[tokio::test]
     async fn without_flags_everything_has_the_default_of_the_settings() {
         let any = "127.0.0.1:0";
-        let needed = ["--id", "1", "--data-dir", "data", "--listen-api", any, "--listen-peer", any, "--join"];
+        let needed = [
+            "--id",
+            "1",
+            "--data-dir",
+            "data",
+            "--listen-api",
+            any,
+            "--listen-peer",
+            any,
+            "--join",
+        ];
         let line = Line::parse_from(["directory"].iter().chain(&needed));
         let defaults = Settings {
             id: 1,
@@ -341,7 +393,10 @@ mod tests {
             join: true,
             ..Settings::default()
         };
-        assert_eq!(format!("{:?}", line.args.settings().await.unwrap()), format!("{defaults:?}"));
+        assert_eq!(
+            format!("{:?}", line.args.settings().await.unwrap()),
+            format!("{defaults:?}")
+        );
     }
 
     #[test]
@@ -354,12 +409,18 @@ mod tests {
         let word = "hush0123456789abcdef0123456789abcdef";
         for saved in [word.to_owned(), format!("\u{feff}{word}\r\n")] {
             let key = read(&saved).unwrap();
-            assert_eq!((key.hash, &*key.roles), (KeyHash::of(word), &[Role::Admin][..]));
+            assert_eq!(
+                (key.hash, &*key.roles),
+                (KeyHash::of(word), &[Role::Admin][..])
+            );
             assert!(!format!("{key:?}").contains("hush"));
         }
         for wrong in ["", "hush", "hush hush hush hush hush hush hush hush hush"] {
             let refused = read(wrong).unwrap_err();
-            assert!(refused.contains("--first-key-file") && !refused.contains("hush"), "{refused}");
+            assert!(
+                refused.contains("--first-key-file") && !refused.contains("hush"),
+                "{refused}"
+            );
         }
     }
 
@@ -370,8 +431,17 @@ mod tests {
 
     #[test]
     fn timers_that_can_not_work_together_are_refused_with_what_to_change() {
-        for (heartbeat, election) in [(100, (300, 600)), (100, (200, 400)), (100, (300, 4000)), (5, (10, 20))] {
-            assert_eq!(checked(heartbeat, election), Ok(()), "{heartbeat} {election:?}");
+        for (heartbeat, election) in [
+            (100, (300, 600)),
+            (100, (200, 400)),
+            (100, (300, 4000)),
+            (5, (10, 20)),
+        ] {
+            assert_eq!(
+                checked(heartbeat, election),
+                Ok(()),
+                "{heartbeat} {election:?}"
+            );
         }
         for (heartbeat, election, what) in [
             (0, (300, 600), "--heartbeat is at least 5ms"),

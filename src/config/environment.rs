@@ -37,8 +37,15 @@ pub type Environment<'a> = &'a dyn Fn(&OsStr) -> Option<OsString>;
 /// `--insecure=yes`.
 pub fn apply_environment(command: Command, environment: Environment) -> (Command, Variables) {
     let mut variables = Variables::new();
-    let mut command = apply(command, environment, variables.entry(String::new()).or_default());
-    let verbs: Vec<String> = command.get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
+    let mut command = apply(
+        command,
+        environment,
+        variables.entry(String::new()).or_default(),
+    );
+    let verbs: Vec<String> = command
+        .get_subcommands()
+        .map(|verb| verb.get_name().to_owned())
+        .collect();
     for name in verbs {
         let of_verb = variables.entry(name.clone()).or_default();
         command = command.mut_subcommand(name, |verb| apply_below(verb, environment, of_verb));
@@ -48,7 +55,10 @@ pub fn apply_environment(command: Command, environment: Environment) -> (Command
 
 fn apply_below(verb: Command, environment: Environment, variables: &mut Vec<Variable>) -> Command {
     let mut verb = apply(verb, environment, variables);
-    let below: Vec<String> = verb.get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
+    let below: Vec<String> = verb
+        .get_subcommands()
+        .map(|verb| verb.get_name().to_owned())
+        .collect();
     for name in below {
         verb = verb.mut_subcommand(name, |verb| apply_below(verb, environment, variables));
     }
@@ -57,24 +67,50 @@ fn apply_below(verb: Command, environment: Environment, variables: &mut Vec<Vari
 
 fn apply(command: Command, environment: Environment, variables: &mut Vec<Variable>) -> Command {
     command.mut_args(|arg| {
-        let (Some(flag), Some(name)) = (arg.get_long().map(str::to_owned), arg.get_env().map(OsStr::to_owned)) else {
+        let (Some(flag), Some(name)) = (
+            arg.get_long().map(str::to_owned),
+            arg.get_env().map(OsStr::to_owned),
+        ) else {
             return arg;
         };
-        let arg = if is_switch(&arg) { with_value(arg) } else { arg };
+        let arg = if is_switch(&arg) {
+            with_value(arg)
+        } else {
+            arg
+        };
         let given = environment(&name);
-        let meant =
-            given.as_ref().map(|given| given.to_str().map_or_else(|| given.clone(), |text| cleaned(&arg, text).into()));
+        let meant = given.as_ref().map(|given| {
+            given
+                .to_str()
+                .map_or_else(|| given.clone(), |text| cleaned(&arg, text).into())
+        });
         let is_set = meant.as_ref().is_some_and(|value| !value.is_empty());
-        variables.push(Variable { flag, name: name.to_string_lossy().into_owned(), is_set });
+        variables.push(Variable {
+            flag,
+            name: name.to_string_lossy().into_owned(),
+            is_set,
+        });
         let arg = match meant {
             None => arg,
             // clap reads a clean value itself and shows it in `--help`.
-            Some(value) if is_set && given.as_ref() == Some(&value) && may_show(&name, &value) => arg,
-            Some(value) if is_set => arg.env(Resettable::Reset).default_value(value).required(false),
+            Some(value) if is_set && given.as_ref() == Some(&value) && may_show(&name, &value) => {
+                arg
+            }
+            Some(value) if is_set => arg
+                .env(Resettable::Reset)
+                .default_value(value)
+                .required(false),
             Some(_) => arg.env(Resettable::Reset),
         };
-        let is_shown = arg.get_default_values().iter().all(|value| !has_secret(value));
-        if is_shown { arg } else { arg.hide_default_value(true) }
+        let is_shown = arg
+            .get_default_values()
+            .iter()
+            .all(|value| !has_secret(value));
+        if is_shown {
+            arg
+        } else {
+            arg.hide_default_value(true)
+        }
     })
 }
 
@@ -87,13 +123,18 @@ fn may_show(name: &OsStr, value: &OsStr) -> bool {
 fn has_secret(values: &OsStr) -> bool {
     let text = values.to_string_lossy();
     // A password may contain a comma, so the whole text counts as well.
-    std::iter::once(&*text).chain(text.split(',')).any(|value| without_secrets(value) != value)
+    std::iter::once(&*text)
+        .chain(text.split(','))
+        .any(|value| without_secrets(value) != value)
 }
 
 /// Allows a value for a switch, because containers often pass one.
 fn with_value(arg: Arg) -> Arg {
     // A switch that the file turns on stays on.
-    let is_on = arg.get_default_values().first().is_some_and(|value| value == "true");
+    let is_on = arg
+        .get_default_values()
+        .first()
+        .is_some_and(|value| value == "true");
     arg.action(ArgAction::Set)
         .num_args(0..=1)
         .require_equals(true)

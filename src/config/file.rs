@@ -45,11 +45,17 @@ pub fn file_of(arguments: &[OsString], environment: Environment) -> Option<PathB
     while let Some(argument) = rest.next() {
         if argument == OsStr::new("--config") {
             found = rest.next().cloned();
-        } else if let Some(path) = argument.to_str().and_then(|text| text.strip_prefix("--config=")) {
+        } else if let Some(path) = argument
+            .to_str()
+            .and_then(|text| text.strip_prefix("--config="))
+        {
             found = Some(path.into());
         }
     }
-    let path = found.map(|path| path.to_str().map_or_else(|| path.clone(), |text| bare(text).into()));
+    let path = found.map(|path| {
+        path.to_str()
+            .map_or_else(|| path.clone(), |text| bare(text).into())
+    });
     path.filter(|path| !path.is_empty()).map(PathBuf::from)
 }
 
@@ -68,22 +74,39 @@ pub fn apply_file(command: Command, path: &Path) -> Result<(Command, FileFlags),
 }
 
 /// Like [`apply_file`], for the text of the file at `path`.
-pub(super) fn apply_text(mut command: Command, path: &Path, text: &str) -> Result<(Command, FileFlags), FileError> {
-    let syntax = |error| FileError::Syntax { path: path.to_owned(), error: Box::new(error) };
+pub(super) fn apply_text(
+    mut command: Command,
+    path: &Path,
+    text: &str,
+) -> Result<(Command, FileFlags), FileError> {
+    let syntax = |error| FileError::Syntax {
+        path: path.to_owned(),
+        error: Box::new(error),
+    };
     let file: Table = text.parse().map_err(syntax)?;
-    let wrong = |why| FileError::Setting { path: path.to_owned(), why };
+    let wrong = |why| FileError::Setting {
+        path: path.to_owned(),
+        why,
+    };
     let mut set = FileFlags::new();
     for (name, value) in &file {
         match value {
             Value::Table(settings) if ROLES.contains(&name.as_str()) => {
                 let defaults = defaults(&command, &[name], settings).map_err(wrong)?;
                 command = command.mut_subcommand(name, |verb| with_defaults(verb, &defaults));
-                set.insert(name.clone(), defaults.into_iter().map(|(flag, _)| flag).collect());
+                set.insert(
+                    name.clone(),
+                    defaults.into_iter().map(|(flag, _)| flag).collect(),
+                );
             }
             Value::Table(settings) if name == CLIENT => {
-                let verbs: Vec<String> = command.get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
+                let verbs: Vec<String> = command
+                    .get_subcommands()
+                    .map(|verb| verb.get_name().to_owned())
+                    .collect();
                 // `health` checks a process of this file, not the cluster that the table names.
-                let is_client = |verb: &&String| !ROLES.contains(&verb.as_str()) && *verb != "health";
+                let is_client =
+                    |verb: &&String| !ROLES.contains(&verb.as_str()) && *verb != "health";
                 let verbs: Vec<&String> = verbs.iter().filter(is_client).collect();
                 let defaults = defaults(&command, &verbs, settings).map_err(wrong)?;
                 for verb in verbs {
@@ -92,13 +115,17 @@ pub(super) fn apply_text(mut command: Command, path: &Path, text: &str) -> Resul
             }
             Value::Table(_) => {
                 let roles = ROLES.join("], [");
-                return Err(wrong(format!("there is no table [{name}]; there are [{roles}] and [{CLIENT}]")));
+                return Err(wrong(format!(
+                    "there is no table [{name}]; there are [{roles}] and [{CLIENT}]"
+                )));
             }
             value => {
                 let setting = Table::from_iter([(name.clone(), value.clone())]);
                 let defaults = defaults(&command, &[], &setting).map_err(wrong)?;
                 command = with_defaults(command, &defaults);
-                set.entry(String::new()).or_default().extend(defaults.into_iter().map(|(flag, _)| flag));
+                set.entry(String::new())
+                    .or_default()
+                    .extend(defaults.into_iter().map(|(flag, _)| flag));
             }
         }
     }
@@ -113,19 +140,29 @@ const CLIENT: &str = "client";
 
 /// Flags that a table sets, as `(flag, value)`. Each flag must exist for one of the verbs, or for
 /// every verb if `verbs` is empty.
-fn defaults(command: &Command, verbs: &[&String], settings: &Table) -> Result<Vec<(String, String)>, String> {
+fn defaults(
+    command: &Command,
+    verbs: &[&String],
+    settings: &Table,
+) -> Result<Vec<(String, String)>, String> {
     let mut defaults = Vec::new();
     for (key, value) in settings {
         let flag = key.replace('_', "-");
         let known = if verbs.is_empty() {
             find(command, &flag, false)
         } else {
-            verbs.iter().filter_map(|verb| command.find_subcommand(verb)).find_map(|verb| find(verb, &flag, true))
+            verbs
+                .iter()
+                .filter_map(|verb| command.find_subcommand(verb))
+                .find_map(|verb| find(verb, &flag, true))
         };
         let Some(arg) = known else {
-            return Err(format!("it has a key `{key}`, but there is no flag --{flag} where it stands"));
+            return Err(format!(
+                "it has a key `{key}`, but there is no flag --{flag} where it stands"
+            ));
         };
-        let text = text_of(arg, value).ok_or_else(|| format!("{key} can't be {value}; {}", expected(arg)))?;
+        let text = text_of(arg, value)
+            .ok_or_else(|| format!("{key} can't be {value}; {}", expected(arg)))?;
         // Templates produce empty keys for missing values.
         if !cleaned(arg, &text).is_empty() {
             defaults.push((flag, text));
@@ -136,8 +173,14 @@ fn defaults(command: &Command, verbs: &[&String], settings: &Table) -> Result<Ve
 
 /// Finds the flag of a verb or, if `below`, of one of its subcommands.
 fn find<'a>(verb: &'a Command, flag: &str, below: bool) -> Option<&'a Arg> {
-    let own = verb.get_arguments().find(|arg| arg.get_long() == Some(flag));
-    own.or_else(|| verb.get_subcommands().filter(|_| below).find_map(|verb| find(verb, flag, true)))
+    let own = verb
+        .get_arguments()
+        .find(|arg| arg.get_long() == Some(flag));
+    own.or_else(|| {
+        verb.get_subcommands()
+            .filter(|_| below)
+            .find_map(|verb| find(verb, flag, true))
+    })
 }
 
 /// Changes the defaults of a verb and its subcommands, for all flags that they have.
@@ -148,7 +191,10 @@ fn with_defaults(mut verb: Command, defaults: &[(String, String)]) -> Command {
             verb = verb.mut_arg(id, |arg| arg.default_value(value.clone()).required(false));
         }
     }
-    let below: Vec<String> = verb.get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
+    let below: Vec<String> = verb
+        .get_subcommands()
+        .map(|verb| verb.get_name().to_owned())
+        .collect();
     for name in below {
         verb = verb.mut_subcommand(name, |verb| with_defaults(verb, defaults));
     }
@@ -167,16 +213,30 @@ fn expected(arg: &Arg) -> &'static str {
 /// Value in the form that the flag expects: lists with commas, and a table of members as `1=A,2=A`.
 fn text_of(arg: &Arg, value: &Value) -> Option<String> {
     match value {
-        Value::String(text) if is_switch(arg) && !text.trim().is_empty() => switch(text).ok().map(|on| on.to_string()),
-        Value::Integer(number) if is_switch(arg) => switch(&number.to_string()).ok().map(|on| on.to_string()),
+        Value::String(text) if is_switch(arg) && !text.trim().is_empty() => {
+            switch(text).ok().map(|on| on.to_string())
+        }
+        Value::Integer(number) if is_switch(arg) => {
+            switch(&number.to_string()).ok().map(|on| on.to_string())
+        }
         Value::String(text) => Some(text.clone()),
         Value::Integer(number) => Some(number.to_string()),
         Value::Boolean(flag) if is_switch(arg) => Some(flag.to_string()),
-        Value::Array(items) => items.iter().map(Value::as_str).collect::<Option<Vec<_>>>().map(|items| items.join(",")),
-        Value::Table(members) => members.iter().try_fold(String::new(), |mut text, (id, address)| {
-            let comma = if text.is_empty() { "" } else { "," };
-            write!(text, "{comma}{id}={}", address.as_str()?).ok().map(|()| text)
-        }),
+        Value::Array(items) => items
+            .iter()
+            .map(Value::as_str)
+            .collect::<Option<Vec<_>>>()
+            .map(|items| items.join(",")),
+        Value::Table(members) => {
+            members
+                .iter()
+                .try_fold(String::new(), |mut text, (id, address)| {
+                    let comma = if text.is_empty() { "" } else { "," };
+                    write!(text, "{comma}{id}={}", address.as_str()?)
+                        .ok()
+                        .map(|()| text)
+                })
+        }
         _ => None,
     }
 }

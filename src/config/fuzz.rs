@@ -15,7 +15,11 @@ pub(crate) fn file(text: &str, command: &Command) -> Option<(Command, FileFlags)
 /// Checks that an accepted value with units survives formatting and parsing.
 pub(crate) fn units(text: &str) {
     if let Ok(time) = duration(text) {
-        assert_eq!(duration(&humantime::format_duration(time).to_string()), Ok(time), "{text}");
+        assert_eq!(
+            duration(&humantime::format_duration(time).to_string()),
+            Ok(time),
+            "{text}"
+        );
     }
     if let Ok(bytes) = size(text) {
         assert_eq!(size(&format!("{bytes}B")), Ok(bytes), "{text}");
@@ -24,6 +28,10 @@ pub(crate) fn units(text: &str) {
         assert!(short < long, "{text}");
     }
     if let Ok((id, address)) = member(text) {
-        assert_eq!(member(&format!("{id}={address}")), Ok((id, address)), "{text}");
+        assert_eq!(
+            member(&format!("{id}={address}")),
+            Ok((id, address)),
+            "{text}"
+        );
     }
 }

@@ -28,7 +28,13 @@ pub struct GatewayArgs {
     pub id: String,
 
     /// Peer addresses of directory nodes. One reachable node is enough
-    #[arg(long, value_name = "HOST:PORT,…", env = "SWITCHBOARD_DIRECTORY", value_delimiter = ',', required = true)]
+    #[arg(
+        long,
+        value_name = "HOST:PORT,…",
+        env = "SWITCHBOARD_DIRECTORY",
+        value_delimiter = ',',
+        required = true
+    )]
     pub directory: Vec<String>,
 
     /// Address for client WebSockets
@@ -115,7 +121,12 @@ pub struct GatewayArgs {
 
     /// Networks of load balancers that may name the client, by X-Forwarded-For or the PROXY
     /// protocol
-    #[arg(long, value_name = "NETWORK,…", env = "SWITCHBOARD_TRUSTED_PROXIES", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NETWORK,…",
+        env = "SWITCHBOARD_TRUSTED_PROXIES",
+        value_delimiter = ','
+    )]
     pub trusted_proxies: Vec<Network>,
 
     /// Expect a PROXY protocol header, version 1 or 2, on client connections from trusted proxies
@@ -177,15 +188,21 @@ impl GatewayArgs {
                 "--proxy-protocol needs --trusted-proxies, such as 10.0.0.0/8: only their headers are accepted",
             )));
         }
-        let security = self.security.load(PeerName::gateway(&self.id), self.insecure)?;
+        let security = self
+            .security
+            .load(PeerName::gateway(&self.id), self.insecure)?;
         let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
         let (mut clients, peers) = self.client_limits.limits(&self.service_limits)?;
         self.pings.put(&mut clients)?;
         self.resume.put(&mut clients)?;
         let tokens = self.tokens.settings().await?;
         let upstream = self.upstream.settings(tokens.is_some())?;
-        let is_anybody_let_in = !self.pusher_only && tokens.is_none() && upstream.connect_url.is_none();
-        let listeners = [("listen-api", &*self.listen_api), ("listen-peer", &*self.listen_peer)];
+        let is_anybody_let_in =
+            !self.pusher_only && tokens.is_none() && upstream.connect_url.is_none();
+        let listeners = [
+            ("listen-api", &*self.listen_api),
+            ("listen-peer", &*self.listen_peer),
+        ];
         check_loopback(self.insecure || security.authenticates(), &listeners).await?;
         let accepts_clients = self.insecure || self.anonymous_clients || !is_anybody_let_in;
         let goim = self.goim.settings(&self.client_path)?;
@@ -194,7 +211,11 @@ impl GatewayArgs {
         }
         api.goim.tcp_port = self.advertise_goim.unwrap_or_else(|| self.goim.port());
         let of_goim = self.goim.listen_goim.as_deref().unwrap_or_default();
-        check_loopback(accepts_clients, &[(CLIENTS, &*self.listen_clients), (GOIM, of_goim)]).await?;
+        check_loopback(
+            accepts_clients,
+            &[(CLIENTS, &*self.listen_clients), (GOIM, of_goim)],
+        )
+        .await?;
         check_advertised([
             ("peer", self.advertise_peer.is_some(), &self.listen_peer),
             ("api", self.advertise_api.is_some(), &self.listen_api),
@@ -221,15 +242,24 @@ impl GatewayArgs {
             lease_lost_grace: self.lease_lost_grace,
             drain: self.drain,
             drain_rate: self.drain_rate,
-            proxies: Proxies { trusted: self.trusted_proxies.into(), proxy_protocol: self.proxy_protocol },
+            proxies: Proxies {
+                trusted: self.trusted_proxies.into(),
+                proxy_protocol: self.proxy_protocol,
+            },
             api,
             peers,
             tls: security.peers,
             message_store: self.store.engine()?,
-            clients: ClientLimits { reconnect_jitter: self.drain_jitter, drain_grace: self.drain_grace, ..clients },
+            clients: ClientLimits {
+                reconnect_jitter: self.drain_jitter,
+                drain_grace: self.drain_grace,
+                ..clients
+            },
             ..Settings::default()
         };
-        settings.check().map_err(|error| ConfigError(error.to_string()))?;
+        settings
+            .check()
+            .map_err(|error| ConfigError(error.to_string()))?;
         Ok(settings)
     }
 }
@@ -238,7 +268,9 @@ impl GatewayArgs {
 fn client_path(text: &str) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-._~/".contains(c);
     if !text.starts_with('/') || text.contains("//") || !text.chars().all(is_plain) {
-        return Err(String::from("it is a path of letters, digits and -._~ that begins with a slash, such as /socket"));
+        return Err(String::from(
+            "it is a path of letters, digits and -._~ that begins with a slash, such as /socket",
+        ));
     }
     if HEALTH_PATHS.contains(&text) {
         return Err(String::from(
@@ -267,13 +299,25 @@ mod tests {
 
     async fn settings(flags: &[&str]) -> Result<Settings, String> {
         let needed = ["gateway", "--id", "gw-1", "--directory", "d:1"];
-        let listeners =
-            ["--listen-clients", "127.0.0.1:0", "--listen-api", "127.0.0.1:0", "--listen-peer", "127.0.0.1:0"];
+        let listeners = [
+            "--listen-clients",
+            "127.0.0.1:0",
+            "--listen-api",
+            "127.0.0.1:0",
+            "--listen-peer",
+            "127.0.0.1:0",
+        ];
         // `flags` replace these defaults.
-        let listeners = listeners.chunks(2).filter(|pair| !flags.contains(&pair[0])).flatten();
+        let listeners = listeners
+            .chunks(2)
+            .filter(|pair| !flags.contains(&pair[0]))
+            .flatten();
         let line = needed.iter().chain(listeners).chain(flags);
         let line = Line::try_parse_from(line).map_err(|error| error.to_string())?;
-        line.args.settings().await.map_err(|error| error.to_string())
+        line.args
+            .settings()
+            .await
+            .map_err(|error| error.to_string())
     }
 
     #[tokio::test]
@@ -287,19 +331,35 @@ mod tests {
             listen_peer: any(),
             ..Settings::default()
         };
-        assert_eq!(format!("{:?}", settings(&[]).await.unwrap()), format!("{defaults:?}"));
+        assert_eq!(
+            format!("{:?}", settings(&[]).await.unwrap()),
+            format!("{defaults:?}")
+        );
     }
 
     #[tokio::test]
     async fn proxies_and_origins_are_read_or_refused_in_words() {
-        let flags =
-            ["--trusted-proxies", "10.0.0.0/8,192.0.2.7", "--proxy-protocol", "--cors-origins", "https://a.b,*"];
+        let flags = [
+            "--trusted-proxies",
+            "10.0.0.0/8,192.0.2.7",
+            "--proxy-protocol",
+            "--cors-origins",
+            "https://a.b,*",
+        ];
         let read = settings(&flags).await.unwrap();
         let trusts = |address: &str| read.proxies.trusts(address.parse().unwrap());
-        assert!(read.proxies.proxy_protocol && trusts("10.9.9.9") && trusts("192.0.2.7") && !trusts("192.0.2.8"));
+        assert!(
+            read.proxies.proxy_protocol
+                && trusts("10.9.9.9")
+                && trusts("192.0.2.7")
+                && !trusts("192.0.2.8")
+        );
         assert_eq!(read.api.cors_origins.len(), 2);
         for (flags, why) in [
-            (&["--proxy-protocol"][..], "--proxy-protocol needs --trusted-proxies"),
+            (
+                &["--proxy-protocol"][..],
+                "--proxy-protocol needs --trusted-proxies",
+            ),
             (&["--trusted-proxies", "everybody"], "neither a network"),
             (&["--cors-origins", "a.b"], "is no origin"),
         ] {
@@ -311,7 +371,10 @@ mod tests {
     #[tokio::test]
     async fn clients_may_connect_at_paths_of_ones_own() {
         let paths = ["--client-path", "/socket,/realtime/v1/"];
-        assert_eq!(settings(&paths).await.unwrap().client_paths, ["/socket", "/realtime/v1/"]);
+        assert_eq!(
+            settings(&paths).await.unwrap().client_paths,
+            ["/socket", "/realtime/v1/"]
+        );
         for bad in ["socket", "/{user}", "/a b", "//", "/healthz", "/a?b"] {
             let refused = settings(&["--client-path", bad]).await.err().unwrap();
             assert!(refused.contains("such as /socket"), "{refused}");
@@ -320,35 +383,101 @@ mod tests {
 
     #[tokio::test]
     async fn clients_of_goim_are_served_on_request() {
-        assert_eq!(settings(&["--goim-heartbeat", "10s"]).await.unwrap().goim, None);
+        assert_eq!(
+            settings(&["--goim-heartbeat", "10s"]).await.unwrap().goim,
+            None
+        );
         let goim = settings(&["--goim"]).await.unwrap().goim.unwrap();
-        assert_eq!((goim.silence_max(), goim.listen), (Duration::from_secs(480), None));
-        let flags = ["--listen-goim", " tcp://127.0.0.1:0/", "--goim-heartbeat", "30s", "--goim-heartbeat-max", "3"];
+        assert_eq!(
+            (goim.silence_max(), goim.listen),
+            (Duration::from_secs(480), None)
+        );
+        let flags = [
+            "--listen-goim",
+            " tcp://127.0.0.1:0/",
+            "--goim-heartbeat",
+            "30s",
+            "--goim-heartbeat-max",
+            "3",
+        ];
         let goim = settings(&flags).await.unwrap().goim.unwrap();
-        assert_eq!((goim.silence_max(), goim.listen.as_deref()), (Duration::from_secs(90), Some("127.0.0.1:0")));
-        let service = ["--goim", "--connect-url", "https://a.example/connect", "--listen-clients", "0.0.0.0:0"];
+        assert_eq!(
+            (goim.silence_max(), goim.listen.as_deref()),
+            (Duration::from_secs(90), Some("127.0.0.1:0"))
+        );
+        let service = [
+            "--goim",
+            "--connect-url",
+            "https://a.example/connect",
+            "--listen-clients",
+            "0.0.0.0:0",
+        ];
         assert!(settings(&service).await.is_ok());
         for (flags, why) in [
-            (&["--goim", "--client-path", "/sub"][..], "--client-path serves others there"),
-            (&["--goim", "--client-token-hmac-secret-key", "0123456789abcdef0123456789abcdef"], "with --connect-url"),
-            (&["--goim", "--goim-heartbeat-max", "0"], "--goim-heartbeat-max at least 1"),
-            (&["--listen-goim", "127.0.0.1"], "--listen-goim 127.0.0.1: the port is missing"),
-            (&["--listen-goim", "0.0.0.0:0"], "--listen-goim 0.0.0.0:0 can be reached from other machines"),
+            (
+                &["--goim", "--client-path", "/sub"][..],
+                "--client-path serves others there",
+            ),
+            (
+                &[
+                    "--goim",
+                    "--client-token-hmac-secret-key",
+                    "0123456789abcdef0123456789abcdef",
+                ],
+                "with --connect-url",
+            ),
+            (
+                &["--goim", "--goim-heartbeat-max", "0"],
+                "--goim-heartbeat-max at least 1",
+            ),
+            (
+                &["--listen-goim", "127.0.0.1"],
+                "--listen-goim 127.0.0.1: the port is missing",
+            ),
+            (
+                &["--listen-goim", "0.0.0.0:0"],
+                "--listen-goim 0.0.0.0:0 can be reached from other machines",
+            ),
         ] {
             let refused = settings(flags).await.err().unwrap();
             assert!(refused.contains(why), "{refused}");
         }
-        assert_eq!(settings(&["--client-path", "/sub"]).await.unwrap().client_paths, ["/sub"]);
+        assert_eq!(
+            settings(&["--client-path", "/sub"])
+                .await
+                .unwrap()
+                .client_paths,
+            ["/sub"]
+        );
     }
 
     #[tokio::test]
     async fn addresses_are_put_right_or_refused_with_their_setting() {
-        let read = settings(&["--listen-api", " http://127.0.0.1:0/", "--directory", "e:1/,"]).await.unwrap();
-        assert_eq!((read.listen_api.as_str(), read.directory), ("127.0.0.1:0", vec!["d:1".into(), "e:1".into()]));
+        let read = settings(&[
+            "--listen-api",
+            " http://127.0.0.1:0/",
+            "--directory",
+            "e:1/,",
+        ])
+        .await
+        .unwrap();
+        assert_eq!(
+            (read.listen_api.as_str(), read.directory),
+            ("127.0.0.1:0", vec!["d:1".into(), "e:1".into()])
+        );
         for (flags, why) in [
-            (["--directory", "http://d:7100"], "--directory http://d:7100: a peer address"),
-            (["--listen-peer", "127.0.0.1"], "--listen-peer 127.0.0.1: the port is missing"),
-            (["--advertise-peer", "10.0.0.1"], "--advertise-peer 10.0.0.1: the port is missing"),
+            (
+                ["--directory", "http://d:7100"],
+                "--directory http://d:7100: a peer address",
+            ),
+            (
+                ["--listen-peer", "127.0.0.1"],
+                "--listen-peer 127.0.0.1: the port is missing",
+            ),
+            (
+                ["--advertise-peer", "10.0.0.1"],
+                "--advertise-peer 10.0.0.1: the port is missing",
+            ),
             (["--advertise-url", "a.example/ws"], "wss://a.example/ws"),
         ] {
             let refused = settings(&flags).await.err().unwrap();
@@ -359,16 +488,30 @@ mod tests {
     #[tokio::test]
     async fn clients_who_show_tokens_may_come_from_anywhere_and_services_may_not() {
         let anywhere = ["--listen-clients", "0.0.0.0:0"];
-        let secret = ["--client-token-hmac-secret-key", "0123456789abcdef0123456789abcdef"];
+        let secret = [
+            "--client-token-hmac-secret-key",
+            "0123456789abcdef0123456789abcdef",
+        ];
         let refused = policy(&anywhere).await.unwrap_err();
-        assert!(refused.contains("--listen-clients") && refused.contains("--client-token-"), "{refused}");
+        assert!(
+            refused.contains("--listen-clients") && refused.contains("--client-token-"),
+            "{refused}"
+        );
         assert!(policy(&[anywhere, secret].concat()).await.is_ok());
         let service = ["--connect-url", "https://a.example/connect"];
         assert!(policy(&[anywhere, service].concat()).await.is_ok());
         let refused = policy(&[service, secret].concat()).await.unwrap_err();
-        assert!(refused.contains("--connect-url") && refused.contains("leave one out"), "{refused}");
-        let refused = policy(&[["--listen-api", "0.0.0.0:0"], secret].concat()).await.unwrap_err();
-        assert!(refused.contains("--listen-api") && !refused.contains("--client-token-"), "{refused}");
+        assert!(
+            refused.contains("--connect-url") && refused.contains("leave one out"),
+            "{refused}"
+        );
+        let refused = policy(&[["--listen-api", "0.0.0.0:0"], secret].concat())
+            .await
+            .unwrap_err();
+        assert!(
+            refused.contains("--listen-api") && !refused.contains("--client-token-"),
+            "{refused}"
+        );
     }
 
     #[tokio::test]
@@ -376,13 +519,38 @@ mod tests {
         let (user, device) = (Per::User, Per::Device);
         for (flags, meant) in [
             (&[][..], Policy::multi(16)),
-            (&["--max", "3", "--per", "device"], Policy::Multi { max: 3, per: device }),
-            (&["--policy", "newest_wins"], Policy::NewestWins { per: user, handover: Handover::Wait }),
             (
-                &["--policy", "newest_wins", "--per", "device", "--handover", "immediate"],
-                Policy::NewestWins { per: device, handover: Handover::Immediate },
+                &["--max", "3", "--per", "device"],
+                Policy::Multi {
+                    max: 3,
+                    per: device,
+                },
             ),
-            (&["--policy", "oldest_wins", "--per", "device"], Policy::OldestWins { per: device }),
+            (
+                &["--policy", "newest_wins"],
+                Policy::NewestWins {
+                    per: user,
+                    handover: Handover::Wait,
+                },
+            ),
+            (
+                &[
+                    "--policy",
+                    "newest_wins",
+                    "--per",
+                    "device",
+                    "--handover",
+                    "immediate",
+                ],
+                Policy::NewestWins {
+                    per: device,
+                    handover: Handover::Immediate,
+                },
+            ),
+            (
+                &["--policy", "oldest_wins", "--per", "device"],
+                Policy::OldestWins { per: device },
+            ),
         ] {
             assert_eq!(policy(flags).await, Ok(meant), "{flags:?}");
         }

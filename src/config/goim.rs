@@ -34,7 +34,10 @@ pub struct GoimArgs {
 impl GoimArgs {
     /// Port of the TCP listener; 0 without one.
     pub(super) fn port(&self) -> u16 {
-        let port = self.listen_goim.as_deref().and_then(|address| address.rsplit_once(':')?.1.parse().ok());
+        let port = self
+            .listen_goim
+            .as_deref()
+            .and_then(|address| address.rsplit_once(':')?.1.parse().ok());
         port.unwrap_or_default()
     }
 
@@ -43,12 +46,19 @@ impl GoimArgs {
     ///
     /// # Errors
     /// The first invalid setting, with the reason.
-    pub(super) fn settings(&self, client_paths: &[String]) -> Result<Option<GoimSettings>, ConfigError> {
+    pub(super) fn settings(
+        &self,
+        client_paths: &[String],
+    ) -> Result<Option<GoimSettings>, ConfigError> {
         if !self.goim && self.listen_goim.is_none() {
             return Ok(None);
         }
         if client_paths.iter().any(|path| path == GOIM_PATH) {
-            let flag = if self.listen_goim.is_some() { "--listen-goim" } else { "--goim" };
+            let flag = if self.listen_goim.is_some() {
+                "--listen-goim"
+            } else {
+                "--goim"
+            };
             return Err(ConfigError(format!(
                 "{flag} serves clients of goim at {GOIM_PATH}, and --client-path serves others there; give those another \
                  path, or leave one out"

@@ -12,7 +12,8 @@ use super::limits::{number, within};
 use super::units::{duration, time_text};
 
 /// Clients get whole seconds.
-const HEARTBEAT_RANGE: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
+const HEARTBEAT_RANGE: RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_secs(24 * 3600);
 
 /// Settings of all gateways for clients of goim, as a directory node reports them.
 #[derive(Debug, Clone, Args)]
@@ -36,10 +37,24 @@ impl GoimNodesArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub(super) fn nodes(&self) -> Result<GoimNodes, ConfigError> {
-        within("goim-heartbeat", self.goim_heartbeat, HEARTBEAT_RANGE, time_text)?;
-        within("goim-heartbeat-max", self.goim_heartbeat_max, 1..=1000, number)?;
+        within(
+            "goim-heartbeat",
+            self.goim_heartbeat,
+            HEARTBEAT_RANGE,
+            time_text,
+        )?;
+        within(
+            "goim-heartbeat-max",
+            self.goim_heartbeat_max,
+            1..=1000,
+            number,
+        )?;
         let (heartbeat, heartbeat_max) = (self.goim_heartbeat, self.goim_heartbeat_max);
-        Ok(GoimNodes { tcp_port: self.advertise_goim, heartbeat, heartbeat_max })
+        Ok(GoimNodes {
+            tcp_port: self.advertise_goim,
+            heartbeat,
+            heartbeat_max,
+        })
     }
 }
 
@@ -58,14 +73,30 @@ mod tests {
     #[test]
     fn clients_are_told_what_the_flags_say() {
         let read = |flags: &[&str]| {
-            let line = Line::try_parse_from(["node"].iter().chain(flags)).map_err(|error| error.to_string())?;
+            let line = Line::try_parse_from(["node"].iter().chain(flags))
+                .map_err(|error| error.to_string())?;
             line.args.nodes().map_err(|error| error.0)
         };
         assert_eq!(read(&[]), Ok(GoimNodes::default()));
-        let flags = ["--advertise-goim", "3101", "--goim-heartbeat", "30s", "--goim-heartbeat-max", "3"];
-        let expected = GoimNodes { tcp_port: 3101, heartbeat: Duration::from_secs(30), heartbeat_max: 3 };
+        let flags = [
+            "--advertise-goim",
+            "3101",
+            "--goim-heartbeat",
+            "30s",
+            "--goim-heartbeat-max",
+            "3",
+        ];
+        let expected = GoimNodes {
+            tcp_port: 3101,
+            heartbeat: Duration::from_secs(30),
+            heartbeat_max: 3,
+        };
         assert_eq!(read(&flags), Ok(expected));
-        for flags in [["--advertise-goim", "65536"], ["--goim-heartbeat", "10ms"], ["--goim-heartbeat-max", "0"]] {
+        for flags in [
+            ["--advertise-goim", "65536"],
+            ["--goim-heartbeat", "10ms"],
+            ["--goim-heartbeat-max", "0"],
+        ] {
             assert!(read(&flags).unwrap_err().contains(flags[0]), "{flags:?}");
         }
     }

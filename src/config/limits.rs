@@ -126,16 +126,51 @@ impl ServiceLimitArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub(super) fn limits(&self, cors_origins: Vec<Origin>) -> Result<ApiLimits, ConfigError> {
-        within("push-bytes-max", self.push_bytes_max, 1 << 10..=PUSH_BYTES_CEILING, bytes_text)?;
+        within(
+            "push-bytes-max",
+            self.push_bytes_max,
+            1 << 10..=PUSH_BYTES_CEILING,
+            bytes_text,
+        )?;
         within("push-items-max", self.push_items_max, 1..=10_000, number)?;
-        within("lookup-users-max", self.lookup_users_max, 1..=30_000, number)?;
+        within(
+            "lookup-users-max",
+            self.lookup_users_max,
+            1..=30_000,
+            number,
+        )?;
         // Every directory node accepts batches of this size from other processes, and no larger
         // ones.
-        within("batch-ops-max", self.batch_ops_max, 1..=ApiLimits::default().batch_ops_max, number)?;
-        within("leader-requests-max", self.leader_requests_max, 1..=1_000_000, number)?;
-        within("api-connections-max", self.api_connections_max, 2..=SOCKETS_CEILING, number)?;
-        within("header-bytes-max", self.header_bytes_max, 4 << 10..=1 << 20, bytes_text)?;
-        within("handshake-timeout", self.handshake_timeout, seconds(1)..=seconds(600), time_text)?;
+        within(
+            "batch-ops-max",
+            self.batch_ops_max,
+            1..=ApiLimits::default().batch_ops_max,
+            number,
+        )?;
+        within(
+            "leader-requests-max",
+            self.leader_requests_max,
+            1..=1_000_000,
+            number,
+        )?;
+        within(
+            "api-connections-max",
+            self.api_connections_max,
+            2..=SOCKETS_CEILING,
+            number,
+        )?;
+        within(
+            "header-bytes-max",
+            self.header_bytes_max,
+            4 << 10..=1 << 20,
+            bytes_text,
+        )?;
+        within(
+            "handshake-timeout",
+            self.handshake_timeout,
+            seconds(1)..=seconds(600),
+            time_text,
+        )?;
         if self.watches_max >= self.api_connections_max {
             let (watches, connections) = (self.watches_max, self.api_connections_max);
             return Err(ConfigError(format!(
@@ -165,7 +200,9 @@ impl ServiceLimitArgs {
 
 /// Parses `TIME` or `APP=TIME`.
 fn ttl(text: &str) -> Result<(Option<String>, Duration), String> {
-    let (app, time) = text.split_once('=').map_or((None, text), |(app, time)| (Some(app.trim()), time));
+    let (app, time) = text
+        .split_once('=')
+        .map_or((None, text), |(app, time)| (Some(app.trim()), time));
     if let Some(app) = app.filter(|app| !is_app_key(app)) {
         return Err(format!("{app:?} is no id of an app"));
     }
@@ -178,17 +215,65 @@ impl ClientLimitArgs {
     ///
     /// # Errors
     /// The first invalid setting, with the reason.
-    pub(super) fn limits(&self, services: &ServiceLimitArgs) -> Result<(ClientLimits, PeerLimits), ConfigError> {
-        within("connections-max", self.connections_max, 1..=SOCKETS_CEILING, number)?;
-        within("connections-per-address-max", self.connections_per_address_max, 1..=u32::MAX, number)?;
-        within("handshakes-max", self.handshakes_max, 2..=SOCKETS_CEILING, number)?;
-        within("connect-timeout", self.connect_timeout, seconds(1)..=seconds(600), time_text)?;
+    pub(super) fn limits(
+        &self,
+        services: &ServiceLimitArgs,
+    ) -> Result<(ClientLimits, PeerLimits), ConfigError> {
+        within(
+            "connections-max",
+            self.connections_max,
+            1..=SOCKETS_CEILING,
+            number,
+        )?;
+        within(
+            "connections-per-address-max",
+            self.connections_per_address_max,
+            1..=u32::MAX,
+            number,
+        )?;
+        within(
+            "handshakes-max",
+            self.handshakes_max,
+            2..=SOCKETS_CEILING,
+            number,
+        )?;
+        within(
+            "connect-timeout",
+            self.connect_timeout,
+            seconds(1)..=seconds(600),
+            time_text,
+        )?;
         // Must be enough for a token and metadata.
-        within("frame-bytes-max", self.frame_bytes_max, 16 << 10..=16 << 20, bytes_text)?;
-        within("messages-per-second", self.messages_per_second, 1..=1_000_000, number)?;
-        within("subscriptions-max", self.subscriptions_max, 1..=100_000, number)?;
-        within("outbox-messages-max", self.outbox_messages_max, 1..=1_000_000, number)?;
-        within("idempotency-memory", self.idempotency_memory, seconds(1)..=seconds(3600), time_text)?;
+        within(
+            "frame-bytes-max",
+            self.frame_bytes_max,
+            16 << 10..=16 << 20,
+            bytes_text,
+        )?;
+        within(
+            "messages-per-second",
+            self.messages_per_second,
+            1..=1_000_000,
+            number,
+        )?;
+        within(
+            "subscriptions-max",
+            self.subscriptions_max,
+            1..=100_000,
+            number,
+        )?;
+        within(
+            "outbox-messages-max",
+            self.outbox_messages_max,
+            1..=1_000_000,
+            number,
+        )?;
+        within(
+            "idempotency-memory",
+            self.idempotency_memory,
+            seconds(1)..=seconds(3600),
+            time_text,
+        )?;
         if self.messages_burst < self.messages_per_second {
             let (burst, rate) = (self.messages_burst, self.messages_per_second);
             return Err(ConfigError(format!(
@@ -197,7 +282,10 @@ impl ClientLimitArgs {
             )));
         }
         if self.outbox_bytes_max < services.push_bytes_max {
-            let (outbox, push) = (bytes_text(self.outbox_bytes_max), bytes_text(services.push_bytes_max));
+            let (outbox, push) = (
+                bytes_text(self.outbox_bytes_max),
+                bytes_text(services.push_bytes_max),
+            );
             return Err(ConfigError(format!(
                 "--outbox-bytes-max {outbox} is below --push-bytes-max {push}: a client would be closed for one push that waits \
                  behind another"
@@ -216,7 +304,13 @@ impl ClientLimitArgs {
             outbox_bytes_max: self.outbox_bytes_max,
             ..ClientLimits::default()
         };
-        Ok((clients, PeerLimits { remembered_for: self.idempotency_memory, ..PeerLimits::default() }))
+        Ok((
+            clients,
+            PeerLimits {
+                remembered_for: self.idempotency_memory,
+                ..PeerLimits::default()
+            },
+        ))
     }
 }
 
@@ -231,7 +325,10 @@ pub(super) fn within<T: PartialOrd + Copy>(
         return Ok(());
     }
     let (least, most) = (text(*range.start()), text(*range.end()));
-    Err(ConfigError(format!("--{flag} is {least} to {most}, not {}", text(value))))
+    Err(ConfigError(format!(
+        "--{flag} is {least} to {most}, not {}",
+        text(value)
+    )))
 }
 
 pub(super) fn number(value: impl ToString + Copy) -> String {
@@ -270,7 +367,10 @@ mod tests {
     #[test]
     fn without_flags_everything_is_as_it_is_where_it_is_kept() {
         let (clients, peers, api) = limits("").unwrap();
-        assert_eq!(format!("{clients:?}"), format!("{:?}", ClientLimits::default()));
+        assert_eq!(
+            format!("{clients:?}"),
+            format!("{:?}", ClientLimits::default())
+        );
         assert_eq!(format!("{peers:?}"), format!("{:?}", PeerLimits::default()));
         assert_eq!(format!("{api:?}"), format!("{:?}", ApiLimits::default()));
     }
@@ -283,34 +383,80 @@ mod tests {
              --idempotency-memory 11s",
         )
         .unwrap();
-        assert_eq!((clients.connections_max, clients.per_address_max, clients.handshakes_max), (1, 2, 3));
-        assert_eq!((clients.connect_timeout, clients.frame_bytes_max), (seconds(4), 17 << 10));
-        assert_eq!((clients.messages_per_second, clients.messages_burst, clients.subscriptions_max), (6, 7, 8));
-        assert_eq!((clients.outbox_messages_max, clients.outbox_bytes_max), (9, 10 << 20));
+        assert_eq!(
+            (
+                clients.connections_max,
+                clients.per_address_max,
+                clients.handshakes_max
+            ),
+            (1, 2, 3)
+        );
+        assert_eq!(
+            (clients.connect_timeout, clients.frame_bytes_max),
+            (seconds(4), 17 << 10)
+        );
+        assert_eq!(
+            (
+                clients.messages_per_second,
+                clients.messages_burst,
+                clients.subscriptions_max
+            ),
+            (6, 7, 8)
+        );
+        assert_eq!(
+            (clients.outbox_messages_max, clients.outbox_bytes_max),
+            (9, 10 << 20)
+        );
         assert_eq!(peers.remembered_for, seconds(11));
         let (_, _, api) = limits(
             "--push-bytes-max 1KiB --push-items-max 2 --lookup-users-max 3 --batch-ops-max 4 --leader-requests-max 5 \
              --watches-max 6 --api-connections-max 7 --header-bytes-max 8KiB --handshake-timeout 9s",
         )
         .unwrap();
-        assert_eq!((api.push_bytes_max, api.push_items_max, api.lookup_users_max), (1 << 10, 2, 3));
-        assert_eq!((api.batch_ops_max, api.leader_requests_max, api.watches_max), (4, 5, 6));
-        let ServeLimits { connections_max, header_bytes_max, header_timeout, .. } = api.listener;
-        assert_eq!((connections_max, header_bytes_max, header_timeout), (7, 8 << 10, seconds(9)));
+        assert_eq!(
+            (api.push_bytes_max, api.push_items_max, api.lookup_users_max),
+            (1 << 10, 2, 3)
+        );
+        assert_eq!(
+            (api.batch_ops_max, api.leader_requests_max, api.watches_max),
+            (4, 5, 6)
+        );
+        let ServeLimits {
+            connections_max,
+            header_bytes_max,
+            header_timeout,
+            ..
+        } = api.listener;
+        assert_eq!(
+            (connections_max, header_bytes_max, header_timeout),
+            (7, 8 << 10, seconds(9))
+        );
     }
 
     #[test]
     fn what_makes_no_sense_alone_or_beside_another_is_refused() {
         for (flags, why) in [
             ("--connections-max 0", "--connections-max is 1 to"),
-            ("--frame-bytes-max 1KiB", "--frame-bytes-max is 16KiB to 16MiB, not 1KiB"),
+            (
+                "--frame-bytes-max 1KiB",
+                "--frame-bytes-max is 16KiB to 16MiB, not 1KiB",
+            ),
             ("--frame-bytes-max 64", "needs a unit"),
             ("--batch-ops-max 5000", "1 to 4096"),
             ("--push-bytes-max 4MiB", "1KiB to 3MiB"),
             ("--handshake-timeout 10ms", "1s to 10m"),
-            ("--messages-per-second 300", "--messages-burst 200 is below --messages-per-second 300"),
-            ("--push-bytes-max 2MiB", "--outbox-bytes-max 1MiB is below --push-bytes-max 2MiB"),
-            ("--api-connections-max 500", "--watches-max 1000 is not below --api-connections-max 500"),
+            (
+                "--messages-per-second 300",
+                "--messages-burst 200 is below --messages-per-second 300",
+            ),
+            (
+                "--push-bytes-max 2MiB",
+                "--outbox-bytes-max 1MiB is below --push-bytes-max 2MiB",
+            ),
+            (
+                "--api-connections-max 500",
+                "--watches-max 1000 is not below --api-connections-max 500",
+            ),
         ] {
             let refused = limits(flags).unwrap_err();
             assert!(refused.contains(why), "{flags}: {refused}");

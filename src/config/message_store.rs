@@ -65,9 +65,13 @@ impl MessageStoreArgs {
     pub fn engine(&self) -> Result<StoreEngine, ConfigError> {
         match (&self.message_store, &self.message_store_file) {
             (None, None) => Ok(StoreEngine::Embedded),
-            (Some(StoreText(text)), None) => engine(text).map_err(|why| ConfigError(format!("--message-store: {why}"))),
+            (Some(StoreText(text)), None) => {
+                engine(text).map_err(|why| ConfigError(format!("--message-store: {why}")))
+            }
             (None, Some(file)) => {
-                let read = read_secret(file).map_err(|error| error.to_string()).and_then(|text| engine(&text));
+                let read = read_secret(file)
+                    .map_err(|error| error.to_string())
+                    .and_then(|text| engine(&text));
                 read.map_err(|why| ConfigError(format!("--message-store-file: {why}")))
             }
             (Some(_), Some(_)) => Err(ConfigError(String::from(
@@ -80,8 +84,13 @@ impl MessageStoreArgs {
 fn engine(text: &str) -> Result<StoreEngine, String> {
     match text.trim().trim_matches(['"', '\'']) {
         word if word.eq_ignore_ascii_case("embedded") => Ok(StoreEngine::Embedded),
-        url if url.contains("://") => url.parse::<RedisAddress>().map(Arc::new).map(StoreEngine::Redis),
-        _ => Err(String::from("it is embedded, or a URL such as redis://10.0.0.5:6379")),
+        url if url.contains("://") => url
+            .parse::<RedisAddress>()
+            .map(Arc::new)
+            .map(StoreEngine::Redis),
+        _ => Err(String::from(
+            "it is embedded, or a URL such as redis://10.0.0.5:6379",
+        )),
     }
 }
 
@@ -91,7 +100,12 @@ impl StoreSizeArgs {
     /// # Errors
     /// If the size is out of range.
     pub fn size_max(&self) -> Result<u64, ConfigError> {
-        within("message-store-max-size", self.message_store_max_size, 64 << 10..=1 << 40, size_text)?;
+        within(
+            "message-store-max-size",
+            self.message_store_max_size,
+            64 << 10..=1 << 40,
+            size_text,
+        )?;
         Ok(self.message_store_max_size)
     }
 }
@@ -111,8 +125,13 @@ mod tests {
     fn is_external(flags: &[&str]) -> Result<bool, String> {
         let line = Line::parse_from(["gateway"].iter().chain(flags));
         let engine = line.args.engine();
-        assert!(!format!("{line:?} {engine:?}").contains("hush"), "{line:?} {engine:?}");
-        engine.map(|engine| engine.is_external()).map_err(|error| error.0)
+        assert!(
+            !format!("{line:?} {engine:?}").contains("hush"),
+            "{line:?} {engine:?}"
+        );
+        engine
+            .map(|engine| engine.is_external())
+            .map_err(|error| error.0)
     }
 
     #[test]
@@ -121,12 +140,27 @@ mod tests {
         std::fs::write(file.path(), "# the store\r\nredis://:hush@127.0.0.1:1\r\n").unwrap();
         let from_file = ["--message-store-file", file.path().to_str().unwrap()];
         assert_eq!(is_external(&[]), Ok(false));
-        assert_eq!(is_external(&["--message-store", " Embedded\r\n"]), Ok(false));
-        assert_eq!(is_external(&["--message-store", "redis://:hush@127.0.0.1:1"]), Ok(true));
+        assert_eq!(
+            is_external(&["--message-store", " Embedded\r\n"]),
+            Ok(false)
+        );
+        assert_eq!(
+            is_external(&["--message-store", "redis://:hush@127.0.0.1:1"]),
+            Ok(true)
+        );
         assert_eq!(is_external(&from_file), Ok(true));
         for wrong in ["redis", ":hush@127.0.0.1:1", "http://me:hush@127.0.0.1:1"] {
-            assert!(is_external(&["--message-store", wrong]).unwrap_err().starts_with("--message-store: "), "{wrong}");
+            assert!(
+                is_external(&["--message-store", wrong])
+                    .unwrap_err()
+                    .starts_with("--message-store: "),
+                "{wrong}"
+            );
         }
-        assert!(is_external(&[from_file, ["--message-store", "embedded"]].concat()).unwrap_err().contains("both"));
+        assert!(
+            is_external(&[from_file, ["--message-store", "embedded"]].concat())
+                .unwrap_err()
+                .contains("both")
+        );
     }
 }

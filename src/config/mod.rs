@@ -81,10 +81,13 @@ const GOIM: &str = "listen-goim";
 /// # Errors
 /// When a lease could run out during a single fail-over.
 pub fn check_together(leases: &[Duration], elections: &[Duration]) -> Result<(), ConfigError> {
-    for (lease, election_max) in leases.iter().flat_map(|lease| elections.iter().map(move |longest| (*lease, *longest)))
+    for (lease, election_max) in leases
+        .iter()
+        .flat_map(|lease| elections.iter().map(move |longest| (*lease, *longest)))
     {
-        lease::check(lease, election_max)
-            .map_err(|why| ConfigError(format!("[gateway] lease and [directory] election: {why}")))?;
+        lease::check(lease, election_max).map_err(|why| {
+            ConfigError(format!("[gateway] lease and [directory] election: {why}"))
+        })?;
     }
     Ok(())
 }
@@ -92,7 +95,10 @@ pub fn check_together(leases: &[Duration], elections: &[Duration]) -> Result<(),
 /// Refuses listening addresses that other machines can't connect to, unless another address is
 /// announced.
 fn check_advertised(listeners: [(&str, bool, &str); 2]) -> Result<(), ConfigError> {
-    for (which, _, address) in listeners.into_iter().filter(|(_, is_advertised, _)| !is_advertised) {
+    for (which, _, address) in listeners
+        .into_iter()
+        .filter(|(_, is_advertised, _)| !is_advertised)
+    {
         // For port 0 the process announces the port that it gets.
         let chosen = address.strip_suffix(":0").map(|host| format!("{host}:1"));
         net::check_reachable(chosen.as_deref().unwrap_or(address)).map_err(|why| {
@@ -107,7 +113,10 @@ fn check_advertised(listeners: [(&str, bool, &str); 2]) -> Result<(), ConfigErro
 /// Refuses addresses that other machines can reach, unless callers are authenticated or the
 /// operator accepts the risk.
 async fn check_loopback(is_safe: bool, listeners: &[(&str, &str)]) -> Result<(), ConfigError> {
-    for (flag, address) in listeners.iter().filter(|(_, address)| !is_safe && !address.is_empty()) {
+    for (flag, address) in listeners
+        .iter()
+        .filter(|(_, address)| !is_safe && !address.is_empty())
+    {
         match net::is_loopback(address).await {
             Ok(true) => {}
             Ok(false) => {
@@ -128,7 +137,11 @@ async fn check_loopback(is_safe: bool, listeners: &[(&str, &str)]) -> Result<(),
                      {instead}, or listen on a loopback address"
                 )));
             }
-            Err(error) => return Err(ConfigError(format!("--{flag} {address} is no address: {error}"))),
+            Err(error) => {
+                return Err(ConfigError(format!(
+                    "--{flag} {address} is no address: {error}"
+                )));
+            }
         }
     }
     Ok(())
@@ -141,20 +154,41 @@ mod tests {
     #[test]
     fn an_address_that_means_all_needs_one_to_tell_others() {
         let peer = ("peer", true, "0.0.0.0:7200");
-        assert_eq!(check_advertised([peer, ("api", false, "10.0.0.1:0")]), Ok(()));
+        assert_eq!(
+            check_advertised([peer, ("api", false, "10.0.0.1:0")]),
+            Ok(())
+        );
         for address in ["0.0.0.0:7100", "[::]:7100", ":::0", "0:7100"] {
             let refused = check_advertised([peer, ("api", false, address)]).unwrap_err();
-            assert!(refused.0.contains("--advertise-api") && refused.0.contains(address), "{refused}");
+            assert!(
+                refused.0.contains("--advertise-api") && refused.0.contains(address),
+                "{refused}"
+            );
         }
     }
 
     #[tokio::test]
     async fn an_address_that_others_can_reach_needs_insecure() {
-        let listeners = |address| [("listen-api", address), ("listen-peer", "127.0.0.1:0"), ("listen-clients", "")];
+        let listeners = |address| {
+            [
+                ("listen-api", address),
+                ("listen-peer", "127.0.0.1:0"),
+                ("listen-clients", ""),
+            ]
+        };
         assert!(check_loopback(false, &listeners("[::1]:0")).await.is_ok());
-        let refused = check_loopback(false, &listeners("0.0.0.0:7101")).await.unwrap_err();
-        assert!(refused.0.contains("--listen-api 0.0.0.0:7101") && refused.0.contains("--insecure"), "{refused}");
-        assert!(check_loopback(true, &listeners("0.0.0.0:7101")).await.is_ok());
+        let refused = check_loopback(false, &listeners("0.0.0.0:7101"))
+            .await
+            .unwrap_err();
+        assert!(
+            refused.0.contains("--listen-api 0.0.0.0:7101") && refused.0.contains("--insecure"),
+            "{refused}"
+        );
+        assert!(
+            check_loopback(true, &listeners("0.0.0.0:7101"))
+                .await
+                .is_ok()
+        );
         assert!(check_loopback(false, &listeners("nonsense")).await.is_err());
     }
 }

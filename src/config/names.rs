@@ -23,22 +23,43 @@ impl SettingNames {
     /// Collects the names for the verb in the arguments.
     pub fn new(arguments: &[OsString], of_file: &FileFlags, variables: &Variables) -> Self {
         let is_verb = |word: &&str| !word.is_empty() && variables.contains_key(*word);
-        let verb = arguments.iter().skip(1).filter_map(|word| word.to_str()).find(is_verb).unwrap_or_default();
+        let verb = arguments
+            .iter()
+            .skip(1)
+            .filter_map(|word| word.to_str())
+            .find(is_verb)
+            .unwrap_or_default();
         let mut names = Self::default();
         for table in ["", verb] {
             for flag in of_file.get(table).into_iter().flatten() {
-                let (open, close) = if table.is_empty() { ("", "") } else { ("[", "] ") };
-                names.given.insert(flag.clone(), format!("{open}{table}{close}{}", flag.replace('-', "_")));
+                let (open, close) = if table.is_empty() {
+                    ("", "")
+                } else {
+                    ("[", "] ")
+                };
+                names.given.insert(
+                    flag.clone(),
+                    format!("{open}{table}{close}{}", flag.replace('-', "_")),
+                );
             }
             for variable in variables.get(table).into_iter().flatten() {
-                names.variables.insert(variable.flag.clone(), variable.name.clone());
+                names
+                    .variables
+                    .insert(variable.flag.clone(), variable.name.clone());
                 if variable.is_set {
-                    names.given.insert(variable.flag.clone(), variable.name.clone());
+                    names
+                        .given
+                        .insert(variable.flag.clone(), variable.name.clone());
                 }
             }
         }
-        for argument in arguments.iter().filter_map(|argument| argument.to_str()?.strip_prefix("--")) {
-            names.given.remove(argument.split('=').next().unwrap_or_default());
+        for argument in arguments
+            .iter()
+            .filter_map(|argument| argument.to_str()?.strip_prefix("--"))
+        {
+            names
+                .given
+                .remove(argument.split('=').next().unwrap_or_default());
         }
         names
     }
@@ -48,7 +69,9 @@ impl SettingNames {
         let mut parts = message.split("--");
         let mut renamed = parts.next().unwrap_or_default().to_owned();
         for part in parts {
-            let end = part.find(|c: char| !c.is_ascii_lowercase() && c != '-').unwrap_or(part.len());
+            let end = part
+                .find(|c: char| !c.is_ascii_lowercase() && c != '-')
+                .unwrap_or(part.len());
             let (flag, rest) = part.split_at(end);
             match self.given.get(flag) {
                 Some(name) => renamed.push_str(name),
@@ -69,12 +92,16 @@ impl SettingNames {
                 let name = self.given.get(flag_of(&arg)).unwrap_or(&arg);
                 error.insert(ContextKind::InvalidArg, ContextValue::String(name.clone()));
                 // The message of clap about numbers has no example.
-                if error.kind() == ErrorKind::ValueValidation && arg.ends_with(&format!("<{NUMBER}>")) {
+                if error.kind() == ErrorKind::ValueValidation
+                    && arg.ends_with(&format!("<{NUMBER}>"))
+                {
                     let tip = vec!["it is a whole number, such as 3".into()];
                     error.insert(ContextKind::Suggested, ContextValue::StyledStrs(tip));
                 }
             }
-            Some(ContextValue::Strings(missing)) if error.kind() == ErrorKind::MissingRequiredArgument => {
+            Some(ContextValue::Strings(missing))
+                if error.kind() == ErrorKind::MissingRequiredArgument =>
+            {
                 let with_variable = |arg: String| match self.variables.get(flag_of(&arg)) {
                     Some(variable) => format!("{arg}, or {variable}"),
                     None => arg,
@@ -90,5 +117,7 @@ impl SettingNames {
 
 /// Extracts the flag from clap's text for an argument: `--lease <TIME>`, `--insecure[=<yes|no>]`.
 fn flag_of(arg: &str) -> &str {
-    arg.strip_prefix("--").and_then(|arg| arg.split([' ', '=', '[']).next()).unwrap_or_default()
+    arg.strip_prefix("--")
+        .and_then(|arg| arg.split([' ', '=', '[']).next())
+        .unwrap_or_default()
 }

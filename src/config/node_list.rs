@@ -17,7 +17,10 @@ const NODES_MAX: usize = 64;
 
 /// Name of this machine.
 pub(super) fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
+    rustix::system::uname()
+        .nodename()
+        .to_string_lossy()
+        .into_owned()
 }
 
 /// Id of the node: the given one, that of its data directory, or a new one.
@@ -36,25 +39,42 @@ pub(super) fn id(args: &DirectoryArgs) -> Result<u64, ConfigError> {
 }
 
 /// Sets the announced addresses of a node with a list, on the machine with this name.
-pub(super) fn choose_addresses(args: &mut DirectoryArgs, host_name: &str) -> Result<(), ConfigError> {
+pub(super) fn choose_addresses(
+    args: &mut DirectoryArgs,
+    host_name: &str,
+) -> Result<(), ConfigError> {
     if args.nodes.is_empty() {
         return Ok(());
     }
     if args.nodes.len() > NODES_MAX {
-        return Err(ConfigError(format!("--nodes has at most {NODES_MAX} addresses, not {}", args.nodes.len())));
+        return Err(ConfigError(format!(
+            "--nodes has at most {NODES_MAX} addresses, not {}",
+            args.nodes.len()
+        )));
     }
-    if let Some((_, twice)) = args.nodes.iter().enumerate().find(|(at, node)| args.nodes[..*at].contains(node)) {
-        return Err(ConfigError(format!("--nodes names {twice} twice; each node has an address of its own")));
+    if let Some((_, twice)) = args
+        .nodes
+        .iter()
+        .enumerate()
+        .find(|(at, node)| args.nodes[..*at].contains(node))
+    {
+        return Err(ConfigError(format!(
+            "--nodes names {twice} twice; each node has an address of its own"
+        )));
     }
     let own = own_entry(args, host_name)?;
-    if args.advertise_peer.is_none() && port(&own) == port(&args.listen_api) && port(&own) != port(&args.listen_peer) {
+    if args.advertise_peer.is_none()
+        && port(&own) == port(&args.listen_api)
+        && port(&own) != port(&args.listen_peer)
+    {
         return Err(ConfigError(format!(
             "--nodes has {own}, with the port of --listen-api; give that of --listen-peer"
         )));
     }
     if args.advertise_api.is_none()
         && check_reachable(&args.listen_api).is_err()
-        && let (Ok((host, _)), Ok((_, port @ 1..))) = (split_address(&own), split_address(&args.listen_api))
+        && let (Ok((host, _)), Ok((_, port @ 1..))) =
+            (split_address(&own), split_address(&args.listen_api))
     {
         args.advertise_api = Some(format!("{host}:{port}"));
     }
@@ -68,17 +88,29 @@ fn port(address: &str) -> Option<u16> {
 
 fn own_entry(args: &DirectoryArgs, host_name: &str) -> Result<String, ConfigError> {
     let all = args.nodes.join(",");
-    let listed = |address: &str| args.nodes.iter().find(|node| node.eq_ignore_ascii_case(address)).cloned();
+    let listed = |address: &str| {
+        args.nodes
+            .iter()
+            .find(|node| node.eq_ignore_ascii_case(address))
+            .cloned()
+    };
     if let Some(given) = &args.advertise_peer {
-        let missing =
-            || ConfigError(format!("--advertise-peer {given} is not in --nodes {all}, which names all nodes"));
+        let missing = || {
+            ConfigError(format!(
+                "--advertise-peer {given} is not in --nodes {all}, which names all nodes"
+            ))
+        };
         return listed(given).ok_or_else(missing);
     }
     if let Some(own) = listed(&args.listen_peer) {
         return Ok(own);
     }
     for name in [host_name, host_name.split('.').next().unwrap_or_default()] {
-        let mut named: Vec<&String> = args.nodes.iter().filter(|node| is_name_of(name, node)).collect();
+        let mut named: Vec<&String> = args
+            .nodes
+            .iter()
+            .filter(|node| is_name_of(name, node))
+            .collect();
         if named.len() > 1 {
             named.retain(|node| port(node) == port(&args.listen_peer));
         }
@@ -106,13 +138,23 @@ mod tests {
 
     /// Announced addresses of a node on this host, which listens on all addresses.
     fn announced(host: &str, nodes: &str, more: &[&str]) -> Result<String, String> {
-        let flags =
-            ["directory", "--data-dir=none", "--listen-api=0.0.0.0:7100", "--listen-peer=[::]:7200", "--nodes", nodes];
+        let flags = [
+            "directory",
+            "--data-dir=none",
+            "--listen-api=0.0.0.0:7100",
+            "--listen-peer=[::]:7200",
+            "--nodes",
+            nodes,
+        ];
         let mut args = Line::parse_from(flags.iter().chain(more)).args;
         crate::config::addresses::of_directory(&mut args).map_err(|error| error.0)?;
         assert!(NEW_IDS.contains(&id(&args).unwrap()));
         choose_addresses(&mut args, host).map_err(|error| error.0)?;
-        Ok(format!("{} {}", args.advertise_peer.unwrap(), args.advertise_api.unwrap()))
+        Ok(format!(
+            "{} {}",
+            args.advertise_peer.unwrap(),
+            args.advertise_api.unwrap()
+        ))
     }
 
     #[test]
@@ -121,9 +163,24 @@ mod tests {
         for (host, nodes, more, expected) in [
             ("sb-0", pods, &[][..], "sb-0.sb:7200 sb-0.sb:7100"),
             ("Sb-1", pods, &[], "sb-1.sb:7200 sb-1.sb:7100"),
-            ("sb-10.sb.prod.svc", pods, &[], "sb-10.sb:7200 sb-10.sb:7100"),
-            ("a.east", "a.east:7200,a.west:7200", &[], "a.east:7200 a.east:7100"),
-            ("a", "a:7201,a:7200", &["--advertise-api=lb:80"], "a:7200 lb:80"),
+            (
+                "sb-10.sb.prod.svc",
+                pods,
+                &[],
+                "sb-10.sb:7200 sb-10.sb:7100",
+            ),
+            (
+                "a.east",
+                "a.east:7200,a.west:7200",
+                &[],
+                "a.east:7200 a.east:7100",
+            ),
+            (
+                "a",
+                "a:7201,a:7200",
+                &["--advertise-api=lb:80"],
+                "a:7200 lb:80",
+            ),
             (
                 "other",
                 "[fd00::1]:7200,[fd00::2]:7200",
@@ -131,20 +188,34 @@ mod tests {
                 "[fd00::2]:7200 [fd00::2]:7100",
             ),
         ] {
-            assert_eq!(announced(host, nodes, more).as_deref(), Ok(expected), "{host}");
+            assert_eq!(
+                announced(host, nodes, more).as_deref(),
+                Ok(expected),
+                "{host}"
+            );
         }
     }
 
     #[test]
     fn a_list_without_one_entry_for_the_node_is_refused() {
         for (host, nodes, more, why) in [
-            ("sb-3", "sb-0:7200,sb-30:7200", &[][..], "this host, \"sb-3\""),
+            (
+                "sb-3",
+                "sb-0:7200,sb-30:7200",
+                &[][..],
+                "this host, \"sb-3\"",
+            ),
             ("10", "10.0.0.1:7200", &[], "--advertise-peer"),
             ("a", "a.east:7200,a.west:7200", &[], "no single entry"),
             ("a", "a:7200,A:7200", &[], "a:7200 twice"),
             ("a", "a:7100,b:7100", &[], "the port of --listen-api"),
             ("a", "a,b", &[], "give a:PORT"),
-            ("a", "a:7200", &["--advertise-peer=b:7200"], "b:7200 is not in --nodes"),
+            (
+                "a",
+                "a:7200",
+                &["--advertise-peer=b:7200"],
+                "b:7200 is not in --nodes",
+            ),
         ] {
             let refused = announced(host, nodes, more).unwrap_err();
             assert!(refused.contains(why), "{nodes}: {refused}");

@@ -22,14 +22,24 @@ pub struct CorsArgs {
 /// Parses an origin that may call an API, into the form that browsers send and compare exactly.
 fn cors_origin(text: &str) -> Result<Origin, String> {
     let origin = as_sent(text);
-    if origin == FILE { Ok(Origin::One(HeaderValue::from_static(FILE))) } else { origin.parse() }
+    if origin == FILE {
+        Ok(Origin::One(HeaderValue::from_static(FILE)))
+    } else {
+        origin.parse()
+    }
 }
 
 /// Parses the patterns of `--client-allowed-origins`; `None` if there are none.
 pub(super) fn client_origins(texts: &[String]) -> Result<Option<Vec<Pattern>>, ConfigError> {
     let mut origins = Vec::with_capacity(texts.len());
-    for text in texts.iter().map(|text| text.trim()).filter(|text| !text.is_empty()) {
-        let is_origin = text.split_once("://").is_some_and(|(_, host)| is_host(host));
+    for text in texts
+        .iter()
+        .map(|text| text.trim())
+        .filter(|text| !text.is_empty())
+    {
+        let is_origin = text
+            .split_once("://")
+            .is_some_and(|(_, host)| is_host(host));
         if !is_origin && !["*", "null", FILE].contains(&text) {
             return Err(ConfigError(format!(
                 "--client-allowed-origins {text:?} is no origin: it has the form https://host or https://host:port, \
@@ -44,9 +54,16 @@ pub(super) fn client_origins(texts: &[String]) -> Result<Option<Vec<Pattern>>, C
 /// Origin as browsers send it: in lower case, without the default port of its scheme.
 fn as_sent(text: &str) -> String {
     let origin = text.trim().to_ascii_lowercase();
-    let usual = if origin.starts_with("https://") { ":443" } else { ":80" };
+    let usual = if origin.starts_with("https://") {
+        ":443"
+    } else {
+        ":80"
+    };
     let is_web = origin.starts_with("http://") || origin.starts_with("https://");
-    origin.strip_suffix(usual).filter(|_| is_web).map_or_else(|| origin.clone(), str::to_owned)
+    origin
+        .strip_suffix(usual)
+        .filter(|_| is_web)
+        .map_or_else(|| origin.clone(), str::to_owned)
 }
 
 fn is_host(host: &str) -> bool {
@@ -65,23 +82,46 @@ mod tests {
             ("https://app.example.com:80", "https://app.example.com:80"),
             ("file://", "file://"),
         ] {
-            assert_eq!(cors_origin(text), Ok(Origin::One(HeaderValue::from_str(sent).unwrap())), "{text}");
+            assert_eq!(
+                cors_origin(text),
+                Ok(Origin::One(HeaderValue::from_str(sent).unwrap())),
+                "{text}"
+            );
         }
         assert_eq!(cors_origin("*"), Ok(Origin::Any));
-        assert!(cors_origin("app.example.com").unwrap_err().contains("no origin"));
+        assert!(
+            cors_origin("app.example.com")
+                .unwrap_err()
+                .contains("no origin")
+        );
     }
 
     #[test]
     fn origins_of_clients_are_patterns() {
-        let read = |texts: &[&str]| client_origins(&texts.iter().map(ToString::to_string).collect::<Vec<_>>());
+        let read = |texts: &[&str]| {
+            client_origins(&texts.iter().map(ToString::to_string).collect::<Vec<_>>())
+        };
         assert_eq!(read(&[]), Ok(None));
         assert_eq!(read(&["", " "]), Ok(None));
-        let origins = read(&["https://*.Example.com:443", "http://localhost:*", "file://"]).unwrap().unwrap();
+        let origins = read(&["https://*.Example.com:443", "http://localhost:*", "file://"])
+            .unwrap()
+            .unwrap();
         for origin in ["https://a.example.com", "http://localhost:5173", "file://"] {
-            assert!(origins.iter().any(|pattern| pattern.fits(origin)), "{origin}");
+            assert!(
+                origins.iter().any(|pattern| pattern.fits(origin)),
+                "{origin}"
+            );
         }
-        for bad in ["example.com", "https://", "https://example.com/", "https://a@b"] {
-            assert!(read(&[bad]).unwrap_err().0.contains("is no origin"), "{bad}");
+        for bad in [
+            "example.com",
+            "https://",
+            "https://example.com/",
+            "https://a@b",
+        ] {
+            assert!(
+                read(&[bad]).unwrap_err().0.contains("is no origin"),
+                "{bad}"
+            );
         }
     }
 }

@@ -14,9 +14,14 @@ use super::standalone::LISTEN_API as STANDALONE_API;
 /// Values of `--listen-api` that processes with this environment and this file have. The file was
 /// checked when the command line was parsed.
 pub fn own_apis(file: Option<&Path>, environment: Environment) -> Vec<String> {
-    let text = file.and_then(|file| read_text(file).ok()).unwrap_or_default();
+    let text = file
+        .and_then(|file| read_text(file).ok())
+        .unwrap_or_default();
     let variable = environment(OsStr::new("SWITCHBOARD_LISTEN_API"));
-    apis(&variable.unwrap_or_default().to_string_lossy(), &text.parse().unwrap_or_default())
+    apis(
+        &variable.unwrap_or_default().to_string_lossy(),
+        &text.parse().unwrap_or_default(),
+    )
 }
 
 fn apis(variable: &str, file: &Table) -> Vec<String> {
@@ -25,12 +30,21 @@ fn apis(variable: &str, file: &Table) -> Vec<String> {
     }
     let of_role = |role: &&str| {
         let table = file.get(*role)?;
-        let address = table.get("listen_api").or(table.get("listen-api")).and_then(|address| address.as_str());
+        let address = table
+            .get("listen_api")
+            .or(table.get("listen-api"))
+            .and_then(|address| address.as_str());
         let address = address.map(bare).filter(|address| !address.is_empty());
-        address.or((*role == "standalone").then_some(STANDALONE_API)).map(str::to_owned)
+        address
+            .or((*role == "standalone").then_some(STANDALONE_API))
+            .map(str::to_owned)
     };
     let found: Vec<String> = ROLES.iter().filter_map(of_role).collect();
-    if found.is_empty() { vec![STANDALONE_API.to_owned()] } else { found }
+    if found.is_empty() {
+        vec![STANDALONE_API.to_owned()]
+    } else {
+        found
+    }
 }
 
 #[cfg(test)]

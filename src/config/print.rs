@@ -29,19 +29,38 @@ pub struct Setting {
 
 /// Settings of a verb, in the order of their definitions. `of_file` contains the flags that the
 /// file sets, `variables` the variables of the verb.
-pub fn settings(verb: &Command, matches: &ArgMatches, of_file: &[String], variables: &[Variable]) -> Vec<Setting> {
-    let flags = verb.get_arguments().filter_map(|arg| Some((arg, arg.get_long()?)));
+pub fn settings(
+    verb: &Command,
+    matches: &ArgMatches,
+    of_file: &[String],
+    variables: &[Variable],
+) -> Vec<Setting> {
+    let flags = verb
+        .get_arguments()
+        .filter_map(|arg| Some((arg, arg.get_long()?)));
     let setting = |(arg, flag): (&Arg, &str)| {
         let id = arg.get_id().as_str();
-        let value = matches.get_raw(id).map(|texts| value(arg, texts.map(|text| text.to_string_lossy().into_owned())));
+        let value = matches
+            .get_raw(id)
+            .map(|texts| value(arg, texts.map(|text| text.to_string_lossy().into_owned())));
         let from = match matches.value_source(id) {
             Some(ValueSource::CommandLine) => "flag",
-            _ if variables.iter().any(|variable| variable.is_set && variable.flag == flag) => "environment",
+            _ if variables
+                .iter()
+                .any(|variable| variable.is_set && variable.flag == flag) =>
+            {
+                "environment"
+            }
             _ if of_file.iter().any(|set| set == flag) => "file",
             _ => "default",
         };
         let is_secret = value.is_some() && arg.is_hide_env_values_set();
-        Setting { name: flag.replace('-', "_"), value: value.filter(|_| !is_secret), from, is_secret }
+        Setting {
+            name: flag.replace('-', "_"),
+            value: value.filter(|_| !is_secret),
+            from,
+            is_secret,
+        }
     };
     flags.map(setting).collect()
 }
@@ -49,7 +68,11 @@ pub fn settings(verb: &Command, matches: &ArgMatches, of_file: &[String], variab
 /// Value as it would stand in a file.
 fn value(arg: &Arg, mut texts: impl Iterator<Item = String>) -> Value {
     if arg.get_value_delimiter().is_some() {
-        return Value::Array(texts.map(|text| Value::String(without_secrets(&text))).collect());
+        return Value::Array(
+            texts
+                .map(|text| Value::String(without_secrets(&text)))
+                .collect(),
+        );
     }
     let text = texts.next().unwrap_or_default();
     match text.parse::<i64>() {
@@ -67,9 +90,19 @@ pub fn toml_text(tables: &[(String, Vec<Setting>)]) -> String {
         if !table.is_empty() {
             let _ = write!(text, "\n[{table}]\n");
         }
-        for Setting { name, value, from, is_secret } in settings {
+        for Setting {
+            name,
+            value,
+            from,
+            is_secret,
+        } in settings
+        {
             let _ = match value {
-                Some(value) => writeln!(text, "{:FROM_COLUMN$} # {from}", format!("{name} = {value}")),
+                Some(value) => writeln!(
+                    text,
+                    "{:FROM_COLUMN$} # {from}",
+                    format!("{name} = {value}")
+                ),
                 None if *is_secret => writeln!(text, "# {name} is a secret and not shown ({from})"),
                 None => writeln!(text, "# {name} is not set"),
             };
@@ -83,9 +116,19 @@ pub fn toml_text(tables: &[(String, Vec<Setting>)]) -> String {
 pub fn json(tables: &[(String, Vec<Setting>)]) -> serde_json::Value {
     let mut all = Map::new();
     for (table, settings) in tables {
-        let settings = settings.iter().map(|Setting { name, value, from, is_secret }| {
-            (name.clone(), json!({ "value": value, "from": from, "secret": is_secret }))
-        });
+        let settings = settings.iter().map(
+            |Setting {
+                 name,
+                 value,
+                 from,
+                 is_secret,
+             }| {
+                (
+                    name.clone(),
+                    json!({ "value": value, "from": from, "secret": is_secret }),
+                )
+            },
+        );
         match table.as_str() {
             "" => all.extend(settings),
             table => drop(all.insert(table.to_owned(), settings.collect::<Map<_, _>>().into())),

@@ -21,21 +21,34 @@ pub(super) fn switch(text: &str) -> Result<bool, String> {
     match text.trim().to_ascii_lowercase().as_str() {
         "1" | "true" | "yes" | "on" => Ok(true),
         "0" | "false" | "no" | "off" => Ok(false),
-        _ => Err(String::from("a switch is 1, true, yes or on, or 0, false, no or off")),
+        _ => Err(String::from(
+            "a switch is 1, true, yes or on, or 0, false, no or off",
+        )),
     }
 }
 
 /// Intended value of `text`, possibly empty. Secrets stay unchanged.
 pub(super) fn cleaned(arg: &Arg, text: &str) -> String {
     if arg.is_hide_env_values_set() {
-        return if text.trim().is_empty() { String::new() } else { text.to_owned() };
+        return if text.trim().is_empty() {
+            String::new()
+        } else {
+            text.to_owned()
+        };
     }
     if arg.get_value_delimiter().is_none() {
         let text = bare(text);
-        let is_number = arg.get_value_names().is_some_and(|names| names.iter().any(|name| name == NUMBER));
-        return whole_number(text).filter(|_| is_number).unwrap_or_else(|| text.to_owned());
+        let is_number = arg
+            .get_value_names()
+            .is_some_and(|names| names.iter().any(|name| name == NUMBER));
+        return whole_number(text)
+            .filter(|_| is_number)
+            .unwrap_or_else(|| text.to_owned());
     }
-    let items = bare(text).split([',', '\n']).map(bare).filter(|item| !item.is_empty());
+    let items = bare(text)
+        .split([',', '\n'])
+        .map(bare)
+        .filter(|item| !item.is_empty());
     items.collect::<Vec<_>>().join(",")
 }
 
@@ -48,9 +61,13 @@ fn whole_number(text: &str) -> Option<String> {
 /// Removes blanks and quotation marks around a text.
 pub(super) fn bare(text: &str) -> &str {
     let text = text.trim();
-    let inner = QUOTES.iter().find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
+    let inner = QUOTES
+        .iter()
+        .find_map(|quote| text.strip_prefix(*quote)?.strip_suffix(*quote));
     // Quotation marks inside belong to the items of a list.
-    inner.filter(|inner| !inner.contains(QUOTES)).map_or(text, str::trim)
+    inner
+        .filter(|inner| !inner.contains(QUOTES))
+        .map_or(text, str::trim)
 }
 
 #[cfg(test)]
@@ -60,9 +77,14 @@ mod tests {
     #[test]
     fn what_belongs_to_the_file_around_a_value_is_left_out() {
         let (one, list) = (Arg::new("one"), Arg::new("list").value_delimiter(','));
-        for (text, value) in
-            [("gw-1", "gw-1"), (" \"gw-1\"\r\n", "gw-1"), ("' a b '", "a b"), ("it's", "it's"), ("\"\"", ""), (" ", "")]
-        {
+        for (text, value) in [
+            ("gw-1", "gw-1"),
+            (" \"gw-1\"\r\n", "gw-1"),
+            ("' a b '", "a b"),
+            ("it's", "it's"),
+            ("\"\"", ""),
+            (" ", ""),
+        ] {
             assert_eq!(cleaned(&one, text), value, "{text:?}");
         }
         for (text, value) in [
@@ -76,18 +98,32 @@ mod tests {
             assert_eq!(cleaned(&list, text), value, "{text:?}");
         }
         let number = Arg::new("number").value_name("N");
-        for (text, value) in [("1e+06", "1000000"), ("\"3\"", "3"), ("1.5e0", "1.5e0"), ("e", "e")] {
+        for (text, value) in [
+            ("1e+06", "1000000"),
+            ("\"3\"", "3"),
+            ("1.5e0", "1.5e0"),
+            ("e", "e"),
+        ] {
             assert_eq!(cleaned(&number, text), value, "{text:?}");
         }
         assert_eq!(cleaned(&one, "1e+06"), "1e+06", "a name");
         let secret = Arg::new("secret").hide_env_values(true);
-        assert_eq!((cleaned(&secret, " \"x\" "), cleaned(&secret, "\n")), (" \"x\" ".into(), String::new()));
+        assert_eq!(
+            (cleaned(&secret, " \"x\" "), cleaned(&secret, "\n")),
+            (" \"x\" ".into(), String::new())
+        );
     }
 
     #[test]
     fn a_switch_has_the_words_that_people_use() {
-        for (words, is_on) in [(["1", "true", "YES", " On\n"], true), (["0", "False", "no", "off"], false)] {
-            assert!(words.iter().all(|word| switch(word) == Ok(is_on)), "{words:?}");
+        for (words, is_on) in [
+            (["1", "true", "YES", " On\n"], true),
+            (["0", "False", "no", "off"], false),
+        ] {
+            assert!(
+                words.iter().all(|word| switch(word) == Ok(is_on)),
+                "{words:?}"
+            );
         }
         assert!(["", "2", "maybe"].iter().all(|word| switch(word).is_err()));
     }

@@ -38,9 +38,24 @@ impl ResumeArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub(super) fn put(&self, clients: &mut ClientLimits) -> Result<(), ConfigError> {
-        within("resume-window", self.resume_window, Duration::ZERO..=RESUME_WINDOW_MAX, time_text)?;
-        within("resume-messages-max", self.resume_messages_max, 1..=1_000_000, number)?;
-        within("resume-bytes-max", self.resume_bytes_max, 1 << 10..=1 << 20, bytes_text)?;
+        within(
+            "resume-window",
+            self.resume_window,
+            Duration::ZERO..=RESUME_WINDOW_MAX,
+            time_text,
+        )?;
+        within(
+            "resume-messages-max",
+            self.resume_messages_max,
+            1..=1_000_000,
+            number,
+        )?;
+        within(
+            "resume-bytes-max",
+            self.resume_bytes_max,
+            1 << 10..=1 << 20,
+            bytes_text,
+        )?;
         clients.resume_window = self.resume_window;
         clients.resume_messages_max = self.resume_messages_max;
         clients.resume_bytes_max = self.resume_bytes_max;

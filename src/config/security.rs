@@ -23,7 +23,12 @@ pub struct SecurityArgs {
     /// Files with the secret that all processes of the cluster share. With it, processes encrypt
     /// their streams and authenticate each other, and services need keys. Each line is a secret:
     /// the first is used, all are accepted
-    #[arg(long, value_name = "FILE,…", env = "SWITCHBOARD_CLUSTER_SECRET_FILE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "FILE,…",
+        env = "SWITCHBOARD_CLUSTER_SECRET_FILE",
+        value_delimiter = ','
+    )]
     pub cluster_secret_file: Vec<PathBuf>,
 
     /// Certificates (PEM) of the authorities that issue the certificates of processes, instead of
@@ -41,12 +46,22 @@ pub struct SecurityArgs {
 
     /// Certificate chains (PEM) of the listeners for clients and services, which speak TLS then.
     /// The host name that a client asks for chooses among several
-    #[arg(long, value_name = "FILE,…", env = "SWITCHBOARD_TLS_CERT_FILE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "FILE,…",
+        env = "SWITCHBOARD_TLS_CERT_FILE",
+        value_delimiter = ','
+    )]
     pub tls_cert_file: Vec<PathBuf>,
 
     /// Private keys (PEM) of these certificates, in the same order. By default they are in the same
     /// files
-    #[arg(long, value_name = "FILE,…", env = "SWITCHBOARD_TLS_KEY_FILE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "FILE,…",
+        env = "SWITCHBOARD_TLS_KEY_FILE",
+        value_delimiter = ','
+    )]
     pub tls_key_file: Vec<PathBuf>,
 
     /// Routes of the API that need no key: health checks, metrics
@@ -62,7 +77,12 @@ pub struct SecurityArgs {
 
     /// Hosts and networks to which webhooks and deliver_url may lead, such as 10.0.0.0/8 or
     /// *.example.com. By default, all but link-local addresses and the cluster's own listeners
-    #[arg(long, value_name = "HOST|NETWORK,…", env = "SWITCHBOARD_CALLBACK_ALLOW", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "HOST|NETWORK,…",
+        env = "SWITCHBOARD_CALLBACK_ALLOW",
+        value_delimiter = ','
+    )]
     pub callback_allow: Vec<AllowedDestination>,
 }
 
@@ -117,9 +137,17 @@ impl SecurityArgs {
     pub(super) fn load(&self, name: PeerName, insecure: bool) -> Result<Security, ConfigError> {
         let secrets = match &*self.cluster_secret_file {
             [] => None,
-            files => Some(Arc::new(named("cluster-secret-file", ClusterSecrets::read(files))?)),
+            files => Some(Arc::new(named(
+                "cluster-secret-file",
+                ClusterSecrets::read(files),
+            )?)),
         };
-        let credentials = match (&self.peer_ca_file, &self.peer_cert_file, &self.peer_key_file, &secrets) {
+        let credentials = match (
+            &self.peer_ca_file,
+            &self.peer_cert_file,
+            &self.peer_key_file,
+            &secrets,
+        ) {
             (Some(authorities), Some(certificate), Some(key), _) => Some(PeerCredentials::Files {
                 authorities: authorities.clone(),
                 certificate: certificate.clone(),
@@ -127,7 +155,9 @@ impl SecurityArgs {
             }),
             (.., secrets) => secrets.clone().map(PeerCredentials::Secret),
         };
-        let peers = credentials.map(|credentials| PeerTls::load(credentials, name, insecure)).transpose();
+        let peers = credentials
+            .map(|credentials| PeerTls::load(credentials, name, insecure))
+            .transpose();
         let peers = named("peer-cert-file", peers)?.map(Arc::new);
         let keys = match (&peers, insecure) {
             (None, _) => KeyPolicy::Ignored,
@@ -135,14 +165,23 @@ impl SecurityArgs {
             (Some(_), false) => KeyPolicy::Required,
         };
         let is_open = |routes| self.open_routes.contains(&routes);
-        let access =
-            AccessPolicy { keys, open_health: is_open(OpenRoutes::Health), open_metrics: is_open(OpenRoutes::Metrics) };
+        let access = AccessPolicy {
+            keys,
+            open_health: is_open(OpenRoutes::Health),
+            open_metrics: is_open(OpenRoutes::Metrics),
+        };
         let destinations = match &*self.callback_allow {
             [] => Destinations::default(),
             allowed => Destinations::allowing(allowed.to_vec()),
         };
         let listener = self.listener(insecure, secrets.as_ref())?;
-        Ok(Security { secrets, peers, listener, access, destinations: Arc::new(destinations) })
+        Ok(Security {
+            secrets,
+            peers,
+            listener,
+            access,
+            destinations: Arc::new(destinations),
+        })
     }
 
     fn listener(
@@ -162,7 +201,11 @@ impl SecurityArgs {
             )));
         }
         let keys = if keys.is_empty() { certificates } else { keys };
-        let files = certificates.iter().cloned().zip(keys.iter().cloned()).collect();
+        let files = certificates
+            .iter()
+            .cloned()
+            .zip(keys.iter().cloned())
+            .collect();
         let mut listener = named("tls-cert-file", ListenerTls::load(files, insecure))?;
         if let Some(secrets) = secrets {
             listener.share_sessions(Arc::clone(secrets));
@@ -188,8 +231,11 @@ mod tests {
     }
 
     fn load(flags: &[&str], insecure: bool) -> Result<Security, String> {
-        let line = Line::try_parse_from(["node"].iter().chain(flags)).map_err(|error| error.to_string())?;
-        line.args.load(PeerName::node(1), insecure).map_err(|error| error.0)
+        let line = Line::try_parse_from(["node"].iter().chain(flags))
+            .map_err(|error| error.to_string())?;
+        line.args
+            .load(PeerName::node(1), insecure)
+            .map_err(|error| error.0)
     }
 
     #[test]
@@ -214,9 +260,18 @@ mod tests {
     #[test]
     fn what_can_not_be_used_is_named_with_its_setting() {
         for (flags, why) in [
-            (&["--cluster-secret-file", "missing"][..], "--cluster-secret-file: missing can't be read"),
-            (&["--tls-cert-file", "missing"], "--tls-cert-file: missing can't be read"),
-            (&["--tls-key-file", "a", "--tls-cert-file", "b,c"], "one key for each certificate"),
+            (
+                &["--cluster-secret-file", "missing"][..],
+                "--cluster-secret-file: missing can't be read",
+            ),
+            (
+                &["--tls-cert-file", "missing"],
+                "--tls-cert-file: missing can't be read",
+            ),
+            (
+                &["--tls-key-file", "a", "--tls-cert-file", "b,c"],
+                "one key for each certificate",
+            ),
             (&["--peer-cert-file", "a"], "--peer-ca-file"),
             (&["--callback-allow", "http://a/b"], "--callback-allow"),
         ] {

@@ -14,7 +14,9 @@ use switchboard_runtime::secrets::random_text;
 
 use super::raw::is_switch;
 use super::{ConfigError, DirectoryArgs, GatewayArgs, addresses};
-use crate::installation::{CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET, is_data_dir, standalone_node_dir};
+use crate::installation::{
+    CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET, is_data_dir, standalone_node_dir,
+};
 
 /// Name of the gateway. The name of the host would change with each container.
 const GATEWAY_ID: &str = "standalone";
@@ -59,11 +61,21 @@ pub struct StandaloneArgs(ArgMatches);
 impl Args for StandaloneArgs {
     fn augment_args(command: Command) -> Command {
         let (gateway, node) = (command_of::<GatewayArgs>(), command_of::<DirectoryArgs>());
-        let is_new = |arg: &&Arg| gateway.get_arguments().all(|known| known.get_id() != arg.get_id());
-        let mut flags: Vec<&Arg> = gateway.get_arguments().chain(node.get_arguments().filter(is_new)).collect();
+        let is_new = |arg: &&Arg| {
+            gateway
+                .get_arguments()
+                .all(|known| known.get_id() != arg.get_id())
+        };
+        let mut flags: Vec<&Arg> = gateway
+            .get_arguments()
+            .chain(node.get_arguments().filter(is_new))
+            .collect();
         flags.retain(|arg| !OMITTED.contains(&arg.get_id().as_str()));
         flags.sort_by_key(|arg| arg.get_id() != "data_dir");
-        command.about(ABOUT).after_long_help(EXAMPLES).args(flags.into_iter().cloned().map(adapted))
+        command
+            .about(ABOUT)
+            .after_long_help(EXAMPLES)
+            .args(flags.into_iter().cloned().map(adapted))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -93,9 +105,18 @@ fn adapted(arg: Arg) -> Arg {
     match arg.get_id().as_str() {
         "listen_clients" => arg.required(false).default_value(LISTEN_CLIENTS),
         "listen_api" => arg.required(false).default_value(LISTEN_API),
-        "data_dir" => help(arg, "Directory for the state, and for the secrets that the first start creates"),
-        "cluster_secret_file" => help(arg, "Files with the cluster secret, instead of cluster.secret in --data-dir"),
-        "first_key_file" => help(arg, "File with the first key for services, instead of first.key in --data-dir"),
+        "data_dir" => help(
+            arg,
+            "Directory for the state, and for the secrets that the first start creates",
+        ),
+        "cluster_secret_file" => help(
+            arg,
+            "Files with the cluster secret, instead of cluster.secret in --data-dir",
+        ),
+        "first_key_file" => help(
+            arg,
+            "File with the first key for services, instead of first.key in --data-dir",
+        ),
         _ => arg,
     }
 }
@@ -116,25 +137,46 @@ impl Roles {
 impl StandaloneArgs {
     /// Value of `--data-dir`.
     pub fn data_dir(&self) -> PathBuf {
-        self.0.get_one::<PathBuf>("data_dir").expect("the flag is required").clone()
+        self.0
+            .get_one::<PathBuf>("data_dir")
+            .expect("the flag is required")
+            .clone()
     }
 
     /// Loopback address for the listeners that only this process uses: that of the API, if that is
     /// one.
     pub fn inner_ip(&self) -> IpAddr {
-        let api = self.0.get_one::<String>("listen_api").and_then(|api| api.parse::<SocketAddr>().ok());
-        api.map(|api| api.ip()).filter(IpAddr::is_loopback).unwrap_or(Ipv4Addr::LOCALHOST.into())
+        let api = self
+            .0
+            .get_one::<String>("listen_api")
+            .and_then(|api| api.parse::<SocketAddr>().ok());
+        api.map(|api| api.ip())
+            .filter(IpAddr::is_loopback)
+            .unwrap_or(Ipv4Addr::LOCALHOST.into())
     }
 
     /// Advice for settings that are valid, but probably not intended.
     pub fn advice(&self) -> Option<String> {
-        self.as_given(self.some_peer()).ok()?.gateway.tokens.advice()
+        self.as_given(self.some_peer())
+            .ok()?
+            .gateway
+            .tokens
+            .advice()
     }
 
     /// Files with the first key and with the secret of tokens, if there are any.
     pub fn key_and_token_files(&self) -> (Option<PathBuf>, Option<PathBuf>) {
-        let Ok(Roles { node, gateway }) = self.roles(self.some_peer()) else { return (None, None) };
-        (node.first_key_file, gateway.tokens.client_token_hmac_secret_file.into_iter().next())
+        let Ok(Roles { node, gateway }) = self.roles(self.some_peer()) else {
+            return (None, None);
+        };
+        (
+            node.first_key_file,
+            gateway
+                .tokens
+                .client_token_hmac_secret_file
+                .into_iter()
+                .next(),
+        )
     }
 
     /// Secrets that a start has to create in the data directory.
@@ -145,12 +187,21 @@ impl StandaloneArgs {
         let dir = self.data_dir();
         let refused = |why: String| ConfigError(format!("--data-dir {}: {why}", dir.display()));
         if is_data_dir(&dir) {
-            return Err(refused(String::from("this is the data of a directory node; give another directory")));
+            return Err(refused(String::from(
+                "this is the data of a directory node; give another directory",
+            )));
         }
-        let has_state = standalone_node_dir(&dir).read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        let has_state = standalone_node_dir(&dir)
+            .read_dir()
+            .is_ok_and(|mut entries| entries.next().is_some());
         let mut missing = Vec::new();
         for name in own_secrets(&self.as_given(self.some_peer())?) {
-            match (name, dir.join(name).try_exists().map_err(|error| refused(error.to_string()))?) {
+            match (
+                name,
+                dir.join(name)
+                    .try_exists()
+                    .map_err(|error| refused(error.to_string()))?,
+            ) {
                 (_, true) => {}
                 // The operator has deleted the file, and a new key would replace the first one.
                 (FIRST_KEY, false) if has_state => {}
@@ -171,7 +222,10 @@ impl StandaloneArgs {
     ///
     /// # Errors
     /// The first invalid setting, with the reason.
-    pub async fn settings(&self, peer: SocketAddr) -> Result<(node::Settings, gateway::Settings), ConfigError> {
+    pub async fn settings(
+        &self,
+        peer: SocketAddr,
+    ) -> Result<(node::Settings, gateway::Settings), ConfigError> {
         self.roles(peer)?.settings().await
     }
 
@@ -221,9 +275,13 @@ impl StandaloneArgs {
         node.security.tls_cert_file.clear();
         node.security.tls_key_file.clear();
         addresses::of_gateway(gateway)?;
-        if let (None, Ok((_, port @ 1..))) = (&gateway.advertise_api, split_address(&gateway.listen_api)) {
+        if let (None, Ok((_, port @ 1..))) =
+            (&gateway.advertise_api, split_address(&gateway.listen_api))
+        {
             // No other process needs the address, so a wildcard needs no --advertise-api.
-            gateway.advertise_api = check_reachable(&gateway.listen_api).err().map(|_| format!("127.0.0.1:{port}"));
+            gateway.advertise_api = check_reachable(&gateway.listen_api)
+                .err()
+                .map(|_| format!("127.0.0.1:{port}"));
         }
         Ok(roles)
     }
@@ -232,8 +290,22 @@ impl StandaloneArgs {
     fn as_given(&self, peer: SocketAddr) -> Result<Roles, ConfigError> {
         let (any, peer) = (SocketAddr::new(peer.ip(), 0).to_string(), peer.to_string());
         Ok(Roles {
-            node: self.role(&["--nodes", &peer, "--listen-peer", &peer, "--listen-api", &any])?,
-            gateway: self.role(&["--id", GATEWAY_ID, "--directory", &peer, "--listen-peer", &any])?,
+            node: self.role(&[
+                "--nodes",
+                &peer,
+                "--listen-peer",
+                &peer,
+                "--listen-api",
+                &any,
+            ])?,
+            gateway: self.role(&[
+                "--id",
+                GATEWAY_ID,
+                "--directory",
+                &peer,
+                "--listen-peer",
+                &any,
+            ])?,
         })
     }
 
@@ -241,9 +313,15 @@ impl StandaloneArgs {
     fn role<A: Args + FromArgMatches>(&self, flags: &[&str]) -> Result<A, ConfigError> {
         let command = command_of::<A>().no_binary_name(true).mut_args(|arg| {
             let (values, arg) = (self.values_of(&arg), arg.env(Resettable::Reset));
-            if values.is_empty() { arg } else { arg.default_values(values).required(false) }
+            if values.is_empty() {
+                arg
+            } else {
+                arg.default_values(values).required(false)
+            }
         });
-        let parsed = command.try_get_matches_from(flags).and_then(|matches| A::from_arg_matches(&matches));
+        let parsed = command
+            .try_get_matches_from(flags)
+            .and_then(|matches| A::from_arg_matches(&matches));
         parsed.map_err(|error| ConfigError(error.to_string()))
     }
 
@@ -254,7 +332,12 @@ impl StandaloneArgs {
         } else if is_switch(arg) {
             vec![self.0.get_flag(id).to_string().into()]
         } else {
-            self.0.get_raw(id).into_iter().flatten().map(OsString::from).collect()
+            self.0
+                .get_raw(id)
+                .into_iter()
+                .flatten()
+                .map(OsString::from)
+                .collect()
         }
     }
 }
@@ -270,7 +353,11 @@ fn own_secrets(Roles { node, gateway }: &Roles) -> Vec<&'static str> {
         (FIRST_KEY, node.first_key_file.is_none()),
         (TOKEN_SECRET, !admits_otherwise),
     ];
-    secrets.into_iter().filter(|(_, is_own)| *is_own).map(|(name, _)| name).collect()
+    secrets
+        .into_iter()
+        .filter(|(_, is_own)| *is_own)
+        .map(|(name, _)| name)
+        .collect()
 }
 
 #[cfg(test)]
@@ -284,8 +371,14 @@ mod tests {
     use crate::installation::{keep_or_write, new_secret};
 
     fn args(dir: &Path, flags: &str) -> StandaloneArgs {
-        let words = ["standalone", "--data-dir", dir.to_str().unwrap()].into_iter().chain(flags.split_whitespace());
-        StandaloneArgs(command_of::<StandaloneArgs>().try_get_matches_from(words).unwrap())
+        let words = ["standalone", "--data-dir", dir.to_str().unwrap()]
+            .into_iter()
+            .chain(flags.split_whitespace());
+        StandaloneArgs(
+            command_of::<StandaloneArgs>()
+                .try_get_matches_from(words)
+                .unwrap(),
+        )
     }
 
     #[tokio::test]
@@ -297,15 +390,33 @@ mod tests {
         let args = args(&dir, flags);
         args.check().await.unwrap();
         assert!(!dir.exists(), "a check creates nothing");
-        assert!(args.settings(args.some_peer()).await.unwrap_err().0.contains(CLUSTER_SECRET));
+        assert!(
+            args.settings(args.some_peer())
+                .await
+                .unwrap_err()
+                .0
+                .contains(CLUSTER_SECRET)
+        );
         for name in args.missing_secrets().unwrap() {
             keep_or_write(&dir.join(name), &new_secret()).unwrap();
         }
         let (node, gateway) = args.settings(args.some_peer()).await.unwrap();
-        assert_eq!((&*node.cluster, &*gateway.cluster, gateway.lease), ("c", "c", Duration::from_secs(9)));
-        assert_eq!((node.api.push_items_max, gateway.api.push_items_max), (7, 7));
-        assert_eq!((node.audit_keep, &*node.listen_api), (Duration::from_secs(48 * 3600), "127.0.0.1:0"));
-        assert_eq!((node.api.access.keys, gateway.api.access.keys), (KeyPolicy::Required, KeyPolicy::Required));
+        assert_eq!(
+            (&*node.cluster, &*gateway.cluster, gateway.lease),
+            ("c", "c", Duration::from_secs(9))
+        );
+        assert_eq!(
+            (node.api.push_items_max, gateway.api.push_items_max),
+            (7, 7)
+        );
+        assert_eq!(
+            (node.audit_keep, &*node.listen_api),
+            (Duration::from_secs(48 * 3600), "127.0.0.1:0")
+        );
+        assert_eq!(
+            (node.api.access.keys, gateway.api.access.keys),
+            (KeyPolicy::Required, KeyPolicy::Required)
+        );
         assert!(node.first_key.is_some() && gateway.proxies.proxy_protocol);
         assert_eq!(gateway.tokens.unwrap().audience, ["a", "b"]);
     }
@@ -315,14 +426,35 @@ mod tests {
         let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path();
         let missing = |flags| args(dir, flags).missing_secrets().map_err(|error| error.0);
-        assert_eq!(missing("").unwrap(), [CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET]);
-        for other in ["--connect-url http://a", "--pusher-only", "--client-token-jwks-file f", "--anonymous-clients"] {
-            assert_eq!(missing(other).unwrap(), [CLUSTER_SECRET, FIRST_KEY], "{other}");
+        assert_eq!(
+            missing("").unwrap(),
+            [CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET]
+        );
+        for other in [
+            "--connect-url http://a",
+            "--pusher-only",
+            "--client-token-jwks-file f",
+            "--anonymous-clients",
+        ] {
+            assert_eq!(
+                missing(other).unwrap(),
+                [CLUSTER_SECRET, FIRST_KEY],
+                "{other}"
+            );
         }
-        assert_eq!(missing("--cluster-secret-file a --first-key-file b").unwrap(), [TOKEN_SECRET]);
+        assert_eq!(
+            missing("--cluster-secret-file a --first-key-file b").unwrap(),
+            [TOKEN_SECRET]
+        );
         keep_or_write(&standalone_node_dir(dir).join("identity"), "").unwrap();
         assert!(missing("").unwrap_err().contains("no cluster.secret"));
         assert_eq!(missing("--cluster-secret-file a").unwrap(), [TOKEN_SECRET]);
-        assert!(args(&standalone_node_dir(dir), "").missing_secrets().unwrap_err().0.contains("of a directory node"));
+        assert!(
+            args(&standalone_node_dir(dir), "")
+                .missing_secrets()
+                .unwrap_err()
+                .0
+                .contains("of a directory node")
+        );
     }
 }

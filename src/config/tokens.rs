@@ -24,7 +24,12 @@ const LEEWAY_MAX: Duration = Duration::from_secs(300);
 pub struct TokenArgs {
     /// Files with the shared secret of tokens (HS256, HS384, HS512). Use several while changing the
     /// secret
-    #[arg(long, value_name = "FILE,…", env = "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "FILE,…",
+        env = "SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_FILE",
+        value_delimiter = ','
+    )]
     pub client_token_hmac_secret_file: Vec<PathBuf>,
 
     /// The secret itself. Prefer the environment variable, because other users of this machine can
@@ -39,7 +44,12 @@ pub struct TokenArgs {
     pub client_token_hmac_secret_key: Option<Secret>,
 
     /// Files with the public key of the token issuer, in PEM: RSA, P-256, P-384 or Ed25519
-    #[arg(long, value_name = "FILE,…", env = "SWITCHBOARD_CLIENT_TOKEN_PUBLIC_KEY_FILE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "FILE,…",
+        env = "SWITCHBOARD_CLIENT_TOKEN_PUBLIC_KEY_FILE",
+        value_delimiter = ','
+    )]
     pub client_token_public_key_file: Vec<PathBuf>,
 
     /// File with a JSON Web Key Set. Reloaded when a token names an unknown key
@@ -56,11 +66,21 @@ pub struct TokenArgs {
 
     /// Accept only tokens for one of these audiences (aud); * is any. By default, only tokens
     /// without an audience are accepted
-    #[arg(long, value_name = "NAME,…", env = "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NAME,…",
+        env = "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE",
+        value_delimiter = ','
+    )]
     pub client_token_audience: Vec<String>,
 
     /// Accept only tokens from one of these issuers (iss)
-    #[arg(long, value_name = "NAME,…", env = "SWITCHBOARD_CLIENT_TOKEN_ISSUER", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NAME,…",
+        env = "SWITCHBOARD_CLIENT_TOKEN_ISSUER",
+        value_delimiter = ','
+    )]
     pub client_token_issuer: Vec<String>,
 
     /// Claim that contains the user
@@ -77,7 +97,12 @@ pub struct TokenArgs {
 
     /// Origins of web pages that may connect, such as https://*.example.com; * matches any
     /// characters. By default, all may
-    #[arg(long, value_name = "ORIGIN,…", env = "SWITCHBOARD_CLIENT_ALLOWED_ORIGINS", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "ORIGIN,…",
+        env = "SWITCHBOARD_CLIENT_ALLOWED_ORIGINS",
+        value_delimiter = ','
+    )]
     pub client_allowed_origins: Vec<String>,
 }
 
@@ -89,17 +114,23 @@ impl TokenArgs {
     pub(super) async fn settings(&self) -> Result<Option<Settings>, ConfigError> {
         let mut keys = KeySet::default();
         for path in &self.client_token_hmac_secret_file {
-            let secret = Secret::read(path).map_err(|error| unread("client-token-hmac-secret-file", &error))?;
-            let named = |error: KeyError| refused("client-token-hmac-secret-file", path, &error.to_string());
+            let secret = Secret::read(path)
+                .map_err(|error| unread("client-token-hmac-secret-file", &error))?;
+            let named = |error: KeyError| {
+                refused("client-token-hmac-secret-file", path, &error.to_string())
+            };
             keys.add(KeySet::shared(&secret).map_err(named)?);
         }
         if let Some(secret) = &self.client_token_hmac_secret_key {
-            let named = |error: KeyError| ConfigError(format!("--client-token-hmac-secret-key: {error}"));
+            let named =
+                |error: KeyError| ConfigError(format!("--client-token-hmac-secret-key: {error}"));
             keys.add(KeySet::shared(secret).map_err(named)?);
         }
         for path in &self.client_token_public_key_file {
-            let pem = read_text(path).map_err(|error| unread("client-token-public-key-file", &error))?;
-            let named = |error: KeyError| refused("client-token-public-key-file", path, &error.to_string());
+            let pem =
+                read_text(path).map_err(|error| unread("client-token-public-key-file", &error))?;
+            let named =
+                |error: KeyError| refused("client-token-public-key-file", path, &error.to_string());
             keys.add(KeySet::public_pem(pem.as_bytes()).map_err(named)?);
         }
         let jwks = self.jwks().await?;
@@ -114,7 +145,9 @@ impl TokenArgs {
         }
         if self.client_token_leeway > LEEWAY_MAX {
             let given = self.client_token_leeway;
-            return Err(ConfigError(format!("--client-token-leeway is at most {LEEWAY_MAX:?}, not {given:?}")));
+            return Err(ConfigError(format!(
+                "--client-token-leeway is at most {LEEWAY_MAX:?}, not {given:?}"
+            )));
         }
         Ok(Some(Settings {
             keys,
@@ -151,25 +184,36 @@ impl TokenArgs {
             }
             (Some(path), None) => JwksLocation::File(path.clone()),
             (None, Some(url)) => {
-                check_url(url).map_err(|error| ConfigError(format!("--client-token-jwks-url: {error}")))?;
+                check_url(url)
+                    .map_err(|error| ConfigError(format!("--client-token-jwks-url: {error}")))?;
                 JwksLocation::Url(url.clone())
             }
             (None, None) => return Ok(None),
         };
         if self.client_token_jwks_refresh < REFRESH_MIN {
-            return Err(ConfigError(format!("--client-token-jwks-refresh is at least {REFRESH_MIN:?}")));
+            return Err(ConfigError(format!(
+                "--client-token-jwks-refresh is at least {REFRESH_MIN:?}"
+            )));
         }
         // A URL may be temporarily unreachable when this process starts. A missing or invalid file
         // is a mistake.
         if let JwksLocation::File(path) = &at {
-            at.load().await.map_err(|why| refused("client-token-jwks-file", path, &why))?;
+            at.load()
+                .await
+                .map_err(|why| refused("client-token-jwks-file", path, &why))?;
         }
-        Ok(Some(JwksSource { at, refresh: self.client_token_jwks_refresh }))
+        Ok(Some(JwksSource {
+            at,
+            refresh: self.client_token_jwks_refresh,
+        }))
     }
 
     /// Advice for settings that are valid, but probably not intended.
     pub fn advice(&self) -> Option<String> {
-        let url = self.client_token_jwks_url.as_ref().filter(|_| self.client_token_audience.is_empty())?;
+        let url = self
+            .client_token_jwks_url
+            .as_ref()
+            .filter(|_| self.client_token_audience.is_empty())?;
         Some(format!(
             "--client-token-jwks-url {url} is given without --client-token-audience: others may have their tokens signed with \
              the same keys. Tokens that name an audience (`aud`) are refused until it is given, such as the id of the project \
@@ -215,7 +259,9 @@ mod tests {
     const SECRET: &str = "0123456789abcdef0123456789abcdef";
 
     fn args(flags: &[&str]) -> TokenArgs {
-        Line::try_parse_from(["gateway"].iter().chain(flags)).unwrap().args
+        Line::try_parse_from(["gateway"].iter().chain(flags))
+            .unwrap()
+            .args
     }
 
     fn file(text: &str) -> tempfile::NamedTempFile {
@@ -230,19 +276,43 @@ mod tests {
 
     #[tokio::test]
     async fn a_secret_comes_from_a_file_or_the_environment_and_is_never_shown() {
-        assert!(args(&[]).settings().await.unwrap().is_none(), "nothing is asked for unless configured");
+        assert!(
+            args(&[]).settings().await.unwrap().is_none(),
+            "nothing is asked for unless configured"
+        );
         let with_newline = file(&format!("{SECRET}\n"));
         let path = with_newline.path().to_str().unwrap();
-        let given = args(&["--client-token-hmac-secret-file", path, "--client-token-hmac-secret-key", SECRET]);
+        let given = args(&[
+            "--client-token-hmac-secret-file",
+            path,
+            "--client-token-hmac-secret-key",
+            SECRET,
+        ]);
         assert!(!format!("{given:?}").contains(SECRET));
         let settings = given.settings().await.unwrap().unwrap();
-        assert_eq!(settings.keys.len(), 3, "that of the file also with the end of its line");
-        let defaults = Settings { keys: settings.keys.clone(), ..Settings::default() };
+        assert_eq!(
+            settings.keys.len(),
+            3,
+            "that of the file also with the end of its line"
+        );
+        let defaults = Settings {
+            keys: settings.keys.clone(),
+            ..Settings::default()
+        };
         assert_eq!(format!("{settings:?}"), format!("{defaults:?}"));
         assert!(!format!("{settings:?}").contains("0123"));
-        assert!(args(&["--client-token-jwks-url", "https://example.com/jwks"]).settings().await.unwrap().is_some());
+        assert!(
+            args(&["--client-token-jwks-url", "https://example.com/jwks"])
+                .settings()
+                .await
+                .unwrap()
+                .is_some()
+        );
         let short = refused(&["--client-token-hmac-secret-key", "secret"]).await;
-        assert!(short.contains("6 bytes") && short.contains("at least 32"), "{short}");
+        assert!(
+            short.contains("6 bytes") && short.contains("at least 32"),
+            "{short}"
+        );
     }
 
     #[tokio::test]
@@ -250,15 +320,51 @@ mod tests {
         let nonsense = file("nonsense");
         let path = nonsense.path().to_str().unwrap();
         for (flags, why) in [
-            (&["--client-token-public-key-file", path][..], "no public key"),
+            (
+                &["--client-token-public-key-file", path][..],
+                "no public key",
+            ),
             (&["--client-token-jwks-file", path], "no JSON Web Key Set"),
             (&["--client-token-hmac-secret-file", path], "at least 32"),
-            (&["--client-token-hmac-secret-file", "missing"], "--client-token-hmac-secret-file: missing can't be read"),
-            (&["--client-token-jwks-url", "example.com/jwks"], "must begin with http:// or https://"),
-            (&["--client-token-jwks-url", "http://x/", "--client-token-jwks-refresh", "1s"], "at least 10s"),
-            (&["--client-token-jwks-url", "http://x/", "--client-token-jwks-file", path], "leave one out"),
-            (&["--client-token-audience", "web"], "--client-token-audience is about tokens"),
-            (&["--client-token-hmac-secret-key", SECRET, "--client-token-leeway", "1h"], "at most 300s"),
+            (
+                &["--client-token-hmac-secret-file", "missing"],
+                "--client-token-hmac-secret-file: missing can't be read",
+            ),
+            (
+                &["--client-token-jwks-url", "example.com/jwks"],
+                "must begin with http:// or https://",
+            ),
+            (
+                &[
+                    "--client-token-jwks-url",
+                    "http://x/",
+                    "--client-token-jwks-refresh",
+                    "1s",
+                ],
+                "at least 10s",
+            ),
+            (
+                &[
+                    "--client-token-jwks-url",
+                    "http://x/",
+                    "--client-token-jwks-file",
+                    path,
+                ],
+                "leave one out",
+            ),
+            (
+                &["--client-token-audience", "web"],
+                "--client-token-audience is about tokens",
+            ),
+            (
+                &[
+                    "--client-token-hmac-secret-key",
+                    SECRET,
+                    "--client-token-leeway",
+                    "1h",
+                ],
+                "at most 300s",
+            ),
         ] {
             let refused = refused(flags).await;
             assert!(refused.contains(why), "{refused}");
@@ -268,25 +374,49 @@ mod tests {
     #[tokio::test]
     async fn a_secret_is_taken_as_it_stands_and_as_it_is_meant() {
         let signed = |secret: &str| {
-            Minter::secret(secret.as_bytes(), None).unwrap().mint(&Map::from_iter([("sub".into(), "a".into())]))
+            Minter::secret(secret.as_bytes(), None)
+                .unwrap()
+                .mint(&Map::from_iter([("sub".into(), "a".into())]))
         };
-        for given in [format!("{SECRET}\n"), format!("\"{SECRET}\""), format!(" {SECRET} \r\n"), SECRET.to_owned()] {
+        for given in [
+            format!("{SECRET}\n"),
+            format!("\"{SECRET}\""),
+            format!(" {SECRET} \r\n"),
+            SECRET.to_owned(),
+        ] {
             let in_file = file(&given);
             let flags = [
                 ["--client-token-hmac-secret-key", given.as_str()],
-                ["--client-token-hmac-secret-file", in_file.path().to_str().unwrap()],
+                [
+                    "--client-token-hmac-secret-file",
+                    in_file.path().to_str().unwrap(),
+                ],
             ];
             for flags in flags {
-                let verifier = Verifier::new(args(&flags).settings().await.unwrap().unwrap(), &"test".into());
+                let verifier = Verifier::new(
+                    args(&flags).settings().await.unwrap().unwrap(),
+                    &"test".into(),
+                );
                 for secret in [SECRET, &given] {
-                    assert!(verifier.verify(&signed(secret)).await.is_ok(), "{flags:?} {secret:?}");
+                    assert!(
+                        verifier.verify(&signed(secret)).await.is_ok(),
+                        "{flags:?} {secret:?}"
+                    );
                 }
             }
         }
         let marked = file(&format!("\u{feff}{SECRET}\r\n"));
-        let settings = args(&["--client-token-hmac-secret-file", marked.path().to_str().unwrap()]).settings().await;
+        let settings = args(&[
+            "--client-token-hmac-secret-file",
+            marked.path().to_str().unwrap(),
+        ])
+        .settings()
+        .await;
         let verifier = Verifier::new(settings.unwrap().unwrap(), &"test".into());
-        assert!(verifier.verify(&signed(SECRET)).await.is_ok(), "a byte-order mark is no part of it");
+        assert!(
+            verifier.verify(&signed(SECRET)).await.is_ok(),
+            "a byte-order mark is no part of it"
+        );
     }
 
     #[tokio::test]
@@ -302,25 +432,49 @@ mod tests {
         ] {
             let in_file = file(&text);
             let path = in_file.path().to_str().unwrap();
-            for (flag, value) in [("--client-token-hmac-secret-file", path), ("--client-token-hmac-secret-key", &text)]
-            {
+            for (flag, value) in [
+                ("--client-token-hmac-secret-file", path),
+                ("--client-token-hmac-secret-key", &text),
+            ] {
                 let refused = refused(&[&format!("{flag}={value}")]).await;
-                assert!(refused.contains(flag) && refused.contains(setting), "{refused}");
+                assert!(
+                    refused.contains(flag) && refused.contains(setting),
+                    "{refused}"
+                );
             }
         }
         // Keys and key sets may have a byte-order mark and Windows line ends.
         let windows = |text: &str| format!("\u{feff}{}", text.replace('\n', "\r\n"));
         let (key, set) = (file(&windows(&pem)), file(&windows(&set)));
-        let flags = ["--client-token-public-key-file", key.path().to_str().unwrap()];
+        let flags = [
+            "--client-token-public-key-file",
+            key.path().to_str().unwrap(),
+        ];
         assert!(args(&flags).settings().await.is_ok());
-        assert!(args(&["--client-token-jwks-file", set.path().to_str().unwrap()]).settings().await.is_ok());
+        assert!(
+            args(&["--client-token-jwks-file", set.path().to_str().unwrap()])
+                .settings()
+                .await
+                .is_ok()
+        );
     }
 
     #[test]
     fn a_key_set_that_others_may_use_needs_an_audience() {
         let url = ["--client-token-jwks-url", "https://example.com/jwks"];
-        assert!(args(&url).advice().unwrap().contains("--client-token-audience"));
-        assert_eq!(args(&[&url[..], &["--client-token-audience", "my-project"]].concat()).advice(), None);
-        assert_eq!(args(&["--client-token-hmac-secret-key", SECRET]).advice(), None);
+        assert!(
+            args(&url)
+                .advice()
+                .unwrap()
+                .contains("--client-token-audience")
+        );
+        assert_eq!(
+            args(&[&url[..], &["--client-token-audience", "my-project"]].concat()).advice(),
+            None
+        );
+        assert_eq!(
+            args(&["--client-token-hmac-secret-key", SECRET]).advice(),
+            None
+        );
     }
 }

@@ -53,7 +53,10 @@ impl UpstreamArgs {
     /// # Errors
     /// The first invalid setting, with the reason.
     pub(super) fn settings(&self, has_tokens: bool) -> Result<UpstreamSettings, ConfigError> {
-        for (flag, url) in [("upstream-url", &self.upstream_url), ("connect-url", &self.connect_url)] {
+        for (flag, url) in [
+            ("upstream-url", &self.upstream_url),
+            ("connect-url", &self.connect_url),
+        ] {
             if let Some(url) = url {
                 check_url(url).map_err(|error| ConfigError(format!("--{flag}: {error}")))?;
             }
@@ -65,15 +68,26 @@ impl UpstreamArgs {
                  tokens do; leave one out",
             );
         }
-        if self.upstream_url.is_none() && self.connect_url.is_none() && self.upstream_secret_file.is_some() {
-            return refuse("--upstream-secret-file signs what is posted to --upstream-url and --connect-url: give one");
+        if self.upstream_url.is_none()
+            && self.connect_url.is_none()
+            && self.upstream_secret_file.is_some()
+        {
+            return refuse(
+                "--upstream-secret-file signs what is posted to --upstream-url and --connect-url: give one",
+            );
         }
         if !TIMEOUTS.contains(&self.upstream_timeout) {
             let (shortest, longest) = (TIMEOUTS.start(), TIMEOUTS.end());
             let given = self.upstream_timeout;
-            return Err(ConfigError(format!("--upstream-timeout is {shortest:?} to {longest:?}, not {given:?}")));
+            return Err(ConfigError(format!(
+                "--upstream-timeout is {shortest:?} to {longest:?}, not {given:?}"
+            )));
         }
-        let signer = self.upstream_secret_file.as_deref().map(signer).transpose()?;
+        let signer = self
+            .upstream_secret_file
+            .as_deref()
+            .map(signer)
+            .transpose()?;
         Ok(UpstreamSettings {
             url: self.upstream_url.clone(),
             connect_url: self.connect_url.clone(),
@@ -86,8 +100,14 @@ impl UpstreamArgs {
 }
 
 fn signer(path: &Path) -> Result<Signer, ConfigError> {
-    let refused = |why: &str| ConfigError(format!("--upstream-secret-file {} can't be used: {why}", path.display()));
-    let secret = Secret::read(path).map_err(|error| ConfigError(format!("--upstream-secret-file: {error}")))?;
+    let refused = |why: &str| {
+        ConfigError(format!(
+            "--upstream-secret-file {} can't be used: {why}",
+            path.display()
+        ))
+    };
+    let secret = Secret::read(path)
+        .map_err(|error| ConfigError(format!("--upstream-secret-file: {error}")))?;
     let secret = std::str::from_utf8(secret.as_bytes()).map_err(|_| refused("it is no text"))?;
     if secret.is_empty() {
         return Err(refused("it is empty"));
@@ -110,7 +130,8 @@ mod tests {
     }
 
     fn settings(flags: &[&str]) -> Result<UpstreamSettings, String> {
-        let line = Line::try_parse_from(["gateway"].iter().chain(flags)).map_err(|error| error.to_string())?;
+        let line = Line::try_parse_from(["gateway"].iter().chain(flags))
+            .map_err(|error| error.to_string())?;
         line.args.settings(false).map_err(|error| error.0)
     }
 
@@ -118,23 +139,63 @@ mod tests {
     fn an_upstream_has_a_url_and_may_have_a_secret() {
         let without = settings(&[]).unwrap();
         assert!(without.url.is_none() && without.events == [UpstreamEvent::Send]);
-        let events = settings(&["--upstream-events", "connect,disconnect"]).unwrap().events;
+        let events = settings(&["--upstream-events", "connect,disconnect"])
+            .unwrap()
+            .events;
         assert_eq!(events, [UpstreamEvent::Connect, UpstreamEvent::Disconnect]);
         let mut file = tempfile::NamedTempFile::new().unwrap();
         file.write_all(b"hush\n").unwrap();
         let path = file.path().to_str().unwrap();
-        let given = settings(&["--upstream-url", "https://a.example/in", "--upstream-secret-file", path]).unwrap();
-        let (signed, expected) = (given.signer.unwrap().sign("a", 1, b"x"), Signer::new("hush").unwrap());
-        assert_eq!(signed, expected.sign("a", 1, b"x"), "the end of the line is not part of it");
+        let given = settings(&[
+            "--upstream-url",
+            "https://a.example/in",
+            "--upstream-secret-file",
+            path,
+        ])
+        .unwrap();
+        let (signed, expected) = (
+            given.signer.unwrap().sign("a", 1, b"x"),
+            Signer::new("hush").unwrap(),
+        );
+        assert_eq!(
+            signed,
+            expected.sign("a", 1, b"x"),
+            "the end of the line is not part of it"
+        );
         let mut empty = tempfile::NamedTempFile::new().unwrap();
         empty.write_all(b"\n").unwrap();
         for (flags, why) in [
-            (&["--upstream-url", "a.example"][..], "must begin with http:// or https://"),
+            (
+                &["--upstream-url", "a.example"][..],
+                "must begin with http:// or https://",
+            ),
             (&["--upstream-secret-file", path], "give one"),
-            (&["--connect-url", "a.example"], "--connect-url: a.example can't be used"),
-            (&["--upstream-url", "http://a", "--upstream-secret-file", empty.path().to_str().unwrap()], "is empty"),
-            (&["--upstream-url", "http://a", "--upstream-secret-file", "missing"], "missing can't be read"),
-            (&["--upstream-events", "all"], "a list of send, connect and disconnect"),
+            (
+                &["--connect-url", "a.example"],
+                "--connect-url: a.example can't be used",
+            ),
+            (
+                &[
+                    "--upstream-url",
+                    "http://a",
+                    "--upstream-secret-file",
+                    empty.path().to_str().unwrap(),
+                ],
+                "is empty",
+            ),
+            (
+                &[
+                    "--upstream-url",
+                    "http://a",
+                    "--upstream-secret-file",
+                    "missing",
+                ],
+                "missing can't be read",
+            ),
+            (
+                &["--upstream-events", "all"],
+                "a list of send, connect and disconnect",
+            ),
             (&["--upstream-timeout", "2m"], "10ms to 60s, not 120s"),
         ] {
             let refused = settings(flags).err().unwrap();

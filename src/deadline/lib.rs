@@ -59,7 +59,10 @@ impl Deadline {
     ///
     /// # Errors
     /// When the deadline passes first.
-    pub fn limit<F: Future>(self, work: F) -> impl Future<Output = Result<F::Output, DeadlineExceeded>> {
+    pub fn limit<F: Future>(
+        self,
+        work: F,
+    ) -> impl Future<Output = Result<F::Output, DeadlineExceeded>> {
         // An `async fn` would hold `work` twice, and nested limits multiply that.
         timeout_at(self.0, work).map_err(|_| DeadlineExceeded)
     }
@@ -79,11 +82,20 @@ mod tests {
     async fn a_deadline_holds_however_often_the_wait_is_taken_up_again() {
         let deadline = Deadline::after(Duration::from_secs(2));
         let mut rounds = 0;
-        while deadline.limit(tokio::time::sleep(Duration::from_secs(3))).await.is_err() && !deadline.has_passed() {
+        while deadline
+            .limit(tokio::time::sleep(Duration::from_secs(3)))
+            .await
+            .is_err()
+            && !deadline.has_passed()
+        {
             rounds += 1;
         }
         assert_eq!((rounds, deadline.left()), (0, Duration::ZERO));
-        assert_eq!(deadline.limit(std::future::ready(7)).await, Ok(7), "what is done counts");
+        assert_eq!(
+            deadline.limit(std::future::ready(7)).await,
+            Ok(7),
+            "what is done counts"
+        );
 
         let deadline = Deadline::after(Duration::from_secs(2));
         for _ in 0..4 {

@@ -71,24 +71,37 @@ pub enum AttachRefused {
 
 impl Attachment {
     fn is_valid(&self) -> bool {
-        let Self { number, carrier, peer, app, url } = self;
+        let Self {
+            number,
+            carrier,
+            peer,
+            app,
+            url,
+        } = self;
         *number > 0
             && is_name(carrier)
             && app.as_deref().is_none_or(is_app_key)
-            && url.iter().chain([peer]).all(|text| text.len() <= TEXT_BYTES_MAX)
+            && url
+                .iter()
+                .chain([peer])
+                .all(|text| text.len() <= TEXT_BYTES_MAX)
     }
 }
 
 impl Session {
     /// Whether the session may have clients of this app. A custom gateway has those of one app.
     pub fn serves(&self, app: Option<&str>) -> bool {
-        self.addresses.peer.is_some() || self.attachment.as_ref().and_then(|of| of.app.as_deref()) == app
+        self.addresses.peer.is_some()
+            || self.attachment.as_ref().and_then(|of| of.app.as_deref()) == app
     }
 
     /// The same session with another attachment.
     #[must_use]
     pub fn attached(&self, attachment: Arc<Attachment>) -> Arc<Self> {
-        Arc::new(Self { attachment: Some(attachment), ..self.clone() })
+        Arc::new(Self {
+            attachment: Some(attachment),
+            ..self.clone()
+        })
     }
 }
 
@@ -99,19 +112,36 @@ impl Directory {
         applied: &mut Applied,
     ) -> Result<(), AttachRefused> {
         match command {
-            AttachmentCommand::Attach { epoch, gateway, nonce, attachment } => {
-                let is_its = |session: &Session| session.gateway == *gateway && session.nonce == *nonce;
-                let state = self.sessions.get_mut(epoch).filter(|state| is_its(&state.session));
+            AttachmentCommand::Attach {
+                epoch,
+                gateway,
+                nonce,
+                attachment,
+            } => {
+                let is_its =
+                    |session: &Session| session.gateway == *gateway && session.nonce == *nonce;
+                let state = self
+                    .sessions
+                    .get_mut(epoch)
+                    .filter(|state| is_its(&state.session));
                 let state = state.ok_or(AttachRefused::Gone)?;
                 if is_new(&state.session, attachment)? {
                     let state = Arc::make_mut(state);
                     state.session = state.session.attached(Arc::clone(attachment));
-                    applied.events.push(Event::Attached { epoch: *epoch, attachment: Arc::clone(attachment) });
+                    applied.events.push(Event::Attached {
+                        epoch: *epoch,
+                        attachment: Arc::clone(attachment),
+                    });
                 }
             }
             AttachmentCommand::Lose(AttachmentId { epoch, number }) => {
                 let state = self.sessions.get(epoch).ok_or(AttachRefused::Gone)?;
-                if state.session.attachment.as_ref().is_none_or(|current| current.number != *number) {
+                if state
+                    .session
+                    .attachment
+                    .as_ref()
+                    .is_none_or(|current| current.number != *number)
+                {
                     return Err(AttachRefused::Fenced);
                 }
                 self.end(*epoch, Reason::Died, false, applied);
@@ -122,17 +152,25 @@ impl Directory {
 
     /// Attachments of the live sessions, ordered by epoch.
     pub fn attachments(&self) -> impl Iterator<Item = (Epoch, &Arc<Attachment>)> {
-        self.sessions.iter().filter_map(|(epoch, state)| Some((*epoch, state.session.attachment.as_ref()?)))
+        self.sessions
+            .iter()
+            .filter_map(|(epoch, state)| Some((*epoch, state.session.attachment.as_ref()?)))
     }
 
     /// Adds an attachment while a snapshot is read, right after its session.
-    pub(super) fn restore_attachment(&mut self, attachment: Arc<Attachment>) -> Result<(), &'static str> {
+    pub(super) fn restore_attachment(
+        &mut self,
+        attachment: Arc<Attachment>,
+    ) -> Result<(), &'static str> {
         let epoch = self.sessions.get_max().map(|(epoch, _)| *epoch);
-        let state = epoch.and_then(|epoch| self.sessions.get_mut(&epoch)).ok_or("an attachment has no session")?;
+        let state = epoch
+            .and_then(|epoch| self.sessions.get_mut(&epoch))
+            .ok_or("an attachment has no session")?;
         if state.session.attachment.is_some() || state.window.done().next().is_some() {
             return Err("records are out of order");
         }
-        is_new(&state.session, &attachment).map_err(|_| "an attachment does not fit its session")?;
+        is_new(&state.session, &attachment)
+            .map_err(|_| "an attachment does not fit its session")?;
         let state = Arc::make_mut(state);
         state.session = state.session.attached(attachment);
         Ok(())
@@ -143,7 +181,9 @@ impl Directory {
 fn is_new(session: &Session, attachment: &Attachment) -> Result<bool, AttachRefused> {
     match session.attachment.as_deref() {
         _ if !attachment.is_valid() => Err(AttachRefused::Invalid),
-        _ if session.addresses.peer.is_some() || session.addresses.deliver_url.is_some() => Err(AttachRefused::Gone),
+        _ if session.addresses.peer.is_some() || session.addresses.deliver_url.is_some() => {
+            Err(AttachRefused::Gone)
+        }
         Some(current) if current.app != attachment.app => Err(AttachRefused::Gone),
         Some(current) if current == attachment => Ok(false),
         Some(current) if current.number >= attachment.number => Err(AttachRefused::Fenced),
@@ -157,24 +197,52 @@ mod tests {
     use crate::{Command, Entry, FORM_11, GatewayAddresses, OpenSession, Outcome};
 
     fn apply(directory: &mut Directory, command: Command) -> Applied {
-        directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands: vec![command] })
+        directory.apply(
+            directory.revision() + 1,
+            &Entry {
+                at_ms: 0,
+                commands: vec![command],
+            },
+        )
     }
 
-    fn change(directory: &mut Directory, command: AttachmentCommand) -> (Result<(), AttachRefused>, usize) {
+    fn change(
+        directory: &mut Directory,
+        command: AttachmentCommand,
+    ) -> (Result<(), AttachRefused>, usize) {
         let applied = apply(directory, Command::Attachment(command));
-        let [Outcome::Attachment(result)] = applied.outcomes[..] else { panic!("{applied:?}") };
+        let [Outcome::Attachment(result)] = applied.outcomes[..] else {
+            panic!("{applied:?}")
+        };
         (result, applied.events.len())
     }
 
     fn attach(nonce: &str, number: u64, carrier: &str, app: Option<&str>) -> AttachmentCommand {
         let (carrier, peer, app) = (carrier.into(), "10.0.0.1:7200".into(), app.map(Into::into));
-        let attachment = Arc::new(Attachment { number, carrier, peer, app, url: None });
-        AttachmentCommand::Attach { epoch: 1, gateway: "chat".into(), nonce: nonce.into(), attachment }
+        let attachment = Arc::new(Attachment {
+            number,
+            carrier,
+            peer,
+            app,
+            url: None,
+        });
+        AttachmentCommand::Attach {
+            epoch: 1,
+            gateway: "chat".into(),
+            nonce: nonce.into(),
+            attachment,
+        }
     }
 
     fn opened(addresses: GatewayAddresses) -> Directory {
         let mut directory = Directory::new();
-        let open = OpenSession { gateway: "chat".into(), nonce: "n".into(), attempt: 1, lease_ms: 3000, addresses };
+        let open = OpenSession {
+            gateway: "chat".into(),
+            nonce: "n".into(),
+            attempt: 1,
+            lease_ms: 3000,
+            addresses,
+        };
         apply(&mut directory, Command::OpenSession(open));
         directory
     }
@@ -187,17 +255,33 @@ mod tests {
             (lose(0), (Err(AttachRefused::Fenced), 0)),
             (attach("n", 2, "gw-1", None), (Ok(()), 1)),
             (attach("n", 2, "gw-1", None), (Ok(()), 0)),
-            (attach("n", 2, "gw-2", None), (Err(AttachRefused::Fenced), 0)),
-            (attach("other", 3, "gw-2", None), (Err(AttachRefused::Gone), 0)),
-            (attach("n", 3, "gw-2", Some("shop")), (Err(AttachRefused::Gone), 0)),
+            (
+                attach("n", 2, "gw-2", None),
+                (Err(AttachRefused::Fenced), 0),
+            ),
+            (
+                attach("other", 3, "gw-2", None),
+                (Err(AttachRefused::Gone), 0),
+            ),
+            (
+                attach("n", 3, "gw-2", Some("shop")),
+                (Err(AttachRefused::Gone), 0),
+            ),
             (attach("n", 3, "", None), (Err(AttachRefused::Invalid), 0)),
             (attach("n", 3, "gw-2", None), (Ok(()), 1)),
-            (attach("n", 2, "gw-1", None), (Err(AttachRefused::Fenced), 0)),
+            (
+                attach("n", 2, "gw-1", None),
+                (Err(AttachRefused::Fenced), 0),
+            ),
             (lose(2), (Err(AttachRefused::Fenced), 0)),
             (lose(3), (Ok(()), 1)),
             (attach("n", 4, "gw-1", None), (Err(AttachRefused::Gone), 0)),
         ] {
-            assert_eq!(change(&mut directory, command.clone()), expected, "{command:?}");
+            assert_eq!(
+                change(&mut directory, command.clone()),
+                expected,
+                "{command:?}"
+            );
         }
     }
 
@@ -205,20 +289,35 @@ mod tests {
     fn a_session_with_an_address_is_not_attached() {
         let address = || Some("http://10.0.0.9/".into());
         let none = GatewayAddresses::default;
-        for addresses in
-            [GatewayAddresses { peer: address(), ..none() }, GatewayAddresses { deliver_url: address(), ..none() }]
-        {
-            assert_eq!(change(&mut opened(addresses), attach("n", 1, "gw-1", None)).0, Err(AttachRefused::Gone));
+        for addresses in [
+            GatewayAddresses {
+                peer: address(),
+                ..none()
+            },
+            GatewayAddresses {
+                deliver_url: address(),
+                ..none()
+            },
+        ] {
+            assert_eq!(
+                change(&mut opened(addresses), attach("n", 1, "gw-1", None)).0,
+                Err(AttachRefused::Gone)
+            );
         }
     }
 
     #[test]
     fn a_snapshot_keeps_the_attachment() {
         let (mut directory, mut bytes) = (opened(GatewayAddresses::default()), Vec::new());
-        change(&mut directory, attach("n", 7, "gw-1", Some("shop"))).0.unwrap();
+        change(&mut directory, attach("n", 7, "gw-1", Some("shop")))
+            .0
+            .unwrap();
         directory.write_to(&mut bytes).unwrap();
         let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
-        assert_eq!(read.attachments().collect::<Vec<_>>(), directory.attachments().collect::<Vec<_>>());
+        assert_eq!(
+            read.attachments().collect::<Vec<_>>(),
+            directory.attachments().collect::<Vec<_>>()
+        );
         assert_eq!((read.attachments().count(), read.form()), (1, FORM_11));
     }
 }

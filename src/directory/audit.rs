@@ -41,7 +41,9 @@ impl AuditRecord {
 
     /// Name of the action, and its app; `None` for the default app.
     pub fn action_and_app(&self) -> (&str, Option<&str>) {
-        self.action.split_once(Self::IN_APP).map_or((&self.action, None), |(action, app)| (action, Some(app)))
+        self.action
+            .split_once(Self::IN_APP)
+            .map_or((&self.action, None), |(action, app)| (action, Some(app)))
     }
 
     fn app(&self) -> &str {
@@ -57,10 +59,24 @@ impl AuditRecord {
     /// control characters. So a strange text in one request loses no record.
     #[must_use]
     pub fn within_limits(mut self) -> Self {
-        let Self { key, from, process, action, target, request_id, .. } = &mut self;
-        for text in key.iter_mut().chain([from, process, action, target, request_id]) {
+        let Self {
+            key,
+            from,
+            process,
+            action,
+            target,
+            request_id,
+            ..
+        } = &mut self;
+        for text in key
+            .iter_mut()
+            .chain([from, process, action, target, request_id])
+        {
             if !is_within_limits(text) {
-                let visible: String = text.chars().map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect();
+                let visible: String = text
+                    .chars()
+                    .map(|c| if c.is_control() { '\u{fffd}' } else { c })
+                    .collect();
                 *text = visible[..visible.floor_char_boundary(AUDIT_TEXT_BYTES_MAX)].into();
             }
         }
@@ -68,8 +84,17 @@ impl AuditRecord {
     }
 
     fn texts(&self) -> impl Iterator<Item = &Arc<str>> {
-        let Self { key, from, process, action, target, request_id, .. } = self;
-        key.iter().chain([from, process, action, target, request_id])
+        let Self {
+            key,
+            from,
+            process,
+            action,
+            target,
+            request_id,
+            ..
+        } = self;
+        key.iter()
+            .chain([from, process, action, target, request_id])
     }
 }
 
@@ -102,7 +127,10 @@ impl AuditRecords {
 
     pub(super) fn insert(&mut self, position: AuditPosition, record: Arc<AuditRecord>) {
         self.by_time.insert((record.at_ms, position));
-        self.by_app.entry(record.app().into()).or_default().insert(position);
+        self.by_app
+            .entry(record.app().into())
+            .or_default()
+            .insert(position);
         self.by_position.insert(position, record);
     }
 
@@ -111,7 +139,10 @@ impl AuditRecords {
         if self.contains(record) {
             return;
         }
-        let n = self.last().filter(|(last, _)| *last == revision).map_or(0, |(_, n)| n + 1);
+        let n = self
+            .last()
+            .filter(|(last, _)| *last == revision)
+            .map_or(0, |(_, n)| n + 1);
         self.insert((revision, n), Arc::new(record.clone()));
         if let Some(position) = self.surplus(record.app(), all_max) {
             self.remove(position);
@@ -125,7 +156,11 @@ impl AuditRecords {
             _ if self.len() <= all_max => return None,
             // Without shares the oldest record of any app leaves.
             _ if all_max == AUDIT_RECORDS_MAX => return self.first(),
-            _ => self.by_app.values().rev().max_by_key(|positions| positions.len())?,
+            _ => self
+                .by_app
+                .values()
+                .rev()
+                .max_by_key(|positions| positions.len())?,
         };
         loser.get_min().copied()
     }
@@ -136,12 +171,20 @@ impl AuditRecords {
 
     fn contains(&self, record: &AuditRecord) -> bool {
         let at = record.at_ms;
-        let mut of_this_time = self.by_time.range((at, (0, 0))..=(at, (Revision::MAX, u32::MAX)));
-        of_this_time.any(|(_, position)| self.by_position.get(position).is_some_and(|known| **known == *record))
+        let mut of_this_time = self
+            .by_time
+            .range((at, (0, 0))..=(at, (Revision::MAX, u32::MAX)));
+        of_this_time.any(|(_, position)| {
+            self.by_position
+                .get(position)
+                .is_some_and(|known| **known == *record)
+        })
     }
 
     fn remove(&mut self, position: AuditPosition) {
-        let Some(record) = self.by_position.remove(&position) else { return };
+        let Some(record) = self.by_position.remove(&position) else {
+            return;
+        };
         self.by_time.remove(&(record.at_ms, position));
         match self.by_app.get_mut(record.app()) {
             Some(own) if own.len() > 1 => drop(own.remove(&position)),
@@ -153,14 +196,21 @@ impl AuditRecords {
     pub(super) fn check(&self, revision: Revision, all_max: usize) -> Result<(), String> {
         let is_wrong = |(position, record): &(&AuditPosition, &Arc<AuditRecord>)| {
             let is_found = self.by_time.contains(&(record.at_ms, **position))
-                && self.by_app.get(record.app()).is_some_and(|own| own.contains(*position));
+                && self
+                    .by_app
+                    .get(record.app())
+                    .is_some_and(|own| own.contains(*position));
             position.0 > revision || !is_found || !record.texts().all(|text| is_within_limits(text))
         };
         match self.iter().find(is_wrong) {
-            Some((position, record)) => Err(format!("audit record {position:?} is invalid: {record:?}")),
-            None if self.by_time.len() != self.len() || self.len() > all_max => {
-                Err(format!("there are {} audit records, and {} by time", self.len(), self.by_time.len()))
+            Some((position, record)) => {
+                Err(format!("audit record {position:?} is invalid: {record:?}"))
             }
+            None if self.by_time.len() != self.len() || self.len() > all_max => Err(format!(
+                "there are {} audit records, and {} by time",
+                self.len(),
+                self.by_time.len()
+            )),
             None => Ok(()),
         }
     }
@@ -169,10 +219,14 @@ impl AuditRecords {
 impl Directory {
     /// Stores audit records, and returns whether all of them are valid. Otherwise none is stored.
     pub(super) fn record_audit(&mut self, records: &[AuditRecord]) -> bool {
-        let are_valid = records.iter().flat_map(AuditRecord::texts).all(|text| is_within_limits(text));
+        let are_valid = records
+            .iter()
+            .flat_map(AuditRecord::texts)
+            .all(|text| is_within_limits(text));
         if are_valid {
             for record in records {
-                self.audit.add(self.revision, record, self.of_all_apps(AUDIT_RECORDS_MAX));
+                self.audit
+                    .add(self.revision, record, self.of_all_apps(AUDIT_RECORDS_MAX));
             }
         }
         are_valid
@@ -181,7 +235,11 @@ impl Directory {
     /// Removes the audit records from before a revision, and returns their number.
     pub(super) fn forget_audit(&mut self, before: Revision) -> u64 {
         let count = self.audit.len();
-        while let Some(position) = self.audit.first().filter(|(revision, _)| *revision < before) {
+        while let Some(position) = self
+            .audit
+            .first()
+            .filter(|(revision, _)| *revision < before)
+        {
             self.audit.remove(position);
         }
         (count - self.audit.len()) as u64
@@ -194,7 +252,11 @@ impl Directory {
         before: Option<(Revision, u32)>,
     ) -> impl DoubleEndedIterator<Item = ((Revision, u32), &Arc<AuditRecord>)> {
         let end = before.unwrap_or((Revision::MAX, u32::MAX));
-        self.audit.by_position.range(..end).rev().map(|(position, record)| (*position, record))
+        self.audit
+            .by_position
+            .range(..end)
+            .rev()
+            .map(|(position, record)| (*position, record))
     }
 }
 
@@ -217,26 +279,51 @@ mod tests {
     }
 
     fn apply(directory: &mut Directory, command: Command) -> Outcome {
-        let applied = directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands: vec![command] });
+        let applied = directory.apply(
+            directory.revision() + 1,
+            &Entry {
+                at_ms: 0,
+                commands: vec![command],
+            },
+        );
         directory.check_invariants().unwrap();
         applied.outcomes[0].clone()
     }
 
-    fn targets(directory: &Directory, before: Option<(Revision, u32)>) -> Vec<((Revision, u32), &str)> {
-        directory.audit_before(before).map(|(position, record)| (position, &*record.target)).collect()
+    fn targets(
+        directory: &Directory,
+        before: Option<(Revision, u32)>,
+    ) -> Vec<((Revision, u32), &str)> {
+        directory
+            .audit_before(before)
+            .map(|(position, record)| (position, &*record.target))
+            .collect()
     }
 
     #[test]
     fn records_are_listed_from_the_newest_on_and_copies_are_stored_once() {
         let mut directory = Directory::new();
         let first = Command::RecordAudit(vec![record(5, "ann"), record(5, "bob")]);
-        for command in [first.clone(), first, Command::RecordAudit(vec![record(4, "ann"), record(5, "ann")])] {
+        for command in [
+            first.clone(),
+            first,
+            Command::RecordAudit(vec![record(4, "ann"), record(5, "ann")]),
+        ] {
             assert_eq!(apply(&mut directory, command), Outcome::AuditRecorded(true));
         }
-        assert_eq!(targets(&directory, None), [((3, 0), "ann"), ((1, 1), "bob"), ((1, 0), "ann")]);
+        assert_eq!(
+            targets(&directory, None),
+            [((3, 0), "ann"), ((1, 1), "bob"), ((1, 0), "ann")]
+        );
         assert_eq!(targets(&directory, Some((1, 1))), [((1, 0), "ann")]);
-        assert_eq!(apply(&mut directory, Command::ForgetAudit { before: 1 }), Outcome::AuditForgotten(0));
-        assert_eq!(apply(&mut directory, Command::ForgetAudit { before: 3 }), Outcome::AuditForgotten(2));
+        assert_eq!(
+            apply(&mut directory, Command::ForgetAudit { before: 1 }),
+            Outcome::AuditForgotten(0)
+        );
+        assert_eq!(
+            apply(&mut directory, Command::ForgetAudit { before: 3 }),
+            Outcome::AuditForgotten(2)
+        );
         assert_eq!(targets(&directory, None), [((3, 0), "ann")]);
     }
 
@@ -249,17 +336,29 @@ mod tests {
             apply(&mut directory, Command::RecordAudit(records));
         }
         let stored = targets(&directory, None);
-        assert_eq!((stored.len(), stored.last().unwrap().0), (AUDIT_RECORDS_MAX, (2, 0)));
+        assert_eq!(
+            (stored.len(), stored.last().unwrap().0),
+            (AUDIT_RECORDS_MAX, (2, 0))
+        );
     }
 
     #[test]
     fn a_strange_text_is_refused_or_made_fit() {
         let long = "é".repeat(AUDIT_TEXT_BYTES_MAX);
-        for (target, fit) in [("a\nb", "a\u{fffd}b"), (long.as_str(), &long[..AUDIT_TEXT_BYTES_MAX]), ("a\"b", "a\"b")]
-        {
+        for (target, fit) in [
+            ("a\nb", "a\u{fffd}b"),
+            (long.as_str(), &long[..AUDIT_TEXT_BYTES_MAX]),
+            ("a\"b", "a\"b"),
+        ] {
             let mut directory = Directory::new();
-            let recorded = apply(&mut directory, Command::RecordAudit(vec![record(1, "ann"), record(2, target)]));
-            assert_eq!((recorded, directory.audit.len() == 2), (Outcome::AuditRecorded(target == fit), target == fit));
+            let recorded = apply(
+                &mut directory,
+                Command::RecordAudit(vec![record(1, "ann"), record(2, target)]),
+            );
+            assert_eq!(
+                (recorded, directory.audit.len() == 2),
+                (Outcome::AuditRecorded(target == fit), target == fit)
+            );
             let fitted = record(2, target).within_limits();
             assert_eq!(&*fitted.target, fit);
             assert!(directory.record_audit(&[fitted]));

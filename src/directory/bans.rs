@@ -32,15 +32,29 @@ impl ExpiringEntry for BanEntry {
 impl Directory {
     /// Asks gateways to close connections, including those that wait for a takeover. Returns their
     /// ids.
-    pub(super) fn disconnect(&mut self, disconnect: &Disconnect, events: &mut Vec<Event>) -> Vec<ConnectionId> {
+    pub(super) fn disconnect(
+        &mut self,
+        disconnect: &Disconnect,
+        events: &mut Vec<Event>,
+    ) -> Vec<ConnectionId> {
         let Disconnect { whom, release } = disconnect;
         let asked: Vec<(ConnectionId, Arc<str>)> = match whom {
-            Whom::Connection(id) => self.user_of(*id).map(|user| (*id, user)).into_iter().collect(),
-            Whom::User { user, devices, except } => {
+            Whom::Connection(id) => self
+                .user_of(*id)
+                .map(|user| (*id, user))
+                .into_iter()
+                .collect(),
+            Whom::User {
+                user,
+                devices,
+                except,
+            } => {
                 let all = self.present(user).into_iter();
-                all.filter(|(id, device)| (devices.is_empty() || devices.contains(device)) && !except.contains(id))
-                    .map(|(id, _)| (id, Arc::clone(user)))
-                    .collect()
+                all.filter(|(id, device)| {
+                    (devices.is_empty() || devices.contains(device)) && !except.contains(id)
+                })
+                .map(|(id, _)| (id, Arc::clone(user)))
+                .collect()
             }
         };
         for (id, user) in &asked {
@@ -60,12 +74,27 @@ impl Directory {
             return Err(Invalid::User);
         }
         check_text(ban.reason.as_ref())?;
-        if !self.has_room(self.bans.beside(user), self.bans.len(), BANS_MAX) && self.bans.get(user).is_none() {
+        if !self.has_room(self.bans.beside(user), self.bans.len(), BANS_MAX)
+            && self.bans.get(user).is_none()
+        {
             return Err(Invalid::TooManyBans);
         }
-        self.bans.insert(Arc::clone(user), BanEntry { made: self.revision, ban: ban.clone() });
-        let whom = Whom::User { user: Arc::clone(user), devices: Vec::new(), except: Vec::new() };
-        let release = Release { code: CODE_BANNED, reason: ban.reason.clone() };
+        self.bans.insert(
+            Arc::clone(user),
+            BanEntry {
+                made: self.revision,
+                ban: ban.clone(),
+            },
+        );
+        let whom = Whom::User {
+            user: Arc::clone(user),
+            devices: Vec::new(),
+            except: Vec::new(),
+        };
+        let release = Release {
+            code: CODE_BANNED,
+            reason: ban.reason.clone(),
+        };
         Ok(self.disconnect(&Disconnect { whom, release }, events))
     }
 
@@ -77,16 +106,30 @@ impl Directory {
     /// User of a live or waiting connection.
     fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
         self.sessions.get(&id.epoch)?;
-        let waits = || self.involved.get(&id).map(|involved| Arc::clone(&involved.user));
-        self.pages.get(id).map(|connection| connection.user.into()).or_else(waits)
+        let waits = || {
+            self.involved
+                .get(&id)
+                .map(|involved| Arc::clone(&involved.user))
+        };
+        self.pages
+            .get(id)
+            .map(|connection| connection.user.into())
+            .or_else(waits)
     }
 
     /// Live connections of a user, then the waiting ones, with their devices.
     fn present(&self, user: &Arc<str>) -> Vec<(ConnectionId, Arc<str>)> {
         let live = self.connections_of(user);
-        let live = live.iter().map(|live| (live.id, Arc::clone(&live.connection.device)));
-        let pending = self.contests.get(user).into_iter().flat_map(|contest| &contest.pending);
+        let live = live
+            .iter()
+            .map(|live| (live.id, Arc::clone(&live.connection.device)));
+        let pending = self
+            .contests
+            .get(user)
+            .into_iter()
+            .flat_map(|contest| &contest.pending);
         let pending = pending.filter(|pending| self.sessions.contains_key(&pending.id.epoch));
-        live.chain(pending.map(|pending| (pending.id, Arc::clone(&pending.connection.device)))).collect()
+        live.chain(pending.map(|pending| (pending.id, Arc::clone(&pending.connection.device))))
+            .collect()
     }
 }

@@ -23,31 +23,71 @@ pub(super) struct BatchContext<'a> {
 
 impl BatchContext<'_> {
     pub(super) fn id(&self, serial: Serial) -> ConnectionId {
-        ConnectionId { epoch: self.epoch, serial }
+        ConnectionId {
+            epoch: self.epoch,
+            serial,
+        }
     }
 }
 
 impl Directory {
     /// Applies a batch, unless its session has ended or its number is not the next one.
-    pub(super) fn batch(&mut self, batch: &Batch, events: &mut Vec<Event>) -> Result<BatchDone, BatchRefused> {
+    pub(super) fn batch(
+        &mut self,
+        batch: &Batch,
+        events: &mut Vec<Event>,
+    ) -> Result<BatchDone, BatchRefused> {
         let epoch = batch.epoch;
         let alive = self.sessions.get(&epoch).ok_or(BatchRefused::Fenced)?;
         if let Some(answer) = batch.seq.and_then(|seq| alive.window.answer(seq)) {
             return answer;
         }
-        let (gateway, nonce) = (Arc::clone(&alive.session.gateway), Arc::clone(&alive.session.nonce));
+        let (gateway, nonce) = (
+            Arc::clone(&alive.session.gateway),
+            Arc::clone(&alive.session.nonce),
+        );
         let (last_serial, topics) = (alive.last_serial, alive.topics);
         if batch.ops.len() > 1 {
-            let newcomers = batch.ops.iter().filter_map(|op| if let Op::Register(new) = op { Some(new) } else { None });
-            self.users.prefetch(newcomers.map(|register| &*register.user));
+            let newcomers = batch.ops.iter().filter_map(|op| {
+                if let Op::Register(new) = op {
+                    Some(new)
+                } else {
+                    None
+                }
+            });
+            self.users
+                .prefetch(newcomers.map(|register| &*register.user));
         }
-        let mut work =
-            BatchContext { epoch, gateway, nonce, last_serial, topics, counts: SessionDeltas::default(), events };
-        let ops = batch.ops.iter().map(|op| self.op(&mut work, op).unwrap_or_else(OpOutcome::Refused)).collect();
-        let BatchContext { last_serial, topics, counts, .. } = work;
+        let mut work = BatchContext {
+            epoch,
+            gateway,
+            nonce,
+            last_serial,
+            topics,
+            counts: SessionDeltas::default(),
+            events,
+        };
+        let ops = batch
+            .ops
+            .iter()
+            .map(|op| self.op(&mut work, op).unwrap_or_else(OpOutcome::Refused))
+            .collect();
+        let BatchContext {
+            last_serial,
+            topics,
+            counts,
+            ..
+        } = work;
         self.recount(counts);
-        let done = BatchDone { revision: self.revision, ops };
-        let alive = Arc::make_mut(self.sessions.get_mut(&epoch).expect("no operation ends a session"));
+        let done = BatchDone {
+            revision: self.revision,
+            ops,
+        };
+        let alive = Arc::make_mut(
+            self.sessions
+                .get_mut(&epoch)
+                .expect("no operation ends a session"),
+        );
         alive.last_serial = last_serial;
         alive.topics = topics;
         if batch.seq.is_some() {
@@ -59,34 +99,60 @@ impl Directory {
     fn op(&mut self, work: &mut BatchContext<'_>, op: &Op) -> Result<OpOutcome, OpRefused> {
         match op {
             Op::Register(register) => self.register(work, register),
-            Op::Unregister { serial, reason } => {
-                Ok(OpOutcome::Unregistered { existed: self.unregister(work, work.id(*serial), *reason) })
-            }
-            Op::Meta { serial, meta, if_version } => {
-                self.set_meta(work, work.id(*serial), meta, *if_version).map(|version| OpOutcome::MetaSet { version })
-            }
-            Op::Join { topics } => self.join(work, topics).map(|changed| OpOutcome::Topics { changed }),
-            Op::Leave { topics } => self.leave(work, topics).map(|changed| OpOutcome::Topics { changed }),
+            Op::Unregister { serial, reason } => Ok(OpOutcome::Unregistered {
+                existed: self.unregister(work, work.id(*serial), *reason),
+            }),
+            Op::Meta {
+                serial,
+                meta,
+                if_version,
+            } => self
+                .set_meta(work, work.id(*serial), meta, *if_version)
+                .map(|version| OpOutcome::MetaSet { version }),
+            Op::Join { topics } => self
+                .join(work, topics)
+                .map(|changed| OpOutcome::Topics { changed }),
+            Op::Leave { topics } => self
+                .leave(work, topics)
+                .map(|changed| OpOutcome::Topics { changed }),
         }
     }
 
     /// Removes a connection that is no longer served, or no longer waits. The same operation grants
     /// the connections that waited for it, so that the user is not offline in between.
-    fn unregister(&mut self, work: &mut BatchContext<'_>, id: ConnectionId, reason: Reason) -> bool {
+    fn unregister(
+        &mut self,
+        work: &mut BatchContext<'_>,
+        id: ConnectionId,
+        reason: Reason,
+    ) -> bool {
         let contested = self.withdraw(id);
         let closed = self.take(id);
-        let Some(user) = closed.as_ref().map(|closed| Arc::clone(&closed.user)).or_else(|| contested.clone()) else {
+        let Some(user) = closed
+            .as_ref()
+            .map(|closed| Arc::clone(&closed.user))
+            .or_else(|| contested.clone())
+        else {
             return false;
         };
         if let Some(closed) = &closed {
             work.counts.closed(id.epoch, closed);
         }
         let online = closed.is_some() || self.is_online(&user);
-        let granted = contested.map(|user| self.settle(&user, &mut work.counts)).unwrap_or_default();
+        let granted = contested
+            .map(|user| self.settle(&user, &mut work.counts))
+            .unwrap_or_default();
         if let Some(closed) = closed {
             let last = !self.is_online(&user);
             let gateway = Arc::clone(&work.gateway);
-            work.events.push(Event::Closed { id, user, gateway, granted: closed.granted, reason, last });
+            work.events.push(Event::Closed {
+                id,
+                user,
+                gateway,
+                granted: closed.granted,
+                reason,
+                last,
+            });
         }
         self.tell_granted(granted, !online, work.events);
         true
@@ -106,10 +172,25 @@ impl Directory {
             return Err(OpRefused::VersionMismatch { current });
         }
         let version = current.saturating_add(1);
-        let after = Connection { meta: Some(Arc::clone(meta)), meta_version: version, ..before.to_connection() };
-        let (user, granted, gateway) = (Arc::clone(&after.user), after.granted, Arc::clone(&work.gateway));
+        let after = Connection {
+            meta: Some(Arc::clone(meta)),
+            meta_version: version,
+            ..before.to_connection()
+        };
+        let (user, granted, gateway) = (
+            Arc::clone(&after.user),
+            after.granted,
+            Arc::clone(&work.gateway),
+        );
         self.pages.put(id, &after);
-        work.events.push(Event::MetaChanged { id, user, gateway, granted, meta: Arc::clone(meta), version });
+        work.events.push(Event::MetaChanged {
+            id,
+            user,
+            gateway,
+            granted,
+            meta: Arc::clone(meta),
+            version,
+        });
         Ok(version)
     }
 }

@@ -11,7 +11,10 @@ pub(super) fn changes<'a, K: Ord, V: PartialEq>(
 ) -> impl Iterator<Item = (&'a K, Option<&'a V>)> {
     let items = (!former.ptr_eq(current)).then(|| former.diff(current));
     items.into_iter().flatten().map(|item| match item {
-        DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => (key, Some(value)),
+        DiffItem::Add(key, value)
+        | DiffItem::Update {
+            new: (key, value), ..
+        } => (key, Some(value)),
         DiffItem::Remove(key, _) => (key, None),
     })
 }

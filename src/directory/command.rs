@@ -221,12 +221,21 @@ pub enum UrlOwner {
 impl Entry {
     /// Log format that the entry needs.
     pub fn form(&self) -> u8 {
-        self.commands.iter().map(Command::form).max().unwrap_or(FORM_3)
+        self.commands
+            .iter()
+            .map(Command::form)
+            .max()
+            .unwrap_or(FORM_3)
     }
 
     /// Format that a state needs after the entry.
     pub fn state_form(&self) -> u8 {
-        self.commands.iter().map(Command::form).filter(|form| *form != FORM_7).max().unwrap_or(FORM_3)
+        self.commands
+            .iter()
+            .map(Command::form)
+            .filter(|form| *form != FORM_7)
+            .max()
+            .unwrap_or(FORM_3)
     }
 }
 
@@ -245,7 +254,9 @@ impl Command {
             | Self::RecordAudit(_)
             | Self::ForgetAudit { .. }
             | Self::SealWebhook { .. } => FORM_5,
-            Self::AdoptForm8 | Self::SealUrl { .. } | Self::App(AppCommand::ReportReceiver(_)) => FORM_8,
+            Self::AdoptForm8 | Self::SealUrl { .. } | Self::App(AppCommand::ReportReceiver(_)) => {
+                FORM_8
+            }
             Self::App(_) => FORM_6,
             Self::ForgetGateways { .. } => FORM_7,
             Self::AdoptForm10 | Self::Rule(RuleCommand::MoveStore { .. }) => FORM_10,
@@ -360,7 +371,10 @@ pub struct Release {
 impl Release {
     /// The release of a connection that another one supersedes.
     pub fn superseded() -> Self {
-        Self { code: limits::CODE_SUPERSEDED, reason: None }
+        Self {
+            code: limits::CODE_SUPERSEDED,
+            reason: None,
+        }
     }
 }
 
@@ -522,7 +536,10 @@ pub enum Policy {
 impl Policy {
     /// Allows up to `max` connections of a user.
     pub fn multi(max: u32) -> Self {
-        Self::Multi { max, per: Per::User }
+        Self::Multi {
+            max,
+            per: Per::User,
+        }
     }
 
     /// Scope of the claim that a connection with this policy holds, if it is exclusive.

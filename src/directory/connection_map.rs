@@ -20,7 +20,8 @@ impl ConnectionMap {
     pub fn put(&mut self, id: ConnectionId, connection: &Connection) -> bool {
         let is_new = self.remove(id).is_none();
         let place = self.pages.put(id, connection);
-        self.users.insert(hash_of(&connection.user), place, &self.pages);
+        self.users
+            .insert(hash_of(&connection.user), place, &self.pages);
         is_new
     }
 
@@ -33,7 +34,8 @@ impl ConnectionMap {
     pub fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
         let place = self.pages.place(id)?;
         let connection = self.pages.at(place).to_connection();
-        self.users.remove(hash_of(&connection.user), place, &self.pages);
+        self.users
+            .remove(hash_of(&connection.user), place, &self.pages);
         self.pages.remove(place);
         Some(connection)
     }
@@ -49,15 +51,25 @@ impl ConnectionMap {
     }
 
     /// Converts the connections of a user with `select`, ordered by id.
-    pub fn of_user<T>(&self, user: &str, mut select: impl FnMut(ConnectionId, Connection) -> Option<T>) -> Vec<T> {
-        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else { return Vec::new() };
-        held.places(&self.pages).filter_map(|(id, place)| select(id, self.pages.at(place).to_connection())).collect()
+    pub fn of_user<T>(
+        &self,
+        user: &str,
+        mut select: impl FnMut(ConnectionId, Connection) -> Option<T>,
+    ) -> Vec<T> {
+        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else {
+            return Vec::new();
+        };
+        held.places(&self.pages)
+            .filter_map(|(id, place)| select(id, self.pages.at(place).to_connection()))
+            .collect()
     }
 
     /// Visits the id, grant and device of each connection of a user. This allocates nothing for
     /// usual devices.
     pub fn grants_of(&self, user: &str, mut visit: impl FnMut(ConnectionId, Revision, Arc<str>)) {
-        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else { return };
+        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else {
+            return;
+        };
         for (id, place) in held.places(&self.pages) {
             let connection = self.pages.at(place);
             visit(id, connection.granted, connection.shared_device());
@@ -67,17 +79,27 @@ impl ConnectionMap {
     /// Sessions with connections of a user, in order.
     pub fn epochs_of(&self, user: &str) -> Vec<Epoch> {
         let held = self.users.get(hash_of(user), user, &self.pages);
-        held.map_or_else(Vec::new, |held| held.runs().map(|(epoch, _)| epoch).collect())
+        held.map_or_else(Vec::new, |held| {
+            held.runs().map(|(epoch, _)| epoch).collect()
+        })
     }
 
     /// Connections of a session ordered by id, starting after the serial `after`.
-    pub fn scan(&self, epoch: Epoch, after: Option<Serial>) -> impl Iterator<Item = (ConnectionId, Connection)> {
-        self.pages.scan(epoch, after).map(|(id, packed)| (id, packed.to_connection()))
+    pub fn scan(
+        &self,
+        epoch: Epoch,
+        after: Option<Serial>,
+    ) -> impl Iterator<Item = (ConnectionId, Connection)> {
+        self.pages
+            .scan(epoch, after)
+            .map(|(id, packed)| (id, packed.to_connection()))
     }
 }
 
 impl std::fmt::Debug for ConnectionMap {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ConnectionMap").field("users", &self.users.len()).finish_non_exhaustive()
+        f.debug_struct("ConnectionMap")
+            .field("users", &self.users.len())
+            .finish_non_exhaustive()
     }
 }

@@ -16,26 +16,46 @@ use super::state::Directory;
 impl Directory {
     /// Drains a gateway, and returns the revision since which it is drained. A new drain replaces
     /// the former one, except that the drain of a process does not replace that of an operator.
-    pub(super) fn drain(&mut self, drain: &Drain, events: &mut Vec<Event>) -> Result<Revision, DrainRefused> {
-        let Drain { gateway, session, plan } = drain;
+    pub(super) fn drain(
+        &mut self,
+        drain: &Drain,
+        events: &mut Vec<Event>,
+    ) -> Result<Revision, DrainRefused> {
+        let Drain {
+            gateway,
+            session,
+            plan,
+        } = drain;
         check(plan)?;
         let incumbent = self.gateways.get(gateway).ok_or(DrainRefused::Unknown)?;
         if let Some(session) = session {
             if incumbent.epoch != *session || !self.sessions.contains_key(session) {
                 return Err(DrainRefused::Fenced);
             }
-            if let Some(former) = self.drains.get(gateway).filter(|former| former.session.is_none()) {
+            if let Some(former) = self
+                .drains
+                .get(gateway)
+                .filter(|former| former.session.is_none())
+            {
                 return Ok(former.since);
             }
         }
-        let mark = DrainMark { since: self.revision, session: *session, plan: plan.clone() };
+        let mark = DrainMark {
+            since: self.revision,
+            session: *session,
+            plan: plan.clone(),
+        };
         self.drains.insert(Arc::clone(gateway), mark.clone());
         events.push(self.drain_event(gateway, Some(mark)));
         Ok(self.revision)
     }
 
     /// Lifts the drain of a gateway, and returns whether there was one.
-    pub(super) fn undrain(&mut self, gateway: &Arc<str>, events: &mut Vec<Event>) -> Result<bool, DrainRefused> {
+    pub(super) fn undrain(
+        &mut self,
+        gateway: &Arc<str>,
+        events: &mut Vec<Event>,
+    ) -> Result<bool, DrainRefused> {
         if !self.gateways.contains_key(gateway) {
             return Err(DrainRefused::Unknown);
         }
@@ -48,7 +68,11 @@ impl Directory {
 
     /// Removes the drain that the process of an ended session had set for itself.
     pub(super) fn end_drain(&mut self, gateway: &Arc<str>, epoch: Epoch) {
-        if self.drains.get(gateway).is_some_and(|mark| mark.session == Some(epoch)) {
+        if self
+            .drains
+            .get(gateway)
+            .is_some_and(|mark| mark.session == Some(epoch))
+        {
             self.drains.remove(gateway);
         }
     }
@@ -57,13 +81,20 @@ impl Directory {
     /// no newcomer.
     pub(super) fn is_drained(&self, epoch: Epoch) -> bool {
         !self.drains.is_empty()
-            && self.sessions.get(&epoch).is_some_and(|alive| self.drains.contains_key(&alive.session.gateway))
+            && self
+                .sessions
+                .get(&epoch)
+                .is_some_and(|alive| self.drains.contains_key(&alive.session.gateway))
     }
 
     fn drain_event(&self, gateway: &Arc<str>, mark: Option<DrainMark>) -> Event {
         let epoch = self.gateways.get(gateway).map(|incumbent| incumbent.epoch);
         let epoch = epoch.filter(|epoch| self.sessions.contains_key(epoch));
-        Event::Drained { gateway: Arc::clone(gateway), epoch, mark }
+        Event::Drained {
+            gateway: Arc::clone(gateway),
+            epoch,
+            mark,
+        }
     }
 
     /// Checks that each drain has a known gateway, and that those of a process have its live
@@ -72,7 +103,8 @@ impl Directory {
         let is_wrong = |(gateway, mark): &(&Arc<str>, &DrainMark)| {
             let incumbent = self.gateways.get(*gateway);
             let of_live = |session| {
-                incumbent.is_some_and(|incumbent| incumbent.epoch == session) && self.sessions.contains_key(&session)
+                incumbent.is_some_and(|incumbent| incumbent.epoch == session)
+                    && self.sessions.contains_key(&session)
             };
             incumbent.is_none()
                 || mark.since > self.revision
@@ -80,14 +112,18 @@ impl Directory {
                 || check(&mark.plan).is_err()
         };
         match self.drains.iter().find(is_wrong) {
-            Some((gateway, mark)) => Err(format!("gateway {gateway} can't be drained so: {mark:?}")),
+            Some((gateway, mark)) => {
+                Err(format!("gateway {gateway} can't be drained so: {mark:?}"))
+            }
             None => Ok(()),
         }
     }
 }
 
 fn check(plan: &DrainPlan) -> Result<(), DrainRefused> {
-    if plan.redirect_to.len() > DRAIN_TARGETS_MAX || !plan.redirect_to.iter().all(|name| is_name(name)) {
+    if plan.redirect_to.len() > DRAIN_TARGETS_MAX
+        || !plan.redirect_to.iter().all(|name| is_name(name))
+    {
         return Err(DrainRefused::Targets);
     }
     Ok(())

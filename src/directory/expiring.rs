@@ -32,7 +32,11 @@ pub(super) struct ExpiringEntries<T> {
 
 impl<T> Default for ExpiringEntries<T> {
     fn default() -> Self {
-        Self { by_user: OrdMap::default(), by_end: OrdSet::default(), by_app: OrdMap::default() }
+        Self {
+            by_user: OrdMap::default(),
+            by_end: OrdSet::default(),
+            by_app: OrdMap::default(),
+        }
     }
 }
 
@@ -68,7 +72,9 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
     }
 
     fn remove(&mut self, user: &Arc<str>) -> bool {
-        let Some(fact) = self.by_user.remove(user) else { return false };
+        let Some(fact) = self.by_user.remove(user) else {
+            return false;
+        };
         if let Some(until) = fact.until_ms() {
             self.by_end.remove(&(until, Arc::clone(user)));
         }
@@ -81,7 +87,9 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
 
     /// Removes the entry of a user; with a revision, only the entry that was made at it.
     pub(super) fn end(&mut self, user: &Arc<str>, made: Option<Revision>) -> bool {
-        let is_meant = self.get(user).is_some_and(|fact| made.is_none_or(|made| made == fact.made()));
+        let is_meant = self
+            .get(user)
+            .is_some_and(|fact| made.is_none_or(|made| made == fact.made()));
         is_meant && self.remove(user)
     }
 
@@ -102,15 +110,24 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
 
     /// Checks that the two indexes agree.
     pub(super) fn check(&self) -> Result<(), String> {
-        let ends = self.by_user.values().filter(|fact| fact.until_ms().is_some()).count();
+        let ends = self
+            .by_user
+            .values()
+            .filter(|fact| fact.until_ms().is_some())
+            .count();
         let agree = |(until, user): &(u64, Arc<str>)| {
-            self.by_user.get(user).is_some_and(|fact| fact.until_ms() == Some(*until))
+            self.by_user
+                .get(user)
+                .is_some_and(|fact| fact.until_ms() == Some(*until))
         };
         let is_counted = self.by_app.values().sum::<usize>() == self.len();
         if is_counted && ends == self.by_end.len() && self.by_end.iter().all(agree) {
             return Ok(());
         }
-        Err(format!("{ends} facts about users have an end, and {} are found by theirs", self.by_end.len()))
+        Err(format!(
+            "{ends} facts about users have an end, and {} are found by theirs",
+            self.by_end.len()
+        ))
     }
 }
 

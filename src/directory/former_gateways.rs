@@ -19,21 +19,33 @@ impl Directory {
         if self.gateways.len() <= self.sessions.len() + FORMER_GATEWAYS_MAX {
             return Vec::new();
         }
-        let former = self.gateways.iter().filter(|(name, incumbent)| self.is_former(name, incumbent));
-        let mut former: Vec<_> = former.map(|(name, incumbent)| (incumbent.epoch, name)).collect();
+        let former = self
+            .gateways
+            .iter()
+            .filter(|(name, incumbent)| self.is_former(name, incumbent));
+        let mut former: Vec<_> = former
+            .map(|(name, incumbent)| (incumbent.epoch, name))
+            .collect();
         if former.len() <= FORMER_GATEWAYS_MAX {
             return Vec::new();
         }
         former.sort_unstable();
         former.truncate(former.len() - FORMER_GATEWAYS_MAX / 2);
-        former.into_iter().map(|(_, name)| Arc::clone(name)).collect()
+        former
+            .into_iter()
+            .map(|(_, name)| Arc::clone(name))
+            .collect()
     }
 
     /// Removes those of the names that belong to former gateways, and returns their number.
     pub(super) fn forget_gateways(&mut self, names: &[Arc<str>]) -> u64 {
         let before = self.gateways();
         for name in names {
-            if self.gateways.get(name).is_some_and(|incumbent| self.is_former(name, incumbent)) {
+            if self
+                .gateways
+                .get(name)
+                .is_some_and(|incumbent| self.is_former(name, incumbent))
+            {
                 self.gateways.remove(name);
             }
         }
@@ -48,22 +60,44 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Command, Drain, DrainPlan, Entry, FORM_3, FORM_4, GatewayAddresses, OpenSession, Outcome, Reason};
+    use crate::{
+        Command, Drain, DrainPlan, Entry, FORM_3, FORM_4, GatewayAddresses, OpenSession, Outcome,
+        Reason,
+    };
 
     fn apply(directory: &mut Directory, commands: Vec<Command>) -> Outcome {
-        directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands }).outcomes.remove(0)
+        directory
+            .apply(directory.revision() + 1, &Entry { at_ms: 0, commands })
+            .outcomes
+            .remove(0)
     }
 
     fn open(directory: &mut Directory, name: &str, nonce: &str) {
         let (gateway, nonce, addresses) = (name.into(), nonce.into(), GatewayAddresses::default());
-        let open = OpenSession { gateway, nonce, attempt: 1, lease_ms: 3000, addresses };
-        assert!(matches!(apply(directory, vec![Command::OpenSession(open)]), Outcome::Opened(Ok(_))));
+        let open = OpenSession {
+            gateway,
+            nonce,
+            attempt: 1,
+            lease_ms: 3000,
+            addresses,
+        };
+        assert!(matches!(
+            apply(directory, vec![Command::OpenSession(open)]),
+            Outcome::Opened(Ok(_))
+        ));
     }
 
     fn come_and_go(directory: &mut Directory, name: &str) {
         open(directory, name, "n");
         let epoch = directory.revision();
-        apply(directory, vec![Command::EndSession { epoch, reason: Reason::Closed, fenced: true }]);
+        apply(
+            directory,
+            vec![Command::EndSession {
+                epoch,
+                reason: Reason::Closed,
+                fenced: true,
+            }],
+        );
     }
 
     #[test]
@@ -71,30 +105,56 @@ mod tests {
         let mut directory = Directory::new();
         open(&mut directory, "live", "n");
         come_and_go(&mut directory, "drained");
-        let drain = Drain { gateway: "drained".into(), session: None, plan: DrainPlan::default() };
+        let drain = Drain {
+            gateway: "drained".into(),
+            session: None,
+            plan: DrainPlan::default(),
+        };
         apply(&mut directory, vec![Command::Drain(drain)]);
         for nth in 0..=FORMER_GATEWAYS_MAX {
-            assert!(directory.surplus_gateways().is_empty(), "{nth} are within the limit");
+            assert!(
+                directory.surplus_gateways().is_empty(),
+                "{nth} are within the limit"
+            );
             come_and_go(&mut directory, &format!("gw-{nth}"));
         }
         let mut names = directory.surplus_gateways();
-        let oldest: Vec<Arc<str>> = (0..=FORMER_GATEWAYS_MAX / 2).map(|nth| format!("gw-{nth}").into()).collect();
+        let oldest: Vec<Arc<str>> = (0..=FORMER_GATEWAYS_MAX / 2)
+            .map(|nth| format!("gw-{nth}").into())
+            .collect();
         assert_eq!(names, oldest);
 
         // One of them returns before the command is applied.
         open(&mut directory, "gw-7", "another");
         names.extend(["live", "drained", "unknown"].map(Arc::from));
-        let forget = || vec![Command::ForgetGateways { names: names.clone() }];
-        assert_eq!(apply(&mut directory, forget()), Outcome::GatewaysForgotten(oldest.len() as u64 - 1));
-        assert_eq!(apply(&mut directory, forget()), Outcome::GatewaysForgotten(0));
+        let forget = || {
+            vec![Command::ForgetGateways {
+                names: names.clone(),
+            }]
+        };
+        assert_eq!(
+            apply(&mut directory, forget()),
+            Outcome::GatewaysForgotten(oldest.len() as u64 - 1)
+        );
+        assert_eq!(
+            apply(&mut directory, forget()),
+            Outcome::GatewaysForgotten(0)
+        );
         assert_eq!(directory.gateways(), FORMER_GATEWAYS_MAX as u64 / 2 + 3);
-        assert!(["live", "drained", "gw-7"].iter().all(|name| directory.gateway(name).is_some()));
+        assert!(
+            ["live", "drained", "gw-7"]
+                .iter()
+                .all(|name| directory.gateway(name).is_some())
+        );
         assert_eq!(directory.check_invariants(), Ok(()));
     }
 
     #[test]
     fn forgetting_leaves_the_format_of_the_state_alone() {
-        let (mut directory, forget) = (Directory::new(), Command::ForgetGateways { names: Vec::new() });
+        let (mut directory, forget) = (
+            Directory::new(),
+            Command::ForgetGateways { names: Vec::new() },
+        );
         apply(&mut directory, vec![forget.clone()]);
         assert_eq!(directory.form(), FORM_3);
         apply(&mut directory, vec![forget, Command::AdoptForm4]);

@@ -54,15 +54,26 @@ impl FromStr for ConnectionId {
     type Err = NotAConnectionId;
 
     fn from_str(text: &str) -> Result<Self, NotAConnectionId> {
-        let (epoch, serial) = text.strip_prefix("c-").and_then(|t| t.split_once('-')).ok_or(NotAConnectionId)?;
-        Ok(Self { epoch: number(epoch)?, serial: number(serial)? })
+        let (epoch, serial) = text
+            .strip_prefix("c-")
+            .and_then(|t| t.split_once('-'))
+            .ok_or(NotAConnectionId)?;
+        Ok(Self {
+            epoch: number(epoch)?,
+            serial: number(serial)?,
+        })
     }
 }
 
 /// Parses canonical decimals only: with `+7`, `07` or ` 7` one connection would have several names.
 fn number(digits: &str) -> Result<u64, NotAConnectionId> {
-    let canonical = digits.bytes().all(|b| b.is_ascii_digit()) && (digits.len() == 1 || !digits.starts_with('0'));
-    if canonical { digits.parse().map_err(|_| NotAConnectionId) } else { Err(NotAConnectionId) }
+    let canonical = digits.bytes().all(|b| b.is_ascii_digit())
+        && (digits.len() == 1 || !digits.starts_with('0'));
+    if canonical {
+        digits.parse().map_err(|_| NotAConnectionId)
+    } else {
+        Err(NotAConnectionId)
+    }
 }
 
 #[cfg(test)]
@@ -71,10 +82,23 @@ mod tests {
 
     #[test]
     fn an_id_survives_its_text_and_nothing_else_parses() {
-        let id = ConnectionId { epoch: 812, serial: 7 };
+        let id = ConnectionId {
+            epoch: 812,
+            serial: 7,
+        };
         assert_eq!(id.to_string().parse(), Ok(id));
-        for bad in ["", "c-", "c-1", "c-1-", "c--1", "c-01-2", "c-+1-2", "c-1-2-3", "s-1-2", "c-99999999999999999999-1"]
-        {
+        for bad in [
+            "",
+            "c-",
+            "c-1",
+            "c-1-",
+            "c--1",
+            "c-01-2",
+            "c-+1-2",
+            "c-1-2-3",
+            "s-1-2",
+            "c-99999999999999999999-1",
+        ] {
             assert_eq!(bad.parse::<ConnectionId>(), Err(NotAConnectionId), "{bad}");
         }
     }

@@ -71,8 +71,14 @@ mod tests {
                 assert!(code < u8::MAX);
             }
         }
-        assert_eq!(interner.code(&"a device with a name of its own".into()), None);
-        assert_eq!((interner.known.texts.len(), interner.known.codes.len()), (TEXTS_MAX, TEXTS_MAX));
+        assert_eq!(
+            interner.code(&"a device with a name of its own".into()),
+            None
+        );
+        assert_eq!(
+            (interner.known.texts.len(), interner.known.codes.len()),
+            (TEXTS_MAX, TEXTS_MAX)
+        );
         assert!(Arc::ptr_eq(&first, interner.text(0)));
     }
 }

@@ -34,7 +34,13 @@ pub enum Role {
 
 impl Role {
     /// All roles, in order.
-    pub const ALL: [Self; 5] = [Self::Read, Self::Push, Self::Control, Self::Gateway, Self::Admin];
+    pub const ALL: [Self; 5] = [
+        Self::Read,
+        Self::Push,
+        Self::Control,
+        Self::Gateway,
+        Self::Admin,
+    ];
 
     /// Whether a key with this role may do what `other` allows.
     pub fn includes(self, other: Self) -> bool {
@@ -67,7 +73,10 @@ impl FromStr for Role {
     type Err = NotARole;
 
     fn from_str(text: &str) -> Result<Self, NotARole> {
-        Self::ALL.into_iter().find(|role| role.name() == text).ok_or(NotARole)
+        Self::ALL
+            .into_iter()
+            .find(|role| role.name() == text)
+            .ok_or(NotARole)
     }
 }
 
@@ -112,14 +121,34 @@ pub struct ApiKey {
 
 impl ApiKey {
     /// Creates a key with one role, for all users and topics, and without an end.
-    pub fn unlimited(name: impl Into<Arc<str>>, hash: KeyHash, role: Role, created_ms: u64) -> Self {
+    pub fn unlimited(
+        name: impl Into<Arc<str>>,
+        hash: KeyHash,
+        role: Role,
+        created_ms: u64,
+    ) -> Self {
         let (users, topics) = (Vec::new(), Vec::new());
-        Self { name: name.into(), hash, roles: vec![role], users, topics, rate_per_s: 0, until_ms: None, created_ms }
+        Self {
+            name: name.into(),
+            hash,
+            roles: vec![role],
+            users,
+            topics,
+            rate_per_s: 0,
+            until_ms: None,
+            created_ms,
+        }
     }
 
     /// Size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
-        self.name.len() + self.users.iter().chain(&self.topics).map(|pattern| pattern.len()).sum::<usize>()
+        self.name.len()
+            + self
+                .users
+                .iter()
+                .chain(&self.topics)
+                .map(|pattern| pattern.len())
+                .sum::<usize>()
     }
 
     fn is_within_limits(&self) -> bool {
@@ -176,7 +205,9 @@ impl ApiKeys {
 
     /// Removes a key, and returns whether it existed.
     pub fn remove(&mut self, name: &str) -> bool {
-        let Some(key) = self.by_name.remove(name) else { return false };
+        let Some(key) = self.by_name.remove(name) else {
+            return false;
+        };
         self.by_hash.remove(&key.hash);
         true
     }
@@ -194,7 +225,10 @@ impl ApiKeys {
     /// Number of keys in the app of a name.
     fn beside(&self, name: &str) -> usize {
         let app = scope::app_of(name);
-        self.by_name.range(scope::lower_bound(app)..).take_while(|(name, _)| scope::app_of(name) == app).count()
+        self.by_name
+            .range(scope::lower_bound(app)..)
+            .take_while(|(name, _)| scope::app_of(name) == app)
+            .count()
     }
 
     /// All keys, ordered by name.
@@ -225,9 +259,11 @@ impl ApiKeys {
         };
         match self.by_name.iter().find(is_wrong) {
             Some((name, key)) => Err(format!("the key {name} is invalid: {key:?}")),
-            None if self.by_hash.len() != self.len() => {
-                Err(format!("there are {} keys, and {} are found by their hash", self.len(), self.by_hash.len()))
-            }
+            None if self.by_hash.len() != self.len() => Err(format!(
+                "there are {} keys, and {} are found by their hash",
+                self.len(),
+                self.by_hash.len()
+            )),
             None => Ok(()),
         }
     }
@@ -246,7 +282,9 @@ impl Directory {
             Some(known) if **known == *key => Ok(false),
             Some(_) => Err(KeyRefused::NameTaken),
             None if self.keys.get(&key.hash).is_some() => Err(KeyRefused::TextTaken),
-            None if !self.has_room(self.keys.beside(&key.name), self.keys.len(), KEYS_MAX) => Err(KeyRefused::TooMany),
+            None if !self.has_room(self.keys.beside(&key.name), self.keys.len(), KEYS_MAX) => {
+                Err(KeyRefused::TooMany)
+            }
             None => {
                 self.keys.put(Arc::new(key.clone()));
                 Ok(true)
@@ -267,11 +305,20 @@ impl Directory {
             return Ok(false);
         }
         let replaces = self.keys.named(&key.name).is_some() || self.keys.get(&key.hash).is_some();
-        if !replaces && (self.keys.beside(&key.name) > KEYS_MAX || self.keys.len() > self.of_all_apps(KEYS_MAX)) {
+        if !replaces
+            && (self.keys.beside(&key.name) > KEYS_MAX
+                || self.keys.len() > self.of_all_apps(KEYS_MAX))
+        {
             return Err(KeyRefused::TooMany);
         }
         let forgotten = (self.first_keys.len() + 1).saturating_sub(FIRST_KEYS_MAX);
-        self.first_keys = self.first_keys.iter().skip(forgotten).copied().chain([key.hash]).collect();
+        self.first_keys = self
+            .first_keys
+            .iter()
+            .skip(forgotten)
+            .copied()
+            .chain([key.hash])
+            .collect();
         self.keys.put(Arc::new(key.clone()));
         Ok(true)
     }
@@ -322,7 +369,13 @@ mod tests {
     }
 
     fn apply(directory: &mut Directory, command: Command) -> Outcome {
-        let applied = directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands: vec![command] });
+        let applied = directory.apply(
+            directory.revision() + 1,
+            &Entry {
+                at_ms: 0,
+                commands: vec![command],
+            },
+        );
         directory.check_invariants().unwrap();
         applied.outcomes[0].clone()
     }
@@ -349,8 +402,18 @@ mod tests {
     fn a_role_survives_its_name_and_only_admin_includes_others() {
         for role in Role::ALL {
             assert_eq!(role.to_string().parse(), Ok(role));
-            let included: Vec<_> = Role::ALL.into_iter().filter(|other| role.includes(*other)).collect();
-            assert_eq!(included, if role == Role::Admin { Role::ALL.to_vec() } else { vec![role] });
+            let included: Vec<_> = Role::ALL
+                .into_iter()
+                .filter(|other| role.includes(*other))
+                .collect();
+            assert_eq!(
+                included,
+                if role == Role::Admin {
+                    Role::ALL.to_vec()
+                } else {
+                    vec![role]
+                }
+            );
         }
         assert_eq!("Admin".parse::<Role>(), Err(NotARole));
     }
@@ -359,17 +422,38 @@ mod tests {
     fn a_key_is_found_by_the_hash_of_its_text_until_it_is_removed() {
         let mut directory = Directory::new();
         assert_eq!(put(&mut directory, key("shop", "a")), Ok(true));
-        assert_eq!(put(&mut directory, key("shop", "a")), Ok(false), "a copy of the request changes nothing");
-        assert_eq!(put(&mut directory, key("shop", "b")), Err(KeyRefused::NameTaken));
-        assert_eq!(put(&mut directory, key("chat", "a")), Err(KeyRefused::TextTaken));
+        assert_eq!(
+            put(&mut directory, key("shop", "a")),
+            Ok(false),
+            "a copy of the request changes nothing"
+        );
+        assert_eq!(
+            put(&mut directory, key("shop", "b")),
+            Err(KeyRefused::NameTaken)
+        );
+        assert_eq!(
+            put(&mut directory, key("chat", "a")),
+            Err(KeyRefused::TextTaken)
+        );
         assert_eq!(put(&mut directory, key("chat", "b")), Ok(true));
         assert_eq!(names(&directory), ["chat", "shop"]);
-        assert_eq!(directory.key(&KeyHash::of("a")).map(|key| &*key.name), Some("shop"));
+        assert_eq!(
+            directory.key(&KeyHash::of("a")).map(|key| &*key.name),
+            Some("shop")
+        );
         for existed in [true, false] {
-            let removed = apply(&mut directory, Command::RemoveKey { name: "shop".into() });
+            let removed = apply(
+                &mut directory,
+                Command::RemoveKey {
+                    name: "shop".into(),
+                },
+            );
             assert_eq!(removed, Outcome::KeyRemoved(existed));
         }
-        assert_eq!((directory.key(&KeyHash::of("a")), names(&directory)), (None, vec!["chat"]));
+        assert_eq!(
+            (directory.key(&KeyHash::of("a")), names(&directory)),
+            (None, vec!["chat"])
+        );
     }
 
     #[test]
@@ -377,8 +461,17 @@ mod tests {
         let mut directory = Directory::new();
         assert_eq!(put_first(&mut directory, "one"), Ok(true));
         assert_eq!(put_first(&mut directory, "one"), Ok(false));
-        apply(&mut directory, Command::RemoveKey { name: "first".into() });
-        assert_eq!(put_first(&mut directory, "one"), Ok(false), "another leader proposes it again");
+        apply(
+            &mut directory,
+            Command::RemoveKey {
+                name: "first".into(),
+            },
+        );
+        assert_eq!(
+            put_first(&mut directory, "one"),
+            Ok(false),
+            "another leader proposes it again"
+        );
         assert_eq!(names(&directory), [""; 0]);
 
         // The next one replaces the key with its name, and one with its text.
@@ -387,51 +480,105 @@ mod tests {
         assert_eq!(put_first(&mut directory, "two"), Ok(true));
         assert_eq!(names(&directory), ["first"]);
         assert!(directory.key(&KeyHash::of("stolen")).is_none());
-        assert_eq!(put_first(&mut directory, "one"), Ok(false), "a node still has the old setting");
+        assert_eq!(
+            put_first(&mut directory, "one"),
+            Ok(false),
+            "a node still has the old setting"
+        );
         assert!(directory.key(&KeyHash::of("two")).is_some());
         for nth in 0..FIRST_KEYS_MAX {
             assert_eq!(put_first(&mut directory, &format!("later {nth}")), Ok(true));
         }
-        assert_eq!((directory.first_keys.len(), directory.was_first_key(&KeyHash::of("two"))), (FIRST_KEYS_MAX, false));
+        assert_eq!(
+            (
+                directory.first_keys.len(),
+                directory.was_first_key(&KeyHash::of("two"))
+            ),
+            (FIRST_KEYS_MAX, false)
+        );
     }
 
     #[test]
     fn the_first_key_has_a_place_when_there_are_too_many() {
         let mut directory = Directory::new();
-        let commands = (0..KEYS_MAX).map(|n| Command::PutKey(key(&n.to_string(), &n.to_string()))).collect();
+        let commands = (0..KEYS_MAX)
+            .map(|n| Command::PutKey(key(&n.to_string(), &n.to_string())))
+            .collect();
         directory.apply(1, &Entry { at_ms: 0, commands });
-        assert_eq!(put(&mut directory, key("more", "more")), Err(KeyRefused::TooMany));
+        assert_eq!(
+            put(&mut directory, key("more", "more")),
+            Err(KeyRefused::TooMany)
+        );
         assert_eq!(put_first(&mut directory, "one"), Ok(true));
         assert_eq!(put_first(&mut directory, "two"), Ok(true));
         assert_eq!(directory.keys().count(), KEYS_MAX + 1);
         let other = Command::FirstKey(key("other", "three"));
-        assert_eq!(apply(&mut directory, other), Outcome::KeyPut(Err(KeyRefused::TooMany)));
+        assert_eq!(
+            apply(&mut directory, other),
+            Outcome::KeyPut(Err(KeyRefused::TooMany))
+        );
     }
 
     #[test]
     fn keys_outside_their_limits_are_refused() {
-        let patterns = |count: usize, bytes: usize| vec![Arc::<str>::from("p".repeat(bytes)); count];
+        let patterns =
+            |count: usize, bytes: usize| vec![Arc::<str>::from("p".repeat(bytes)); count];
         let valid = key("shop", "a");
-        let most = ApiKey { users: patterns(32, 255), topics: patterns(32, 255), ..valid.clone() };
+        let most = ApiKey {
+            users: patterns(32, 255),
+            topics: patterns(32, 255),
+            ..valid.clone()
+        };
         assert!(valid.is_within_limits() && most.is_within_limits());
         let invalid = [
-            ApiKey { name: "".into(), ..valid.clone() },
-            ApiKey { name: "a\nb".into(), ..valid.clone() },
-            ApiKey { roles: Vec::new(), ..valid.clone() },
-            ApiKey { roles: vec![Role::Push, Role::Read], ..valid.clone() },
-            ApiKey { roles: vec![Role::Read, Role::Read], ..valid.clone() },
-            ApiKey { users: patterns(33, 1), ..valid.clone() },
-            ApiKey { users: vec!["a\u{7}".into()], ..valid.clone() },
-            ApiKey { topics: patterns(1, 256), ..valid },
+            ApiKey {
+                name: "".into(),
+                ..valid.clone()
+            },
+            ApiKey {
+                name: "a\nb".into(),
+                ..valid.clone()
+            },
+            ApiKey {
+                roles: Vec::new(),
+                ..valid.clone()
+            },
+            ApiKey {
+                roles: vec![Role::Push, Role::Read],
+                ..valid.clone()
+            },
+            ApiKey {
+                roles: vec![Role::Read, Role::Read],
+                ..valid.clone()
+            },
+            ApiKey {
+                users: patterns(33, 1),
+                ..valid.clone()
+            },
+            ApiKey {
+                users: vec!["a\u{7}".into()],
+                ..valid.clone()
+            },
+            ApiKey {
+                topics: patterns(1, 256),
+                ..valid
+            },
         ];
         for key in invalid {
-            assert_eq!(put(&mut Directory::new(), key.clone()), Err(KeyRefused::Invalid), "{key:?}");
+            assert_eq!(
+                put(&mut Directory::new(), key.clone()),
+                Err(KeyRefused::Invalid),
+                "{key:?}"
+            );
         }
     }
 
     #[test]
     fn no_text_shows_a_hash() {
         let text = format!("{:?} {:?}", key("shop", "a"), KeyHash::of("a"));
-        assert!(text.contains("hash: KeyHash,") && text.ends_with(" KeyHash"), "{text}");
+        assert!(
+            text.contains("hash: KeyHash,") && text.ends_with(" KeyHash"),
+            "{text}"
+        );
     }
 }

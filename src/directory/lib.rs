@@ -64,18 +64,20 @@ pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use attachments::{AttachRefused, Attachment, AttachmentCommand, AttachmentId};
 pub use audit::AuditRecord;
 pub use command::{
-    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8, FORM_9,
-    FORM_10, FORM_11, GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner,
-    Whom,
+    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6,
+    FORM_7, FORM_8, FORM_9, FORM_10, FORM_11, GatewayAddresses, Handover, Op, OpenSession, Per,
+    Policy, Reason, Register, Release, UrlOwner, Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
 pub use keys::{ApiKey, ApiKeys, KeyHash, KeyRefused, NotARole, Role};
 pub use outcome::{
-    Applied, BatchDone, BatchRefused, Connection, DrainMark, DrainRefused, Event, Invalid, OpOutcome, OpRefused,
-    OpenRefused, Outcome, Owner, Session, SessionEnd,
+    Applied, BatchDone, BatchRefused, Connection, DrainMark, DrainRefused, Event, Invalid,
+    OpOutcome, OpRefused, OpenRefused, Outcome, Owner, Session, SessionEnd,
 };
-pub use read::{Asked, BannedUser, EndedSession, Gateway, LiveConnection, LiveSession, Stats, Topic};
+pub use read::{
+    Asked, BannedUser, EndedSession, Gateway, LiveConnection, LiveSession, Stats, Topic,
+};
 pub use restore::{NoRevisionsLeft, RESTORE_DISTANCE, REVISION_MAX};
 pub use revocations::{Revocation, RevocationRefused, RevokedUsers};
 pub use rules::index::{AppRules, MessageRules, RuleChange};
@@ -85,5 +87,6 @@ pub use state::Directory;
 pub use streams::{Retention, StoreChoice, Stream, StreamKind, StreamName};
 pub use topic_map::TopicMap;
 pub use webhooks::{
-    DeadLetter, Failing, FeedPlace, Registered, Secret, Webhook, WebhookRefused, WebhookReport, trim_letters,
+    DeadLetter, Failing, FeedPlace, Registered, Secret, Webhook, WebhookRefused, WebhookReport,
+    trim_letters,
 };

@@ -53,7 +53,10 @@ impl<'a> Pair<'a> {
     pub(super) const FIRST: Self = Self::new("", 0);
 
     pub(super) const fn new(name: &'a str, number: u64) -> Self {
-        Self { bytes: name.as_bytes(), number }
+        Self {
+            bytes: name.as_bytes(),
+            number,
+        }
     }
 
     pub(super) fn name(self) -> &'a str {
@@ -67,7 +70,10 @@ fn records(block: &[u8]) -> impl Iterator<Item = (Range<usize>, Pair<'_>)> {
     std::iter::from_fn(move || {
         let start = Some(block.len() - rest.0.len()).filter(|start| *start < block.len())?;
         let length = rest.varint() as usize;
-        let pair = Pair { bytes: rest.take(length), number: rest.varint() };
+        let pair = Pair {
+            bytes: rest.take(length),
+            number: rest.varint(),
+        };
         Some((start..block.len() - rest.0.len(), pair))
     })
 }
@@ -79,7 +85,12 @@ fn prefetch(values: impl Iterator<Item = usize>) {
 
 /// Place of a pair in a block. The error is the offset at which the pair belongs.
 fn find(block: &[u8], wanted: Pair<'_>) -> Result<Range<usize>, usize> {
-    prefetch(block.iter().step_by(LINE_BYTES).map(|byte| usize::from(*byte)));
+    prefetch(
+        block
+            .iter()
+            .step_by(LINE_BYTES)
+            .map(|byte| usize::from(*byte)),
+    );
     match records(block).find(|(_, pair)| *pair >= wanted) {
         Some((place, pair)) if pair == wanted => Ok(place),
         other => Err(other.map_or(block.len(), |(place, _)| place.start)),
@@ -89,20 +100,37 @@ fn find(block: &[u8], wanted: Pair<'_>) -> Result<Range<usize>, usize> {
 impl NameSet {
     /// Adds a pair. Returns whether the set lacked it.
     pub(super) fn insert(&mut self, pair: Pair<'_>) -> bool {
-        self.add(pair, |branch| branch.child_for(pair), |leaf| find(leaf, pair).err())
+        self.add(
+            pair,
+            |branch| branch.child_for(pair),
+            |leaf| find(leaf, pair).err(),
+        )
     }
 
     /// Adds a pair that is above all others, without a search.
     pub(super) fn push(&mut self, pair: Pair<'_>) {
-        self.add(pair, |branch| branch.children.len() - 1, |leaf| Some(leaf.len()));
+        self.add(
+            pair,
+            |branch| branch.children.len() - 1,
+            |leaf| Some(leaf.len()),
+        );
     }
 
-    fn add(&mut self, pair: Pair<'_>, choose: impl Fn(&Node) -> usize, place: impl Fn(&[u8]) -> Option<usize>) -> bool {
+    fn add(
+        &mut self,
+        pair: Pair<'_>,
+        choose: impl Fn(&Node) -> usize,
+        place: impl Fn(&[u8]) -> Option<usize>,
+    ) -> bool {
         let mut record = Vec::with_capacity(pair.bytes.len() + 16);
         put_varint(&mut record, pair.bytes.len() as u64);
         record.extend_from_slice(pair.bytes);
         put_varint(&mut record, pair.number);
-        let is_added = self.edit(choose, |leaf| place(leaf).map(|at| replace(leaf, at..at, &record))).is_some();
+        let is_added = self
+            .edit(choose, |leaf| {
+                place(leaf).map(|at| replace(leaf, at..at, &record))
+            })
+            .is_some();
         if is_added {
             (self.len, self.bytes) = (self.len + 1, self.bytes + record.len());
         }
@@ -117,18 +145,27 @@ impl NameSet {
             give_back(leaf);
             Some(place.len())
         };
-        let Some(bytes) = self.edit(|branch| branch.child_for(pair), cut) else { return false };
+        let Some(bytes) = self.edit(|branch| branch.child_for(pair), cut) else {
+            return false;
+        };
         (self.len, self.bytes) = (self.len - 1, self.bytes - bytes);
         true
     }
 
     /// Changes the leaf that `choose` leads to, and adds or removes a level if necessary.
-    fn edit<T>(&mut self, choose: impl Fn(&Node) -> usize, change: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    fn edit<T>(
+        &mut self,
+        choose: impl Fn(&Node) -> usize,
+        change: impl FnOnce(&mut Vec<u8>) -> T,
+    ) -> T {
         let root = Arc::make_mut(&mut self.root);
         let result = root.edit(&choose, change);
         if let Some(upper) = root.split() {
             let lower = Arc::new(std::mem::take(root));
-            *root = Node { block: SMALLEST.to_vec(), children: vec![(0, lower)] };
+            *root = Node {
+                block: SMALLEST.to_vec(),
+                children: vec![(0, lower)],
+            };
             root.adopt(1, upper);
         } else if let [(_, only)] = &root.children[..] {
             self.root = Arc::clone(only);
@@ -145,7 +182,10 @@ impl NameSet {
             (leaf, next) = self.leaf_of(next?);
             Some(leaf)
         });
-        std::iter::once(&leaf[offset..]).chain(later).flat_map(records).map(|(_, pair)| pair)
+        std::iter::once(&leaf[offset..])
+            .chain(later)
+            .flat_map(records)
+            .map(|(_, pair)| pair)
     }
 
     /// Block in which a pair belongs, and the bound of the next one.
@@ -153,14 +193,19 @@ impl NameSet {
         let (mut node, mut next) = (&*self.root, None);
         while !node.children.is_empty() {
             let index = node.child_for(pair);
-            next = node.children.get(index + 1).map(|(offset, _)| node.bound(*offset)).or(next);
+            next = node
+                .children
+                .get(index + 1)
+                .map(|(offset, _)| node.bound(*offset))
+                .or(next);
             node = &node.children[index].1;
         }
         (&node.block, next)
     }
 
     pub(super) fn last(&self) -> Option<Pair<'_>> {
-        let leaf = std::iter::successors(Some(&self.root), |node| Some(&node.children.last()?.1)).last()?;
+        let leaf = std::iter::successors(Some(&self.root), |node| Some(&node.children.last()?.1))
+            .last()?;
         records(&leaf.block).last().map(|(_, pair)| pair)
     }
 
@@ -176,18 +221,35 @@ impl NameSet {
     /// Checks the order, the bounds and the counts.
     pub(super) fn check(&self) -> Result<(), String> {
         let (len, bytes) = self.root.check(Pair::FIRST, None)?;
-        if (len, bytes) == (self.len, self.bytes) { Ok(()) } else { Err(format!("{len} names count as {}", self.len)) }
+        if (len, bytes) == (self.len, self.bytes) {
+            Ok(())
+        } else {
+            Err(format!("{len} names count as {}", self.len))
+        }
     }
 }
 
 impl Node {
     fn bound(&self, offset: usize) -> Pair<'_> {
-        records(&self.block[offset..]).next().expect("each child has a bound").1
+        records(&self.block[offset..])
+            .next()
+            .expect("each child has a bound")
+            .1
     }
 
     fn child_for(&self, pair: Pair<'_>) -> usize {
-        prefetch(self.children.iter().step_by(LINE_BYTES / size_of::<(usize, Arc<Self>)>()).map(|child| child.0));
-        prefetch(self.block.iter().step_by(LINE_BYTES).map(|byte| usize::from(*byte)));
+        prefetch(
+            self.children
+                .iter()
+                .step_by(LINE_BYTES / size_of::<(usize, Arc<Self>)>())
+                .map(|child| child.0),
+        );
+        prefetch(
+            self.block
+                .iter()
+                .step_by(LINE_BYTES)
+                .map(|byte| usize::from(*byte)),
+        );
         self.children[1..].partition_point(|(offset, _)| self.bound(*offset) <= pair)
     }
 
@@ -197,7 +259,11 @@ impl Node {
     }
 
     /// Changes a leaf, and mends the sizes of the nodes between it and this one.
-    fn edit<T>(&mut self, choose: &impl Fn(&Self) -> usize, change: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    fn edit<T>(
+        &mut self,
+        choose: &impl Fn(&Self) -> usize,
+        change: impl FnOnce(&mut Vec<u8>) -> T,
+    ) -> T {
         if self.children.is_empty() {
             return change(&mut self.block);
         }
@@ -218,8 +284,13 @@ impl Node {
 
     /// Adds a child, whose first record becomes its bound.
     fn adopt(&mut self, index: usize, child: Self) {
-        let at = self.children.get(index).map_or(self.block.len(), |(offset, _)| *offset);
-        let (first, _) = records(&child.block).next().expect("both halves of a split have records");
+        let at = self
+            .children
+            .get(index)
+            .map_or(self.block.len(), |(offset, _)| *offset);
+        let (first, _) = records(&child.block)
+            .next()
+            .expect("both halves of a split have records");
         replace(&mut self.block, at..at, &child.block[first]);
         self.children.insert(index, (at, Arc::new(child)));
         self.locate_bounds();
@@ -227,7 +298,10 @@ impl Node {
 
     fn disown(&mut self, index: usize) -> Arc<Self> {
         let (start, child) = self.children.remove(index);
-        let end = self.children.get(index).map_or(self.block.len(), |(offset, _)| *offset);
+        let end = self
+            .children
+            .get(index)
+            .map_or(self.block.len(), |(offset, _)| *offset);
         replace(&mut self.block, start..end, &[]);
         self.locate_bounds();
         child
@@ -245,13 +319,21 @@ impl Node {
         if self.block.len() <= BLOCK_BYTES_MAX {
             return None;
         }
-        let (places, min) = (Vec::from_iter(records(&self.block).map(|(place, _)| place)), self.records_min());
+        let (places, min) = (
+            Vec::from_iter(records(&self.block).map(|(place, _)| place)),
+            self.records_min(),
+        );
         if places.len() < 2 * min {
             return None;
         }
-        let index = places.partition_point(|place| place.end <= self.block.len() / 2).clamp(min, places.len() - min);
+        let index = places
+            .partition_point(|place| place.end <= self.block.len() / 2)
+            .clamp(min, places.len() - min);
         let children = self.children.split_off(index.min(self.children.len()));
-        let mut upper = Self { block: self.block.split_off(places[index].start), children };
+        let mut upper = Self {
+            block: self.block.split_off(places[index].start),
+            children,
+        };
         upper.locate_bounds();
         give_back(&mut self.block);
         self.children.shrink_to_fit();
@@ -266,22 +348,41 @@ impl Node {
 
     /// Checks a node between these bounds. Returns the number and the bytes of its pairs.
     fn check(&self, low: Pair<'_>, high: Option<Pair<'_>>) -> Result<(usize, usize), String> {
-        let (places, pairs): (Vec<_>, Vec<_>) = records(&self.block).map(|(place, pair)| (place.start, pair)).unzip();
+        let (places, pairs): (Vec<_>, Vec<_>) = records(&self.block)
+            .map(|(place, pair)| (place.start, pair))
+            .unzip();
         let is_root = low == Pair::FIRST && high.is_none();
-        let is_within = pairs.iter().all(|pair| low <= *pair && high.is_none_or(|high| *pair < high));
-        if !is_within || !pairs.is_sorted_by(|one, next| one < next) || (pairs.len() < self.records_min() && !is_root) {
-            return Err(format!("the block of names from {:?} is out of order", low.name()));
+        let is_within = pairs
+            .iter()
+            .all(|pair| low <= *pair && high.is_none_or(|high| *pair < high));
+        if !is_within
+            || !pairs.is_sorted_by(|one, next| one < next)
+            || (pairs.len() < self.records_min() && !is_root)
+        {
+            return Err(format!(
+                "the block of names from {:?} is out of order",
+                low.name()
+            ));
         }
         if self.children.is_empty() {
             return Ok((pairs.len(), self.block.len()));
         }
-        if pairs.first() != Some(&low) || !self.children.iter().map(|(offset, _)| offset).eq(&places) {
-            return Err(format!("the branch of names from {:?} has wrong bounds", low.name()));
+        if pairs.first() != Some(&low)
+            || !self.children.iter().map(|(offset, _)| offset).eq(&places)
+        {
+            return Err(format!(
+                "the branch of names from {:?} has wrong bounds",
+                low.name()
+            ));
         }
-        self.children.iter().enumerate().try_fold((0, 0), |sum, (index, (_, child))| {
-            let (len, bytes) = child.check(pairs[index], pairs.get(index + 1).copied().or(high))?;
-            Ok((sum.0 + len, sum.1 + bytes))
-        })
+        self.children
+            .iter()
+            .enumerate()
+            .try_fold((0, 0), |sum, (index, (_, child))| {
+                let (len, bytes) =
+                    child.check(pairs[index], pairs.get(index + 1).copied().or(high))?;
+                Ok((sum.0 + len, sum.1 + bytes))
+            })
     }
 }
 
@@ -298,13 +399,17 @@ mod tests {
     }
 
     fn pairs(set: &NameSet) -> Vec<Key> {
-        set.from(Pair::FIRST).map(|pair| (pair.name().into(), pair.number)).collect()
+        set.from(Pair::FIRST)
+            .map(|pair| (pair.name().into(), pair.number))
+            .collect()
     }
 
     /// Numbers of the nodes and of the levels.
     fn shape(node: &Node) -> (usize, usize) {
         let below = node.children.iter().map(|(_, child)| shape(child));
-        below.fold((1, 1), |(nodes, levels), of_child| (nodes + of_child.0, levels.max(of_child.1 + 1)))
+        below.fold((1, 1), |(nodes, levels), of_child| {
+            (nodes + of_child.0, levels.max(of_child.1 + 1))
+        })
     }
 
     /// Changes a set of this many names at random. Returns the most levels that it had.
@@ -319,20 +424,32 @@ mod tests {
             }
             let (frozen, before) = (set.clone(), Vec::from_iter(model.iter().cloned()));
             for _ in 0..10 * names {
-                let key = (name(rng.usize(0..names)), [0, 1, 200, u64::MAX][rng.usize(0..4)]);
+                let key = (
+                    name(rng.usize(0..names)),
+                    [0, 1, 200, u64::MAX][rng.usize(0..4)],
+                );
                 // The set grows in two rounds, and shrinks in the next two.
                 if rng.u8(0..100) < [90, 90, 10, 0][round % 4] {
                     assert_eq!(set.insert(pair_of(&key)), model.insert(key.clone()));
                 } else {
                     assert_eq!(set.remove(pair_of(&key)), model.remove(&key));
                 }
-                assert_eq!(set.from(pair_of(&key)).next(), model.range(key..).next().map(pair_of));
-                assert_eq!((set.len(), set.last()), (model.len(), model.last().map(pair_of)));
+                assert_eq!(
+                    set.from(pair_of(&key)).next(),
+                    model.range(key..).next().map(pair_of)
+                );
+                assert_eq!(
+                    (set.len(), set.last()),
+                    (model.len(), model.last().map(pair_of))
+                );
             }
             set.check().unwrap();
             assert_eq!(pairs(&set), Vec::from_iter(model.iter().cloned()));
             assert_eq!(pairs(&frozen), before);
-            assert!(shape(&set.root).0 <= 1 + 3 * set.bytes / BLOCK_BYTES_MIN, "sparse blocks are merged");
+            assert!(
+                shape(&set.root).0 <= 1 + 3 * set.bytes / BLOCK_BYTES_MIN,
+                "sparse blocks are merged"
+            );
             levels = levels.max(shape(&set.root).1);
         }
         assert!(model.iter().all(|key| set.remove(pair_of(key))));

@@ -153,7 +153,9 @@ pub enum DrainRefused {
     #[error("the session is over")]
     Fenced,
     /// The plan is outside its limits.
-    #[error("clients are sent to at most 64 gateways, each named by 1 to 128 bytes without control characters")]
+    #[error(
+        "clients are sent to at most 64 gateways, each named by 1 to 128 bytes without control characters"
+    )]
     Targets,
 }
 

@@ -82,7 +82,10 @@ fn is_claimed(own: Option<Per>, device: &str, claim: (Per, &str)) -> bool {
 }
 
 pub(super) fn ids_of(epoch: Epoch) -> RangeInclusive<ConnectionId> {
-    ConnectionId { epoch, serial: 0 }..=ConnectionId { epoch, serial: Serial::MAX }
+    ConnectionId { epoch, serial: 0 }..=ConnectionId {
+        epoch,
+        serial: Serial::MAX,
+    }
 }
 
 impl Directory {
@@ -93,41 +96,75 @@ impl Directory {
     }
 
     /// Like [`Self::rivals`]. With `claims_only`, connections without a claim may be left out.
-    pub(super) fn rivals_among(&self, user: &str, claim: (Per, &str), claims_only: bool) -> Vec<Rival> {
+    pub(super) fn rivals_among(
+        &self,
+        user: &str,
+        claim: (Per, &str),
+        claims_only: bool,
+    ) -> Vec<Rival> {
         let mut rivals = Vec::new();
         if let Some(held) = self.users.get(hash_of(user), user, &self.pages) {
-            let is_served = |epoch: Epoch| self.sessions.contains_key(&epoch) || self.keeps_claims(epoch);
+            let is_served =
+                |epoch: Epoch| self.sessions.contains_key(&epoch) || self.keeps_claims(epoch);
             let ids = match claim {
                 (Per::Device, device) => held.near(device, claims_only),
                 (Per::User, _) => {
-                    let epochs = held.runs().map(|(epoch, _)| epoch).filter(|epoch| is_served(*epoch));
+                    let epochs = held
+                        .runs()
+                        .map(|(epoch, _)| epoch)
+                        .filter(|epoch| is_served(*epoch));
                     epochs
-                        .flat_map(|epoch| held.serials(epoch).map(move |serial| ConnectionId { epoch, serial }))
+                        .flat_map(|epoch| {
+                            held.serials(epoch)
+                                .map(move |serial| ConnectionId { epoch, serial })
+                        })
                         .collect()
                 }
             };
-            for (id, there) in ids.into_iter().filter_map(|id| Some((id, self.pages.get(id)?))) {
+            for (id, there) in ids
+                .into_iter()
+                .filter_map(|id| Some((id, self.pages.get(id)?)))
+            {
                 let live = self.sessions.contains_key(&id.epoch);
                 let blocks = live || (there.claim.is_some() && is_served(id.epoch));
                 if blocks && is_claimed(there.claim, there.device(), claim) {
-                    let standing = if live { RivalState::Live } else { RivalState::Hidden };
-                    rivals.push(Rival { id, connection: Arc::new(there.to_connection()), standing });
+                    let standing = if live {
+                        RivalState::Live
+                    } else {
+                        RivalState::Hidden
+                    };
+                    rivals.push(Rival {
+                        id,
+                        connection: Arc::new(there.to_connection()),
+                        standing,
+                    });
                 }
             }
         }
         if let Some(contest) = self.contests.get(user) {
             let shadows = contest.shadows.iter().filter(|shadow| {
                 shadow.connection.claim.is_some()
-                    && (self.sessions.contains_key(&shadow.id.epoch) || self.keeps_claims(shadow.id.epoch))
+                    && (self.sessions.contains_key(&shadow.id.epoch)
+                        || self.keeps_claims(shadow.id.epoch))
             });
             let shadows = shadows.map(|shadow| (shadow.id, &shadow.connection, RivalState::Hidden));
-            let pending = contest.pending.iter().filter(|pending| self.sessions.contains_key(&pending.id.epoch));
-            let pending = pending.map(|pending| (pending.id, &pending.connection, RivalState::Pending));
+            let pending = contest
+                .pending
+                .iter()
+                .filter(|pending| self.sessions.contains_key(&pending.id.epoch));
+            let pending =
+                pending.map(|pending| (pending.id, &pending.connection, RivalState::Pending));
             rivals.extend(
                 shadows
                     .chain(pending)
-                    .filter(|(_, connection, _)| is_claimed(connection.claim, &connection.device, claim))
-                    .map(|(id, connection, standing)| Rival { id, connection: Arc::clone(connection), standing }),
+                    .filter(|(_, connection, _)| {
+                        is_claimed(connection.claim, &connection.device, claim)
+                    })
+                    .map(|(id, connection, standing)| Rival {
+                        id,
+                        connection: Arc::clone(connection),
+                        standing,
+                    }),
             );
         }
         rivals
@@ -154,14 +191,22 @@ impl Directory {
         events: &mut Vec<Event>,
     ) -> bool {
         let revision = self.revision;
-        let involved = self.involved.entry(id).or_insert_with(|| ContestEntry { user: Arc::clone(user), asked: None });
+        let involved = self.involved.entry(id).or_insert_with(|| ContestEntry {
+            user: Arc::clone(user),
+            asked: None,
+        });
         if involved.asked.is_some() {
             return false;
         }
         involved.asked = Some((revision, release.clone()));
         if let Some(alive) = self.sessions.get(&id.epoch) {
             let (user, gateway) = (Arc::clone(user), Arc::clone(&alive.session.gateway));
-            events.push(Event::ReleaseAsked { id, user, gateway, release: release.clone() });
+            events.push(Event::ReleaseAsked {
+                id,
+                user,
+                gateway,
+                release: release.clone(),
+            });
         }
         true
     }
@@ -175,31 +220,55 @@ impl Directory {
         events: &mut Vec<Event>,
     ) {
         let user = Arc::clone(&newcomer.user);
-        self.involved.insert(id, ContestEntry { user: Arc::clone(&user), asked: None });
+        self.involved.insert(
+            id,
+            ContestEntry {
+                user: Arc::clone(&user),
+                asked: None,
+            },
+        );
         for rival in rivals {
             if self.sessions.contains_key(&rival.id.epoch) {
                 self.ask(rival.id, &user, &Release::superseded(), events);
             } else {
-                self.involved.entry(rival.id).or_insert_with(|| ContestEntry { user: Arc::clone(&user), asked: None });
+                self.involved
+                    .entry(rival.id)
+                    .or_insert_with(|| ContestEntry {
+                        user: Arc::clone(&user),
+                        asked: None,
+                    });
             }
         }
         let waits_for = rivals.iter().map(|rival| rival.id).collect();
         let contest = self.contests.entry(user).or_default();
-        Arc::make_mut(contest).pending.push(WaitingConnection { id, connection: newcomer, waits_for });
+        Arc::make_mut(contest).pending.push(WaitingConnection {
+            id,
+            connection: newcomer,
+            waits_for,
+        });
     }
 
     /// Records that a gateway may still serve a superseded connection, and asks the gateway to
     /// release it.
-    pub(super) fn shade(&mut self, id: ConnectionId, connection: Arc<Connection>, events: &mut Vec<Event>) {
+    pub(super) fn shade(
+        &mut self,
+        id: ConnectionId,
+        connection: Arc<Connection>,
+        events: &mut Vec<Event>,
+    ) {
         let user = Arc::clone(&connection.user);
         self.ask(id, &user, &Release::superseded(), events);
-        Arc::make_mut(self.contests.entry(user).or_default()).shadows.push(SupersededConnection { id, connection });
+        Arc::make_mut(self.contests.entry(user).or_default())
+            .shadows
+            .push(SupersededConnection { id, connection });
     }
 
     /// Removes a waiting connection that a newer one supersedes, and asks its gateway to give it
     /// up.
     pub(super) fn outbid(&mut self, id: ConnectionId, user: &Arc<str>, events: &mut Vec<Event>) {
-        self.change_contest(user, |contest| contest.pending.retain(|pending| pending.id != id));
+        self.change_contest(user, |contest| {
+            contest.pending.retain(|pending| pending.id != id)
+        });
         self.ask(id, user, &Release::superseded(), events);
     }
 
@@ -220,14 +289,19 @@ impl Directory {
         user: &Arc<str>,
         counts: &mut SessionDeltas,
     ) -> Vec<(ConnectionId, Arc<Connection>)> {
-        let Some(mut contest) = self.contests.get(user).map(|contest| Contest::clone(contest)) else {
+        let Some(mut contest) = self
+            .contests
+            .get(user)
+            .map(|contest| Contest::clone(contest))
+        else {
             return Vec::new();
         };
         let mut granted = Vec::new();
         let Contest { pending, shadows } = &mut contest;
         pending.retain_mut(|pending| {
             pending.waits_for.retain(|id| self.stands(*id, shadows));
-            let goes = pending.waits_for.is_empty() && self.sessions.contains_key(&pending.id.epoch);
+            let goes =
+                pending.waits_for.is_empty() && self.sessions.contains_key(&pending.id.epoch);
             if goes {
                 granted.push((pending.id, Arc::clone(&pending.connection)));
             }
@@ -239,7 +313,10 @@ impl Directory {
             .into_iter()
             .map(|(id, connection)| {
                 self.involved.remove(&id);
-                let connection = Arc::new(Connection { granted: revision, ..Arc::unwrap_or_clone(connection) });
+                let connection = Arc::new(Connection {
+                    granted: revision,
+                    ..Arc::unwrap_or_clone(connection)
+                });
                 self.add(id, &connection, hash_of(user));
                 counts.opened(id.epoch, &connection);
                 (id, connection)
@@ -256,16 +333,26 @@ impl Directory {
         events: &mut Vec<Event>,
     ) {
         for (id, connection) in granted {
-            let alive = self.sessions.get(&id.epoch).expect("only connections of live sessions are granted");
+            let alive = self
+                .sessions
+                .get(&id.epoch)
+                .expect("only connections of live sessions are granted");
             let gateway = Arc::clone(&alive.session.gateway);
-            events.push(Event::Opened { id, connection, gateway, first });
+            events.push(Event::Opened {
+                id,
+                connection,
+                gateway,
+                first,
+            });
             first = false;
         }
     }
 
     /// Changes the contest of a user, and removes it if no connection is left in it.
     fn change_contest(&mut self, user: &Arc<str>, change: impl FnOnce(&mut Contest)) {
-        let Some(contest) = self.contests.get_mut(user) else { return };
+        let Some(contest) = self.contests.get_mut(user) else {
+            return;
+        };
         let contest = Arc::make_mut(contest);
         change(contest);
         if contest.pending.is_empty() && contest.shadows.is_empty() {

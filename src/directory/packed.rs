@@ -47,7 +47,10 @@ pub(super) struct TimeBase {
 
 impl TimeBase {
     pub(super) fn of(connection: &Connection) -> Self {
-        Self { granted: connection.granted, connected_at_ms: connection.connected_at_ms }
+        Self {
+            granted: connection.granted,
+            connected_at_ms: connection.connected_at_ms,
+        }
     }
 }
 
@@ -72,7 +75,12 @@ enum Device<'a> {
 
 impl<'a> PackedConnection<'a> {
     /// Appends a connection to `out`.
-    pub(super) fn pack(connection: &Connection, base: TimeBase, devices: &mut Interner, out: &mut Vec<u8>) {
+    pub(super) fn pack(
+        connection: &Connection,
+        base: TimeBase,
+        devices: &mut Interner,
+        out: &mut Vec<u8>,
+    ) {
         let remote = Remote::of(connection.remote.as_deref());
         let is_first = connection.meta_version == 1;
         let meta = connection.meta.as_ref().map_or(0, |_| META);
@@ -90,7 +98,14 @@ impl<'a> PackedConnection<'a> {
             put_text(out, &connection.device);
         }
         put_varint(out, zigzag(connection.granted.wrapping_sub(base.granted)));
-        put_varint(out, zigzag(connection.connected_at_ms.wrapping_sub(base.connected_at_ms)));
+        put_varint(
+            out,
+            zigzag(
+                connection
+                    .connected_at_ms
+                    .wrapping_sub(base.connected_at_ms),
+            ),
+        );
         if !is_first {
             put_varint(out, u64::from(connection.meta_version));
         }
@@ -109,7 +124,11 @@ impl<'a> PackedConnection<'a> {
         };
         let granted = base.granted.wrapping_add(unzigzag(rest.varint()));
         let connected_at_ms = base.connected_at_ms.wrapping_add(unzigzag(rest.varint()));
-        let meta_version = if flags & META_VERSION == 0 { 1 } else { rest.varint() as u32 };
+        let meta_version = if flags & META_VERSION == 0 {
+            1
+        } else {
+            rest.varint() as u32
+        };
         let remote = rest.remote(flags & REMOTE);
         let meta = (flags & META != 0).then(|| text(rest.0));
         let claim = match flags & (CLAIM_USER | CLAIM_DEVICE) {
@@ -117,7 +136,16 @@ impl<'a> PackedConnection<'a> {
             CLAIM_USER => Some(Per::User),
             _ => Some(Per::Device),
         };
-        Self { user, device, granted, connected_at_ms, remote, meta, meta_version, claim }
+        Self {
+            user,
+            device,
+            granted,
+            connected_at_ms,
+            remote,
+            meta,
+            meta_version,
+            claim,
+        }
     }
 
     /// Bytes of the user id alone, which are enough for comparisons.
@@ -148,7 +176,10 @@ impl<'a> PackedConnection<'a> {
             device: self.shared_device(),
             granted: self.granted,
             connected_at_ms: self.connected_at_ms,
-            remote: self.remote.print(&mut AddressText::default()).map(Arc::from),
+            remote: self
+                .remote
+                .print(&mut AddressText::default())
+                .map(Arc::from),
             meta: self.meta.map(Arc::from),
             meta_version: self.meta_version,
             claim: self.claim,
@@ -285,8 +316,20 @@ mod tests {
     use super::*;
     use crate::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
 
-    const NUMBERS: [u64; 12] =
-        [0, 1, 63, 64, 127, 128, u32::MAX as u64, 1 << 40, 1 << 53, i64::MAX as u64, 1 << 63, u64::MAX];
+    const NUMBERS: [u64; 12] = [
+        0,
+        1,
+        63,
+        64,
+        127,
+        128,
+        u32::MAX as u64,
+        1 << 40,
+        1 << 53,
+        i64::MAX as u64,
+        1 << 63,
+        u64::MAX,
+    ];
 
     fn pack(connection: &Connection, base: TimeBase, devices: &mut Interner) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -298,9 +341,18 @@ mod tests {
         let bytes = pack(connection, base, devices);
         let packed = PackedConnection::read(&bytes, base, devices);
         assert_eq!(packed.to_connection(), *connection);
-        assert_eq!((packed.user, packed.device()), (&*connection.user, &*connection.device));
-        assert_eq!(PackedConnection::user_bytes(&bytes), connection.user.as_bytes());
-        assert_eq!(postcard::to_stdvec(&packed).unwrap(), postcard::to_stdvec(connection).unwrap());
+        assert_eq!(
+            (packed.user, packed.device()),
+            (&*connection.user, &*connection.device)
+        );
+        assert_eq!(
+            PackedConnection::user_bytes(&bytes),
+            connection.user.as_bytes()
+        );
+        assert_eq!(
+            postcard::to_stdvec(&packed).unwrap(),
+            postcard::to_stdvec(connection).unwrap()
+        );
     }
 
     fn usual() -> Connection {
@@ -328,7 +380,15 @@ mod tests {
             &"n".repeat(NAME_BYTES_MAX),
         ];
         let long = "t".repeat(TEXT_BYTES_MAX);
-        let texts = [None, Some(""), Some("{}"), Some("1.2.3.4:5"), Some("[::1]:80"), Some("::1"), Some(&*long)];
+        let texts = [
+            None,
+            Some(""),
+            Some("{}"),
+            Some("1.2.3.4:5"),
+            Some("[::1]:80"),
+            Some("::1"),
+            Some(&*long),
+        ];
         let mut devices = Interner::default();
         for user in names {
             for device in names {
@@ -356,8 +416,16 @@ mod tests {
         let mut devices = Interner::default();
         for base in NUMBERS {
             for number in NUMBERS {
-                let base = TimeBase::of(&Connection { granted: base, connected_at_ms: !base, ..usual() });
-                let connection = Connection { granted: number, connected_at_ms: number, ..usual() };
+                let base = TimeBase::of(&Connection {
+                    granted: base,
+                    connected_at_ms: !base,
+                    ..usual()
+                });
+                let connection = Connection {
+                    granted: number,
+                    connected_at_ms: number,
+                    ..usual()
+                };
                 assert_survives(&connection, base, &mut devices);
             }
         }
@@ -367,20 +435,32 @@ mod tests {
     fn devices_survive_also_when_no_code_is_left() {
         let mut devices = Interner::default();
         for n in 0..1000 {
-            let connection = Connection { device: format!("device-{n}").into(), ..usual() };
+            let connection = Connection {
+                device: format!("device-{n}").into(),
+                ..usual()
+            };
             assert_survives(&connection, TimeBase::of(&usual()), &mut devices);
         }
         let bytes = pack(&usual(), TimeBase::of(&usual()), &mut devices);
         devices.code(&"later".into());
-        assert_eq!(PackedConnection::read(&bytes, TimeBase::of(&usual()), &devices).to_connection(), usual());
+        assert_eq!(
+            PackedConnection::read(&bytes, TimeBase::of(&usual()), &devices).to_connection(),
+            usual()
+        );
     }
 
     #[test]
     fn a_usual_connection_takes_few_bytes_beside_its_user() {
         let (base, mut devices) = (TimeBase::of(&usual()), Interner::default());
-        let later =
-            Connection { granted: usual().granted + 60, connected_at_ms: usual().connected_at_ms + 8000, ..usual() };
+        let later = Connection {
+            granted: usual().granted + 60,
+            connected_at_ms: usual().connected_at_ms + 8000,
+            ..usual()
+        };
         // Flags, length of the user and device; one and two bytes for the times; address and port.
-        assert_eq!(pack(&later, base, &mut devices).len(), later.user.len() + 3 + 3 + 6);
+        assert_eq!(
+            pack(&later, base, &mut devices).len(),
+            later.user.len() + 3 + 3 + 6
+        );
     }
 }

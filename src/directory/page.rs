@@ -30,12 +30,18 @@ pub(super) struct PageKey {
 
 impl PageKey {
     pub(super) fn of(id: ConnectionId) -> Self {
-        Self { epoch: id.epoch, number: id.serial >> PAGE_BITS }
+        Self {
+            epoch: id.epoch,
+            number: id.serial >> PAGE_BITS,
+        }
     }
 
     /// Id of the connection of this page whose serial has these low bits.
     pub(super) fn id(self, low: u8) -> ConnectionId {
-        ConnectionId { epoch: self.epoch, serial: (self.number << PAGE_BITS) | Serial::from(low) }
+        ConnectionId {
+            epoch: self.epoch,
+            serial: (self.number << PAGE_BITS) | Serial::from(low),
+        }
     }
 }
 
@@ -58,7 +64,12 @@ pub(super) struct Page {
 impl Page {
     /// Creates an empty page. Its records store times relative to those of `first`.
     pub(super) fn new(key: PageKey, first: &Connection) -> Self {
-        Self { key, present: 0, base: TimeBase::of(first), bytes: Vec::new() }
+        Self {
+            key,
+            present: 0,
+            base: TimeBase::of(first),
+            bytes: Vec::new(),
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -93,7 +104,10 @@ impl Page {
         (0..self.len()).map(move |rank| {
             let low = left.trailing_zeros() as u8;
             left &= left - 1;
-            (self.key.id(low), PackedConnection::read(self.record(rank), self.base, devices))
+            (
+                self.key.id(low),
+                PackedConnection::read(self.record(rank), self.base, devices),
+            )
         })
     }
 
@@ -128,8 +142,15 @@ impl Page {
     /// Checks that the records are in order and fill the space before the offsets.
     pub(super) fn check(&self) -> Result<(), String> {
         let ends: Vec<usize> = (0..self.len()).map(|rank| self.end(rank)).collect();
-        if ends.is_empty() || !ends.is_sorted_by(|a, b| a < b) || ends.last() != Some(&self.end_field(0)) {
-            return Err(format!("page {:?} has {} bytes and records that end at {ends:?}", self.key, self.bytes.len()));
+        if ends.is_empty()
+            || !ends.is_sorted_by(|a, b| a < b)
+            || ends.last() != Some(&self.end_field(0))
+        {
+            return Err(format!(
+                "page {:?} has {} bytes and records that end at {ends:?}",
+                self.key,
+                self.bytes.len()
+            ));
         }
         Ok(())
     }
@@ -149,7 +170,11 @@ impl Page {
 
     fn end(&self, rank: usize) -> usize {
         let field = self.end_field(rank);
-        let [a, b, c] = [self.bytes[field], self.bytes[field + 1], self.bytes[field + 2]];
+        let [a, b, c] = [
+            self.bytes[field],
+            self.bytes[field + 1],
+            self.bytes[field + 2],
+        ];
         u32::from_le_bytes([a, b, c, 0]) as usize
     }
 

@@ -96,7 +96,11 @@ impl Pages {
     /// Adds a connection, or replaces its data.
     pub(super) fn put(&mut self, id: ConnectionId, connection: &Connection) -> Location {
         let key = PageKey::of(id);
-        let number = self.numbers.get(&key).copied().unwrap_or_else(|| self.add_page(key, connection));
+        let number = self
+            .numbers
+            .get(&key)
+            .copied()
+            .unwrap_or_else(|| self.add_page(key, connection));
         let page = page_mut(&mut self.table, number);
         let before = page.bytes();
         page.put(low_of(id.serial), connection, &mut self.devices);
@@ -129,16 +133,26 @@ impl Pages {
         after: Option<Serial>,
     ) -> impl Iterator<Item = (ConnectionId, PackedConnection<'_>)> {
         let from = after.map_or(Some(0), |serial| serial.checked_add(1));
-        let start = PageKey::of(ConnectionId { epoch, serial: from.unwrap_or(Serial::MAX) });
+        let start = PageKey::of(ConnectionId {
+            epoch,
+            serial: from.unwrap_or(Serial::MAX),
+        });
         self.numbers
-            .range(start..=PageKey { epoch, number: u64::MAX })
+            .range(
+                start..=PageKey {
+                    epoch,
+                    number: u64::MAX,
+                },
+            )
             .flat_map(|(_, number)| self.numbered(*number).iter(&self.devices))
             .skip_while(move |(id, _)| from.is_none_or(|from| id.serial < from))
     }
 
     /// All connections in memory, ordered by id.
     pub(super) fn iter(&self) -> impl Iterator<Item = (ConnectionId, PackedConnection<'_>)> {
-        self.numbers.iter().flat_map(|(_, number)| self.numbered(*number).iter(&self.devices))
+        self.numbers
+            .iter()
+            .flat_map(|(_, number)| self.numbered(*number).iter(&self.devices))
     }
 
     /// Estimated memory use, in bytes.
@@ -155,19 +169,28 @@ impl Pages {
         let mut bytes = 0;
         for (key, number) in &self.numbers {
             let page = self.table.get(*number).and_then(Option::as_ref);
-            let page = page.filter(|page| page.key == *key).ok_or_else(|| format!("page {number} is not {key:?}"))?;
+            let page = page
+                .filter(|page| page.key == *key)
+                .ok_or_else(|| format!("page {number} is not {key:?}"))?;
             page.check()?;
             bytes += page.bytes() as u64;
         }
         let pages = self.table.iter().flatten().count();
         let is_free = |number: &usize| self.table.get(*number).is_some_and(Option::is_none);
-        if pages != self.numbers.len() || pages + self.free.len() != self.table.len() || !self.free.iter().all(is_free)
+        if pages != self.numbers.len()
+            || pages + self.free.len() != self.table.len()
+            || !self.free.iter().all(is_free)
         {
             let (known, free, all) = (self.numbers.len(), self.free.len(), self.table.len());
-            return Err(format!("{pages} pages are counted as {known}; {free} of {all} are free"));
+            return Err(format!(
+                "{pages} pages are counted as {known}; {free} of {all} are free"
+            ));
         }
         if bytes != self.bytes {
-            return Err(format!("{bytes} bytes of pages are counted as {}", self.bytes));
+            return Err(format!(
+                "{bytes} bytes of pages are counted as {}",
+                self.bytes
+            ));
         }
         Ok(())
     }
@@ -190,7 +213,10 @@ impl Pages {
     }
 
     fn numbered(&self, number: usize) -> &Page {
-        self.table.get(number).and_then(Option::as_deref).expect("a number is held for as long as its page is there")
+        self.table
+            .get(number)
+            .and_then(Option::as_deref)
+            .expect("a number is held for as long as its page is there")
     }
 }
 

@@ -35,11 +35,17 @@ impl Pattern {
     pub fn fits(&self, text: &str) -> bool {
         let mut parts = self.0.split(WILDCARD);
         let first = parts.next().unwrap_or_default();
-        let Some(mut rest) = text.strip_prefix(first) else { return false };
-        let Some(last) = parts.next_back() else { return rest.is_empty() };
+        let Some(mut rest) = text.strip_prefix(first) else {
+            return false;
+        };
+        let Some(last) = parts.next_back() else {
+            return rest.is_empty();
+        };
         // Between two stars, the leftmost match is as good as any other.
         for part in parts {
-            let Some((_, after)) = rest.split_once(part) else { return false };
+            let Some((_, after)) = rest.split_once(part) else {
+                return false;
+            };
             rest = after;
         }
         rest.ends_with(last)
@@ -65,7 +71,9 @@ impl fmt::Display for Pattern {
             match c {
                 WILDCARD => f.write_str("*")?,
                 '*' => f.write_str(r"\*")?,
-                '\\' if matches!(rest.peek(), None | Some(&('\\' | '*' | WILDCARD))) => f.write_str(r"\\")?,
+                '\\' if matches!(rest.peek(), None | Some(&('\\' | '*' | WILDCARD))) => {
+                    f.write_str(r"\\")?
+                }
                 c => fmt::Write::write_char(f, c)?,
             }
         }
@@ -83,7 +91,10 @@ fn push_pattern(pattern: &mut String, text: &str) {
     while let Some(c) = rest.next() {
         match c {
             '*' => pattern.push(WILDCARD),
-            '\\' => push_literal(pattern, rest.next_if(|next| matches!(next, '*' | '\\')).unwrap_or(c)),
+            '\\' => push_literal(
+                pattern,
+                rest.next_if(|next| matches!(next, '*' | '\\')).unwrap_or(c),
+            ),
             c => push_literal(pattern, c),
         }
     }
@@ -101,8 +112,16 @@ mod tests {
     #[test]
     fn a_star_stands_for_anything_and_everything_else_for_itself() {
         for (pattern, fitting, others) in [
-            ("room:7", &["room:7"][..], &["room:77", "room:", "Room:7", ""][..]),
-            ("room:*", &["room:7", "room:", "room:a*b"], &["room", "xroom:7"]),
+            (
+                "room:7",
+                &["room:7"][..],
+                &["room:77", "room:", "Room:7", ""][..],
+            ),
+            (
+                "room:*",
+                &["room:7", "room:", "room:a*b"],
+                &["room", "xroom:7"],
+            ),
             ("*", &["", "anything"], &[]),
             ("", &[""], &["x"]),
             (
@@ -110,12 +129,20 @@ mod tests {
                 &["https://a.example.com", "https://a.b.example.com"],
                 &["https://example.com", "https://a.example.com.evil.org"],
             ),
-            ("a*b*c", &["abc", "axbxc", "abbcc", "abcbc"], &["ab", "acb", "abcx"]),
+            (
+                "a*b*c",
+                &["abc", "axbxc", "abbcc", "abcbc"],
+                &["ab", "acb", "abcx"],
+            ),
             ("a*a", &["aa", "aba"], &["a"]),
             ("**a**", &["a", "bab"], &["b"]),
             ("*é*", &["é", "xéy"], &["e"]),
             (r"\*", &["*"], &["", "x", r"\*"]),
-            (r"room:\*:*", &["room:*:", "room:*:7"], &["room:7:7", r"room:\*:7"]),
+            (
+                r"room:\*:*",
+                &["room:*:", "room:*:7"],
+                &["room:7:7", r"room:\*:7"],
+            ),
             (r"a\b", &[r"a\b"], &["ab"]),
             (r"a\\*", &[r"a\", r"a\b"], &["a", "a*"]),
             ("a\0", &[], &["a", "ab", "a\0"]),
@@ -127,7 +154,11 @@ mod tests {
             for text in others {
                 assert!(!read.fits(text), "{pattern} {text}");
             }
-            assert_eq!(Pattern::new(&read.to_string()), read, "{pattern} is written as {read}");
+            assert_eq!(
+                Pattern::new(&read.to_string()),
+                read,
+                "{pattern} is written as {read}"
+            );
         }
         assert_eq!(Pattern::new("room:*").to_string(), "room:*");
     }
@@ -146,18 +177,38 @@ mod tests {
             (r"a\*", "a*", false),
             ("*", "", true),
         ] {
-            assert_eq!(Pattern::new(pattern).fits_all_after(prefix), is_covered, "{pattern} {prefix}");
+            assert_eq!(
+                Pattern::new(pattern).fits_all_after(prefix),
+                is_covered,
+                "{pattern} {prefix}"
+            );
         }
     }
 
     #[test]
     fn a_value_is_plain_text_whatever_it_is() {
-        for value in ["alice", "*", "*@example.com", r"\", r"\*", "a*b", "{user}", "\0"] {
+        for value in [
+            "alice",
+            "*",
+            "*@example.com",
+            r"\",
+            r"\*",
+            "a*b",
+            "{user}",
+            "\0",
+        ] {
             let pattern = Pattern::with_value("inbox:{user}/*", "{user}", value);
-            assert!(value == "\0" || pattern.fits(&format!("inbox:{value}/new")), "{value}");
+            assert!(
+                value == "\0" || pattern.fits(&format!("inbox:{value}/new")),
+                "{value}"
+            );
             assert!(!pattern.fits("inbox:bob@example.com/new"), "{value}");
             assert_eq!(Pattern::new(&pattern.to_string()), pattern, "{value}");
-            assert_eq!(Pattern::new(&escape(value)), Pattern::with_value("{}", "{}", value), "{value}");
+            assert_eq!(
+                Pattern::new(&escape(value)),
+                Pattern::with_value("{}", "{}", value),
+                "{value}"
+            );
         }
         assert!(Pattern::with_value("{user}-{user}", "{user}", "a").fits("a-a"));
     }

@@ -117,7 +117,9 @@ impl Directory {
 
     /// Live connections of a user, ordered by grant, then by id.
     pub fn connections_of(&self, user: &str) -> Vec<LiveConnection<'_>> {
-        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else { return Vec::new() };
+        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else {
+            return Vec::new();
+        };
         let mut found: Vec<_> = held
             .places(&self.pages)
             .filter_map(|(id, place)| Some((id, place, &self.sessions.get(&id.epoch)?.session)))
@@ -129,7 +131,9 @@ impl Directory {
 
     /// Whether a user has a live connection; cheaper than [`Self::connections_of`].
     pub fn is_online(&self, user: &str) -> bool {
-        self.users.get(hash_of(user), user, &self.pages).is_some_and(|held| self.live_of(&held) > 0)
+        self.users
+            .get(hash_of(user), user, &self.pages)
+            .is_some_and(|held| self.live_of(&held) > 0)
     }
 
     /// A live connection.
@@ -140,7 +144,9 @@ impl Directory {
 
     /// A live session.
     pub fn session(&self, epoch: Epoch) -> Option<LiveSession<'_>> {
-        self.sessions.get(&epoch).map(|alive| live_session(epoch, alive))
+        self.sessions
+            .get(&epoch)
+            .map(|alive| live_session(epoch, alive))
     }
 
     /// Live session of a gateway.
@@ -151,7 +157,11 @@ impl Directory {
     /// Process that last opened a session with the name of a gateway.
     pub fn gateway(&self, name: &str) -> Option<Gateway<'_>> {
         let incumbent = self.gateways.get(name)?;
-        Some(Gateway { nonce: &incumbent.nonce, attempt: incumbent.attempt, epoch: incumbent.epoch })
+        Some(Gateway {
+            nonce: &incumbent.nonce,
+            attempt: incumbent.attempt,
+            epoch: incumbent.epoch,
+        })
     }
 
     /// Number of known gateway names.
@@ -161,7 +171,9 @@ impl Directory {
 
     /// Live sessions, ordered by epoch.
     pub fn sessions(&self) -> impl Iterator<Item = LiveSession<'_>> {
-        self.sessions.iter().map(|(epoch, alive)| live_session(*epoch, alive))
+        self.sessions
+            .iter()
+            .map(|(epoch, alive)| live_session(*epoch, alive))
     }
 
     /// Ended sessions that still use memory, ordered by epoch. These remain to be reclaimed.
@@ -180,23 +192,38 @@ impl Directory {
     /// that a request closes. Each stays in this list until it is unregistered.
     pub fn asked(&self, epoch: Epoch) -> impl Iterator<Item = Asked<'_>> {
         let alive = self.sessions.contains_key(&epoch);
-        let involved = alive.then(|| self.involved.range(ids_of(epoch))).into_iter().flatten();
+        let involved = alive
+            .then(|| self.involved.range(ids_of(epoch)))
+            .into_iter()
+            .flatten();
         involved.filter_map(|(id, involved)| {
-            involved.asked.as_ref().map(|(since, release)| Asked { id: *id, since: *since, release })
+            involved.asked.as_ref().map(|(since, release)| Asked {
+                id: *id,
+                since: *since,
+                release,
+            })
         })
     }
 
     /// Whether a connection of a live session waits for a takeover.
     pub fn is_pending(&self, id: ConnectionId) -> bool {
-        let contest = self.involved.get(&id).and_then(|involved| self.contests.get(&involved.user));
-        let waits = contest.is_some_and(|contest| contest.pending.iter().any(|pending| pending.id == id));
+        let contest = self
+            .involved
+            .get(&id)
+            .and_then(|involved| self.contests.get(&involved.user));
+        let waits =
+            contest.is_some_and(|contest| contest.pending.iter().any(|pending| pending.id == id));
         waits && self.sessions.contains_key(&id.epoch)
     }
 
     /// Ban of a user.
     pub fn banned(&self, user: &str) -> Option<BannedUser<'_>> {
         let (user, banned) = self.bans.get_key_value(user)?;
-        Some(BannedUser { user, made: banned.made, ban: &banned.ban })
+        Some(BannedUser {
+            user,
+            made: banned.made,
+            ban: &banned.ban,
+        })
     }
 
     /// All bans, ordered by user.
@@ -206,7 +233,11 @@ impl Directory {
 
     /// Bans ordered by user, starting after the user `after`.
     pub fn bans_after(&self, after: Option<&str>) -> impl Iterator<Item = BannedUser<'_>> {
-        self.bans.after(after).map(|(user, banned)| BannedUser { user, made: banned.made, ban: &banned.ban })
+        self.bans.after(after).map(|(user, banned)| BannedUser {
+            user,
+            made: banned.made,
+            ban: &banned.ban,
+        })
     }
 
     /// Bans with an end, the earliest end first.
@@ -221,7 +252,9 @@ impl Directory {
 
     /// Topics that begin with `prefix` and have subscribers in a live session, ordered by name.
     pub fn topics(&self, prefix: &str) -> impl Iterator<Item = Topic> {
-        let topics = self.topics.grouped(prefix, |epoch| self.sessions.contains_key(&epoch));
+        let topics = self
+            .topics
+            .grouped(prefix, |epoch| self.sessions.contains_key(&epoch));
         topics.take_while(move |of| of.topic.starts_with(prefix))
     }
 
@@ -233,15 +266,24 @@ impl Directory {
 
     /// Epochs of the live sessions that have subscribers of a topic, in order.
     pub fn sessions_of(&self, topic: &str) -> Vec<Epoch> {
-        self.topics.sessions(&topic.into()).filter(|epoch| self.sessions.contains_key(epoch)).collect()
+        self.topics
+            .sessions(&topic.into())
+            .filter(|epoch| self.sessions.contains_key(epoch))
+            .collect()
     }
 
     /// Topics of a live session ordered by name, starting after the topic `after`. The first call
     /// after a change copies all topics; [`Self::topics`] and [`Self::sessions_of`] do not.
-    pub fn topics_of(&self, epoch: Epoch, after: Option<&Arc<str>>) -> impl Iterator<Item = &Arc<str>> {
+    pub fn topics_of(
+        &self,
+        epoch: Epoch,
+        after: Option<&Arc<str>>,
+    ) -> impl Iterator<Item = &Arc<str>> {
         let alive = self.sessions.contains_key(&epoch);
         let pairs = alive.then(|| self.topics.unpacked()).into_iter().flatten();
-        pairs.filter(move |(topic, of)| *of == epoch && Some(topic) > after).map(|(topic, _)| topic)
+        pairs
+            .filter(move |(topic, of)| *of == epoch && Some(topic) > after)
+            .map(|(topic, _)| topic)
     }
 
     /// Topics that an ended session had, each as an [`Event::TopicLeft`]. The counterpart of
@@ -249,11 +291,13 @@ impl Directory {
     pub fn left_by(&self, epoch: Epoch, after: Option<&Arc<str>>) -> impl Iterator<Item = Event> {
         self.ended.get(&epoch).into_iter().flat_map(move |ended| {
             let gateway = &ended.session.gateway;
-            self.topics.of_session(epoch, after).map(move |topic| Event::TopicLeft {
-                topic: topic.into(),
-                epoch,
-                gateway: Arc::clone(gateway),
-            })
+            self.topics
+                .of_session(epoch, after)
+                .map(move |topic| Event::TopicLeft {
+                    topic: topic.into(),
+                    epoch,
+                    gateway: Arc::clone(gateway),
+                })
         })
     }
 
@@ -261,19 +305,30 @@ impl Directory {
     /// iterator. The last id of a page leads to the next one, also in a later state.
     pub fn scan(&self, after: Option<ConnectionId>) -> impl Iterator<Item = LiveConnection<'_>> {
         let start = after.map_or(Bound::Unbounded, |id| Bound::Included(id.epoch));
-        self.sessions.range((start, Bound::Unbounded)).flat_map(move |(epoch, _)| {
-            let after = after.filter(|id| id.epoch == *epoch);
-            self.scan_session(*epoch, after)
-        })
+        self.sessions
+            .range((start, Bound::Unbounded))
+            .flat_map(move |(epoch, _)| {
+                let after = after.filter(|id| id.epoch == *epoch);
+                self.scan_session(*epoch, after)
+            })
     }
 
     /// Connections of one live session ordered by id, starting after `after`.
-    pub fn scan_session(&self, epoch: Epoch, after: Option<ConnectionId>) -> impl Iterator<Item = LiveConnection<'_>> {
+    pub fn scan_session(
+        &self,
+        epoch: Epoch,
+        after: Option<ConnectionId>,
+    ) -> impl Iterator<Item = LiveConnection<'_>> {
         let after = after.map(|id| id.serial);
-        self.sessions.get(&epoch).into_iter().flat_map(move |alive| {
-            let session = &alive.session;
-            self.pages.scan(epoch, after).map(move |(id, connection)| live_connection(id, connection, session))
-        })
+        self.sessions
+            .get(&epoch)
+            .into_iter()
+            .flat_map(move |alive| {
+                let session = &alive.session;
+                self.pages
+                    .scan(epoch, after)
+                    .map(move |(id, connection)| live_connection(id, connection, session))
+            })
     }
 
     /// Connections that the end of a session closed, ordered by id, each as an [`Event::Closed`].
@@ -288,14 +343,16 @@ impl Directory {
     /// The list starts after `after`, so that a long one can be made in slices.
     pub fn closed_by(&self, epoch: Epoch, after: Option<Serial>) -> impl Iterator<Item = Event> {
         self.ended.get(&epoch).into_iter().flat_map(move |ended| {
-            self.pages.scan(epoch, after).map(move |(id, connection)| Event::Closed {
-                id,
-                user: connection.user.into(),
-                gateway: Arc::clone(&ended.session.gateway),
-                granted: connection.granted,
-                reason: ended.reason,
-                last: self.is_last_of_ended(id, connection.user),
-            })
+            self.pages
+                .scan(epoch, after)
+                .map(move |(id, connection)| Event::Closed {
+                    id,
+                    user: connection.user.into(),
+                    gateway: Arc::clone(&ended.session.gateway),
+                    granted: connection.granted,
+                    reason: ended.reason,
+                    last: self.is_last_of_ended(id, connection.user),
+                })
         })
     }
 
@@ -303,20 +360,27 @@ impl Directory {
     /// [`Self::closed_by`].
     pub fn has_ended(&self, epoch: Epoch, user: &str) -> bool {
         let held = self.users.get(hash_of(user), user, &self.pages);
-        self.ended.contains_key(&epoch) && held.is_some_and(|held| held.serials(epoch).next().is_some())
+        self.ended.contains_key(&epoch)
+            && held.is_some_and(|held| held.serials(epoch).next().is_some())
     }
 
     /// Whether a connection is the user's last one in an ended session, and the user has no live
     /// one.
     fn is_last_of_ended(&self, id: ConnectionId, user: &str) -> bool {
         let held = self.users.get(hash_of(user), user, &self.pages);
-        held.is_some_and(|held| held.serials(id.epoch).next_back() == Some(id.serial) && self.live_of(&held) == 0)
+        held.is_some_and(|held| {
+            held.serials(id.epoch).next_back() == Some(id.serial) && self.live_of(&held) == 0
+        })
     }
 
     /// Totals of the directory.
     pub fn stats(&self) -> Stats {
         let (users, sessions) = (self.users.len() as u64, self.sessions.len() as u64);
-        Stats { connections: self.live, users, sessions }
+        Stats {
+            connections: self.live,
+            users,
+            sessions,
+        }
     }
 
     /// Estimated memory use of this state, in bytes, without memory that only frozen copies use.
@@ -329,19 +393,34 @@ impl Directory {
         let sessions = (self.sessions.len() + self.gateways.len()) as u64;
         // A key, an audit record or an app, without its texts.
         const RECORD_BYTES: u64 = 384;
-        let letters = self.webhooks.values().flat_map(|known| &known.letters).map(DeadLetter::bytes);
+        let letters = self
+            .webhooks
+            .values()
+            .flat_map(|known| &known.letters)
+            .map(DeadLetter::bytes);
         let records = (self.keys.len() + self.audit.len() + self.apps.len()) as u64;
-        let texts = self.keys.iter().map(|key| key.bytes()).chain(self.audit.iter().map(|(_, record)| record.bytes()));
-        let outcomes = self.sessions.values().flat_map(|alive| alive.window.done()).map(|done| done.ops.len());
+        let texts = self
+            .keys
+            .iter()
+            .map(|key| key.bytes())
+            .chain(self.audit.iter().map(|(_, record)| record.bytes()));
+        let outcomes = self
+            .sessions
+            .values()
+            .flat_map(|alive| alive.window.done())
+            .map(|done| done.ops.len());
         self.pages.state_bytes()
             + self.users.state_bytes()
             + sessions * SESSION_BYTES
             + self.topics.state_bytes()
             + self.members.0.state_bytes()
-            + (self.involved.len() + self.bans.len() + self.revocations.len() + self.webhooks.len()) as u64
+            + (self.involved.len() + self.bans.len() + self.revocations.len() + self.webhooks.len())
+                as u64
                 * INVOLVED_BYTES
             + records * RECORD_BYTES
-            + (letters.sum::<usize>() + texts.sum::<usize>() + outcomes.sum::<usize>() * size_of::<OpOutcome>()) as u64
+            + (letters.sum::<usize>()
+                + texts.sum::<usize>()
+                + outcomes.sum::<usize>() * size_of::<OpOutcome>()) as u64
     }
 }
 
@@ -350,9 +429,18 @@ fn live_connection<'a>(
     connection: PackedConnection<'a>,
     session: &'a Arc<Session>,
 ) -> LiveConnection<'a> {
-    LiveConnection { id, connection: Arc::new(connection.to_connection()), session }
+    LiveConnection {
+        id,
+        connection: Arc::new(connection.to_connection()),
+        session,
+    }
 }
 
 fn live_session(epoch: Epoch, alive: &SessionState) -> LiveSession<'_> {
-    LiveSession { epoch, session: &alive.session, connections: alive.connections, last_batch: alive.window.last() }
+    LiveSession {
+        epoch,
+        session: &alive.session,
+        connections: alive.connections,
+        last_batch: alive.window.last(),
+    }
 }

@@ -55,8 +55,9 @@ impl Directory {
             meta_version: 1,
             claim,
         });
-        let (pending, others): (Vec<_>, Vec<_>) =
-            rivals.into_iter().partition(|rival| rival.standing == RivalState::Pending);
+        let (pending, others): (Vec<_>, Vec<_>) = rivals
+            .into_iter()
+            .partition(|rival| rival.standing == RivalState::Pending);
         for rival in pending {
             self.outbid(rival.id, &connection.user, work.events);
         }
@@ -66,26 +67,53 @@ impl Directory {
         }
         let held = self.users.get(hash, &connection.user, &self.pages);
         let first = held.is_none_or(|held| self.live_of(&held) == 0);
-        let superseded =
-            if let RegistrationDecision::Cleared = place { self.clear(work, &others) } else { Box::default() };
+        let superseded = if let RegistrationDecision::Cleared = place {
+            self.clear(work, &others)
+        } else {
+            Box::default()
+        };
         self.add(id, &connection, hash);
         work.counts.opened(id.epoch, &connection);
         let gateway = Arc::clone(&work.gateway);
-        work.events.push(Event::Opened { id, connection, gateway, first });
-        Ok(OpOutcome::Registered { granted: self.revision, superseded })
+        work.events.push(Event::Opened {
+            id,
+            connection,
+            gateway,
+            first,
+        });
+        Ok(OpOutcome::Registered {
+            granted: self.revision,
+            superseded,
+        })
     }
 
     /// Outcome of a registration whose serial was used before, if the connection is the same.
     fn repeated(&self, id: ConnectionId, register: &Register) -> Option<OpOutcome> {
         if let Some(there) = self.pages.get(id) {
             let (granted, superseded) = (there.granted, Box::default());
-            let same = is_repeated(there.user, there.device(), there.meta, there.meta_version, register);
-            return same.then_some(OpOutcome::Registered { granted, superseded });
+            let same = is_repeated(
+                there.user,
+                there.device(),
+                there.meta,
+                there.meta_version,
+                register,
+            );
+            return same.then_some(OpOutcome::Registered {
+                granted,
+                superseded,
+            });
         }
         let contest = self.contests.get(&register.user)?;
         let waits = contest.pending.iter().find(|pending| pending.id == id)?;
-        let Connection { user, device, meta, meta_version, .. } = &*waits.connection;
-        is_repeated(user, device, meta.as_deref(), *meta_version, register).then_some(OpOutcome::Pending)
+        let Connection {
+            user,
+            device,
+            meta,
+            meta_version,
+            ..
+        } = &*waits.connection;
+        is_repeated(user, device, meta.as_deref(), *meta_version, register)
+            .then_some(OpOutcome::Pending)
     }
 
     /// Applies the policy of the newcomer to the existing connections.
@@ -103,7 +131,10 @@ impl Directory {
         match register.policy {
             Policy::Multi { max, per } => {
                 // The count of the user takes no search, and no device has more.
-                if [Per::User, per].into_iter().all(|per| self.count(register, hash, per) >= max as usize) {
+                if [Per::User, per]
+                    .into_iter()
+                    .all(|per| self.count(register, hash, per) >= max as usize)
+                {
                     Err(OpRefused::ConnectionLimit { max })
                 } else {
                     Ok(RegistrationDecision::Free)
@@ -115,12 +146,16 @@ impl Directory {
             // Clients of a drained gateway were told to leave, or will be. They must not be refused
             // because of their own old connection.
             Policy::OldestWins { .. } => match rivals.iter().find(|rival| !self.yields(rival)) {
-                Some(rival) => Err(OpRefused::Conflict { owner: Box::new(self.owner(rival)) }),
+                Some(rival) => Err(OpRefused::Conflict {
+                    owner: Box::new(self.owner(rival)),
+                }),
                 None if rivals.is_empty() => Ok(RegistrationDecision::Free),
                 None => Ok(RegistrationDecision::Taken),
             },
             Policy::NewestWins { handover, .. } => {
-                let taken = rivals.iter().any(|rival| rival.standing != RivalState::Pending);
+                let taken = rivals
+                    .iter()
+                    .any(|rival| rival.standing != RivalState::Pending);
                 Ok(match handover {
                     Handover::Wait if taken => RegistrationDecision::Taken,
                     Handover::Immediate if taken => RegistrationDecision::Cleared,
@@ -132,12 +167,17 @@ impl Directory {
 
     /// Recognises the own former connection of a socket that moves to a new session of the same
     /// process, so that the socket does not block itself. The memory of that connection is freed.
-    fn recognise(&mut self, work: &BatchContext<'_>, register: &Register, since: Revision, rivals: &mut Vec<Rival>) {
+    fn recognise(
+        &mut self,
+        work: &BatchContext<'_>,
+        register: &Register,
+        since: Revision,
+        rivals: &mut Vec<Rival>,
+    ) {
         let own = rivals.iter().position(|rival| {
-            let of_process = self
-                .ended
-                .get(&rival.id.epoch)
-                .is_some_and(|ended| ended.session.gateway == work.gateway && ended.session.nonce == work.nonce);
+            let of_process = self.ended.get(&rival.id.epoch).is_some_and(|ended| {
+                ended.session.gateway == work.gateway && ended.session.nonce == work.nonce
+            });
             let connection = &rival.connection;
             of_process
                 && rival.standing == RivalState::Hidden
@@ -160,21 +200,36 @@ impl Directory {
 
     /// Refuses a socket of a former session if another connection owns the claim or waits for it.
     /// Such a socket never takes over, whatever revision its gateway states for the old grant.
-    fn check_since(&self, register: &Register, since: Revision, rivals: &[Rival]) -> Result<(), OpRefused> {
+    fn check_since(
+        &self,
+        register: &Register,
+        since: Revision,
+        rivals: &[Rival],
+    ) -> Result<(), OpRefused> {
         let by = match register.policy {
             // A socket without a claim can exist beside others, but not beside a connection that
             // claimed its user or device in the meantime.
             Policy::Multi { .. } => {
                 let all = self.rivals_among(&register.user, (Per::Device, &register.device), true);
-                let claims = |rival: &&Rival| rival.connection.claim.is_some() && rival.connection.granted > since;
+                let claims = |rival: &&Rival| {
+                    rival.connection.claim.is_some() && rival.connection.granted > since
+                };
                 all.iter().find(claims).map(|rival| rival.id)
             }
             Policy::NewestWins { .. } | Policy::OldestWins { .. } => {
                 // After an immediate takeover, the superseded connection has an older grant than
                 // its successor, and does not block it.
-                let immediate = matches!(register.policy, Policy::NewestWins { handover: Handover::Immediate, .. });
+                let immediate = matches!(
+                    register.policy,
+                    Policy::NewestWins {
+                        handover: Handover::Immediate,
+                        ..
+                    }
+                );
                 let is_behind = |rival: &Rival| {
-                    immediate && rival.standing == RivalState::Hidden && rival.connection.granted <= since
+                    immediate
+                        && rival.standing == RivalState::Hidden
+                        && rival.connection.granted <= since
                 };
                 let claims = |rival: &&Rival| rival.connection.claim.is_some() && !is_behind(rival);
                 rivals.iter().find(claims).map(|rival| rival.id)
@@ -191,13 +246,27 @@ impl Directory {
     /// Counts the live connections that limit a newcomer. Those of drained gateways do not count:
     /// their clients are about to leave, and connect elsewhere before they do.
     fn count(&self, register: &Register, hash: u64, per: Per) -> usize {
-        let Some(held) = self.users.get(hash, &register.user, &self.pages) else { return 0 };
+        let Some(held) = self.users.get(hash, &register.user, &self.pages) else {
+            return 0;
+        };
         let counts = |epoch: &Epoch| self.sessions.contains_key(epoch) && !self.is_drained(*epoch);
         match per {
-            Per::User => held.runs().filter(|(epoch, _)| counts(epoch)).map(|(_, count)| count).sum(),
+            Per::User => held
+                .runs()
+                .filter(|(epoch, _)| counts(epoch))
+                .map(|(_, count)| count)
+                .sum(),
             Per::Device => {
-                let ids = held.near(&register.device, false).into_iter().filter(|id| counts(&id.epoch));
-                ids.filter(|id| self.pages.get(*id).is_some_and(|there| there.device() == &*register.device)).count()
+                let ids = held
+                    .near(&register.device, false)
+                    .into_iter()
+                    .filter(|id| counts(&id.epoch));
+                ids.filter(|id| {
+                    self.pages
+                        .get(*id)
+                        .is_some_and(|there| there.device() == &*register.device)
+                })
+                .count()
             }
         }
     }
@@ -214,12 +283,18 @@ impl Directory {
     }
 
     fn owner(&self, rival: &Rival) -> Owner {
-        let Rival { id, connection, standing } = rival;
+        let Rival {
+            id,
+            connection,
+            standing,
+        } = rival;
         let alive = self.sessions.get(&id.epoch).map(|alive| &alive.session);
         let session = alive.or_else(|| self.ended.get(&id.epoch).map(|ended| &ended.session));
         Owner {
             id: *id,
-            gateway: session.map(|session| Arc::clone(&session.gateway)).unwrap_or_default(),
+            gateway: session
+                .map(|session| Arc::clone(&session.gateway))
+                .unwrap_or_default(),
             device: Arc::clone(&connection.device),
             granted: connection.granted,
             live: *standing == RivalState::Live,
@@ -229,9 +304,15 @@ impl Directory {
     /// Supersedes the live owners at once. Their gateways may serve them for another moment.
     fn clear(&mut self, work: &mut BatchContext<'_>, rivals: &[Rival]) -> Box<[ConnectionId]> {
         let mut superseded = Vec::new();
-        for rival in rivals.iter().filter(|rival| rival.standing == RivalState::Live) {
+        for rival in rivals
+            .iter()
+            .filter(|rival| rival.standing == RivalState::Live)
+        {
             let id = rival.id;
-            let (Some(connection), Some(alive)) = (self.take(id), self.sessions.get(&id.epoch)) else { continue };
+            let (Some(connection), Some(alive)) = (self.take(id), self.sessions.get(&id.epoch))
+            else {
+                continue;
+            };
             work.counts.closed(id.epoch, &connection);
             work.events.push(Event::Closed {
                 id,
@@ -251,6 +332,14 @@ impl Directory {
 /// Whether a registration describes an existing connection. Arrival time and address are only for
 /// display, and a server in between may set them anew for each copy. Metadata that was replaced
 /// since is not comparable.
-fn is_repeated(user: &str, device: &str, meta: Option<&str>, meta_version: u32, register: &Register) -> bool {
-    user == &*register.user && device == &*register.device && (meta_version > 1 || meta == register.meta.as_deref())
+fn is_repeated(
+    user: &str,
+    device: &str,
+    meta: Option<&str>,
+    meta_version: u32,
+    register: &Register,
+) -> bool {
+    user == &*register.user
+        && device == &*register.device
+        && (meta_version > 1 || meta == register.meta.as_deref())
 }

@@ -24,7 +24,11 @@ impl<'a> Remote<'a> {
             Ok(_) => Self::Text(text),
             Err(_) => text.parse().map_or(Self::Text(text), Self::Ip),
         };
-        if address.print(&mut AddressText::default()) == Some(text) { address } else { Self::Text(text) }
+        if address.print(&mut AddressText::default()) == Some(text) {
+            address
+        } else {
+            Self::Text(text)
+        }
     }
 
     /// Text of the address; binary ones are printed into `space`.
@@ -41,7 +45,9 @@ impl<'a> Remote<'a> {
                 space.put_number(socket.port());
             }
             Self::Ip(IpAddr::V4(ip)) => space.put_ipv4(ip),
-            Self::Socket(socket) => write!(space, "{socket}").expect("there is space for the longest"),
+            Self::Socket(socket) => {
+                write!(space, "{socket}").expect("there is space for the longest")
+            }
             Self::Ip(ip) => write!(space, "{ip}").expect("there is space for the longest"),
         }
         Some(space.as_str())
@@ -65,7 +71,10 @@ pub(super) struct AddressText {
 
 impl Default for AddressText {
     fn default() -> Self {
-        Self { bytes: [0; ADDRESS_BYTES_MAX], len: 0 }
+        Self {
+            bytes: [0; ADDRESS_BYTES_MAX],
+            len: 0,
+        }
     }
 }
 
@@ -99,7 +108,10 @@ impl AddressText {
 impl fmt::Write for AddressText {
     fn write_str(&mut self, part: &str) -> fmt::Result {
         let end = self.len + part.len();
-        self.bytes.get_mut(self.len..end).ok_or(fmt::Error)?.copy_from_slice(part.as_bytes());
+        self.bytes
+            .get_mut(self.len..end)
+            .ok_or(fmt::Error)?
+            .copy_from_slice(part.as_bytes());
         self.len = end;
         Ok(())
     }
@@ -128,7 +140,10 @@ mod tests {
             "fe80::1",
         ] {
             let remote = Remote::of(Some(text));
-            assert!(matches!(remote, Remote::Socket(_) | Remote::Ip(_)), "{text}: {remote:?}");
+            assert!(
+                matches!(remote, Remote::Socket(_) | Remote::Ip(_)),
+                "{text}: {remote:?}"
+            );
             assert_eq!(print(remote).as_deref(), Some(text));
         }
     }

@@ -24,7 +24,9 @@ pub const REVISION_MAX: Revision = 1 << 53;
 
 /// Error: no revisions are left for another restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the state is at revision {0}: another restore would pass 2^53, beyond which JSON numbers are not exact")]
+#[error(
+    "the state is at revision {0}: another restore would pass 2^53, beyond which JSON numbers are not exact"
+)]
 pub struct NoRevisionsLeft(pub Revision);
 
 impl Directory {
@@ -86,8 +88,8 @@ impl Directory {
 mod tests {
     use super::*;
     use crate::{
-        Batch, Command, Entry, GatewayAddresses, Op, OpenRefused, OpenSession, Outcome, Policy, Register, Secret,
-        Stats, Webhook,
+        Batch, Command, Entry, GatewayAddresses, Op, OpenRefused, OpenSession, Outcome, Policy,
+        Register, Secret, Stats, Webhook,
     };
 
     fn open(gateway: &str, attempt: u64) -> Command {
@@ -113,19 +115,36 @@ mod tests {
                 meta: None,
             })
         };
-        Command::Batch(Batch { epoch, seq: Some(1), ops: serials.map(register).collect() })
+        Command::Batch(Batch {
+            epoch,
+            seq: Some(1),
+            ops: serials.map(register).collect(),
+        })
     }
 
     fn apply(directory: &mut Directory, command: Command) -> Outcome {
-        let entry = Entry { at_ms: 0, commands: vec![command] };
-        let outcome = directory.apply(directory.revision() + 1, &entry).outcomes.remove(0);
+        let entry = Entry {
+            at_ms: 0,
+            commands: vec![command],
+        };
+        let outcome = directory
+            .apply(directory.revision() + 1, &entry)
+            .outcomes
+            .remove(0);
         directory.check_invariants().unwrap();
         outcome
     }
 
     fn webhook() -> Webhook {
         let (url, secret) = ("http://a/".into(), Secret::new("s"));
-        Webhook { key: 1, url, secret, types: Vec::new(), user: None, prefix: None }
+        Webhook {
+            key: 1,
+            url,
+            secret,
+            types: Vec::new(),
+            user: None,
+            prefix: None,
+        }
     }
 
     fn saved() -> Directory {
@@ -136,8 +155,21 @@ mod tests {
         apply(&mut directory, batch(2, 1..300));
         apply(&mut directory, Command::PutWebhook(webhook()));
         // One session has ended and is partly reclaimed.
-        apply(&mut directory, Command::EndSession { epoch: 2, reason: Reason::Died, fenced: true });
-        apply(&mut directory, Command::Reclaim { epoch: 2, limit: 100 });
+        apply(
+            &mut directory,
+            Command::EndSession {
+                epoch: 2,
+                reason: Reason::Died,
+                fenced: true,
+            },
+        );
+        apply(
+            &mut directory,
+            Command::Reclaim {
+                epoch: 2,
+                limit: 100,
+            },
+        );
         directory
     }
 
@@ -146,19 +178,35 @@ mod tests {
         let before = saved();
         let mut after = before.clone().begin_anew().unwrap();
         after.check_invariants().unwrap();
-        assert_eq!(after.stats(), Stats { connections: 0, users: 0, sessions: 0 });
+        assert_eq!(
+            after.stats(),
+            Stats {
+                connections: 0,
+                users: 0,
+                sessions: 0
+            }
+        );
         assert_eq!(after.ended_sessions().count(), 0);
         // The webhook keeps its position, and so learns that the following changes are gone.
         assert!(after.webhooks().eq(before.webhooks()) && before.webhooks().count() == 1);
         assert_eq!(after.revision(), before.revision() + RESTORE_DISTANCE);
-        assert_eq!(before.clone().begin_anew().unwrap().digest(), after.digest(), "it is deterministic");
+        assert_eq!(
+            before.clone().begin_anew().unwrap().digest(),
+            after.digest(),
+            "it is deterministic"
+        );
 
         // An old session is fenced, a late copy of its opening is recognised, and the next session
         // of the gateway is granted.
         let fenced = apply(&mut after, batch(1, 5000..5001));
         assert!(matches!(fenced, Outcome::Batch(Err(_))), "{fenced:?}");
-        assert_eq!(apply(&mut after, open("gw-1", 1)), Outcome::Opened(Err(OpenRefused::Stale)));
-        let Outcome::Opened(Ok(epoch)) = apply(&mut after, open("gw-1", 2)) else { panic!("not opened") };
+        assert_eq!(
+            apply(&mut after, open("gw-1", 1)),
+            Outcome::Opened(Err(OpenRefused::Stale))
+        );
+        let Outcome::Opened(Ok(epoch)) = apply(&mut after, open("gw-1", 2)) else {
+            panic!("not opened")
+        };
         assert!(epoch > before.revision() + RESTORE_DISTANCE);
     }
 
@@ -166,8 +214,14 @@ mod tests {
     fn a_state_without_revisions_left_is_refused() {
         let mut directory = saved();
         directory.advance(REVISION_MAX - RESTORE_DISTANCE);
-        assert_eq!(directory.clone().begin_anew().unwrap().revision(), REVISION_MAX);
+        assert_eq!(
+            directory.clone().begin_anew().unwrap().revision(),
+            REVISION_MAX
+        );
         directory.advance(REVISION_MAX - RESTORE_DISTANCE + 1);
-        assert_eq!(directory.clone().begin_anew().unwrap_err(), NoRevisionsLeft(directory.revision()));
+        assert_eq!(
+            directory.clone().begin_anew().unwrap_err(),
+            NoRevisionsLeft(directory.revision())
+        );
     }
 }

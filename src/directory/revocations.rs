@@ -62,7 +62,10 @@ pub struct RevokedUsers(OrdMap<Arc<str>, RevocationEntry>);
 impl RevokedUsers {
     /// Users whose revocations differ from those of `former`, each with its revocation; `None` if
     /// it was removed.
-    pub fn changes_since<'a>(&'a self, former: &'a Self) -> impl Iterator<Item = (&'a Arc<str>, Option<Revocation>)> {
+    pub fn changes_since<'a>(
+        &'a self,
+        former: &'a Self,
+    ) -> impl Iterator<Item = (&'a Arc<str>, Option<Revocation>)> {
         changes(&former.0, &self.0).map(|(user, entry)| (user, entry.map(|entry| entry.revocation)))
     }
 }
@@ -83,7 +86,13 @@ impl Directory {
             return Err(RevocationRefused::User);
         }
         let former = self.revocations.get(user).map(|revoked| revoked.revocation);
-        if former.is_none() && !self.has_room(self.revocations.beside(user), self.revocations.len(), REVOCATIONS_MAX) {
+        if former.is_none()
+            && !self.has_room(
+                self.revocations.beside(user),
+                self.revocations.len(),
+                REVOCATIONS_MAX,
+            )
+        {
             return Err(RevocationRefused::TooMany);
         }
         let former = former.unwrap_or(revocation);
@@ -91,19 +100,29 @@ impl Directory {
             issued_before_ms: revocation.issued_before_ms.max(former.issued_before_ms),
             until_ms: revocation.until_ms.max(former.until_ms),
         };
-        self.revocations.insert(Arc::clone(user), RevocationEntry { made: self.revision, revocation });
+        self.revocations.insert(
+            Arc::clone(user),
+            RevocationEntry {
+                made: self.revision,
+                revocation,
+            },
+        );
         Ok(revocation)
     }
 
     /// All revocations, ordered by user.
     pub fn revocations(&self) -> impl Iterator<Item = (&Arc<str>, Revocation)> {
-        self.revocations.after(None).map(|(user, revoked)| (user, revoked.revocation))
+        self.revocations
+            .after(None)
+            .map(|(user, revoked)| (user, revoked.revocation))
     }
 
     /// Users with revoked tokens, each with the revision of the revocation and the time after which
     /// it is no longer needed, in ms since 1970. The earliest time comes first.
     pub fn revocations_by_end(&self) -> impl Iterator<Item = (&Arc<str>, Revision, u64)> {
         let made = |user: &Arc<str>| self.revocations.get(user).map(|revoked| revoked.made);
-        self.revocations.by_end().filter_map(move |(until_ms, user)| Some((user, made(user)?, *until_ms)))
+        self.revocations
+            .by_end()
+            .filter_map(move |(until_ms, user)| Some((user, made(user)?, *until_ms)))
     }
 }

@@ -24,7 +24,10 @@ pub fn scoped(app: &str, name: &str) -> Arc<str> {
 
 /// App and name in a stored name. The app is `None` for the default app.
 pub fn split(stored: &str) -> (Option<&str>, &str) {
-    match stored.strip_prefix(SEPARATOR).and_then(|rest| rest.split_once(SEPARATOR)) {
+    match stored
+        .strip_prefix(SEPARATOR)
+        .and_then(|rest| rest.split_once(SEPARATOR))
+    {
         Some((app, name)) => (Some(app), name),
         None => (None, stored),
     }
@@ -52,7 +55,10 @@ pub fn has_prefix(stored: &str, prefix: &str) -> bool {
 
 /// Text that sorts right before the stored names of an app. Those of the default app come last.
 pub fn lower_bound(app: Option<&str>) -> Arc<str> {
-    app.map_or_else(|| String::from_iter([SEPARATOR, char::MAX]).into(), |app| scoped(app, ""))
+    app.map_or_else(
+        || String::from_iter([SEPARATOR, char::MAX]).into(),
+        |app| scoped(app, ""),
+    )
 }
 
 /// Text that follows all stored names of an app, and precedes those of later apps. The space is the
@@ -63,7 +69,11 @@ pub(super) fn upper_bound(app: &str) -> Arc<str> {
 
 /// Maximum length of a topic in an app, in bytes.
 pub fn topic_bytes_max(app: Option<&str>) -> usize {
-    if app.is_some() { CHANNEL_BYTES_MAX } else { NAME_BYTES_MAX }
+    if app.is_some() {
+        CHANNEL_BYTES_MAX
+    } else {
+        NAME_BYTES_MAX
+    }
 }
 
 /// Whether a name from outside is a valid topic in an app.
@@ -87,9 +97,15 @@ pub(super) fn is_valid(stored: &str, is_valid: impl Fn(&str) -> bool) -> bool {
 pub(super) fn is_app_topic(stored: &str) -> bool {
     let is_channel = |name: &str| name.len() <= CHANNEL_BYTES_MAX && is_user(name);
     match (Membership::of(stored), split(stored)) {
-        (Some(Membership { app, channel, user, info }), _) => {
-            is_app_id(app) && is_channel(channel) && is_user(user) && info.len() <= TEXT_BYTES_MAX
-        }
+        (
+            Some(Membership {
+                app,
+                channel,
+                user,
+                info,
+            }),
+            _,
+        ) => is_app_id(app) && is_channel(channel) && is_user(user) && info.len() <= TEXT_BYTES_MAX,
         (None, (app, name)) => app.is_some_and(is_app_id) && is_channel(name),
     }
 }
@@ -114,7 +130,12 @@ impl<'a> Membership<'a> {
     /// Membership that a topic stands for, if any.
     pub fn of(topic: &'a str) -> Option<Self> {
         let mut parts = topic.strip_prefix(MEMBERSHIP)?.splitn(4, SEPARATOR);
-        Some(Self { app: parts.next()?, channel: parts.next()?, user: parts.next()?, info: parts.next()? })
+        Some(Self {
+            app: parts.next()?,
+            channel: parts.next()?,
+            user: parts.next()?,
+            info: parts.next()?,
+        })
     }
 
     /// Topic that stands for the membership.

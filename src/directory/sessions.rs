@@ -28,7 +28,14 @@ pub(super) struct SessionState {
 
 impl SessionState {
     pub(super) fn new(session: Arc<Session>) -> Self {
-        Self { session, connections: 0, exclusive: 0, topics: 0, last_serial: None, window: BatchWindow::default() }
+        Self {
+            session,
+            connections: 0,
+            exclusive: 0,
+            topics: 0,
+            last_serial: None,
+            window: BatchWindow::default(),
+        }
     }
 }
 
@@ -64,10 +71,14 @@ impl SessionDeltas {
     }
 
     fn add(&mut self, epoch: Epoch, connection: &Connection, by: i64) {
-        let at = self.0.iter().position(|(of, _)| *of == epoch).unwrap_or_else(|| {
-            self.0.push((epoch, SessionDelta::default()));
-            self.0.len() - 1
-        });
+        let at = self
+            .0
+            .iter()
+            .position(|(of, _)| *of == epoch)
+            .unwrap_or_else(|| {
+                self.0.push((epoch, SessionDelta::default()));
+                self.0.len() - 1
+            });
         let change = &mut self.0[at].1;
         change.connections += by;
         change.exclusive += if connection.claim.is_some() { by } else { 0 };
@@ -115,7 +126,9 @@ impl BatchWindow {
         match seq {
             seq if seq == expected => None,
             seq if seq > expected => Some(Err(BatchRefused::Gap { expected })),
-            seq if seq < oldest || self.done.is_empty() => Some(Err(BatchRefused::TooOld { oldest })),
+            seq if seq < oldest || self.done.is_empty() => {
+                Some(Err(BatchRefused::TooOld { oldest }))
+            }
             seq => Some(Ok(self.done[(seq - oldest) as usize].clone())),
         }
     }
@@ -131,7 +144,10 @@ impl BatchWindow {
 
     /// Creates a window with this latest number, to which [`Self::restore`] adds the outcomes.
     pub(super) fn ending_at(last: u64) -> Self {
-        Self { last, done: VecDeque::new() }
+        Self {
+            last,
+            done: VecDeque::new(),
+        }
     }
 
     /// Adds a remembered outcome while a snapshot is read, oldest first.
@@ -141,7 +157,8 @@ impl BatchWindow {
 
     /// Whether the window can result from applied batches.
     pub(super) fn is_plausible(&self) -> bool {
-        self.last < u64::MAX && self.done.len() as u64 == self.last.min(BATCHES_IN_FLIGHT_MAX as u64)
+        self.last < u64::MAX
+            && self.done.len() as u64 == self.last.min(BATCHES_IN_FLIGHT_MAX as u64)
     }
 }
 
@@ -150,23 +167,38 @@ mod tests {
     use super::*;
 
     fn done(revision: u64) -> BatchDone {
-        BatchDone { revision, ops: Arc::new([]) }
+        BatchDone {
+            revision,
+            ops: Arc::new([]),
+        }
     }
 
     #[test]
     fn the_window_answers_the_latest_batches_and_refuses_the_rest() {
         let mut window = BatchWindow::default();
-        assert_eq!(window.answer(0), Some(Err(BatchRefused::TooOld { oldest: 1 })));
-        assert_eq!(window.answer(2), Some(Err(BatchRefused::Gap { expected: 1 })));
+        assert_eq!(
+            window.answer(0),
+            Some(Err(BatchRefused::TooOld { oldest: 1 }))
+        );
+        assert_eq!(
+            window.answer(2),
+            Some(Err(BatchRefused::Gap { expected: 1 }))
+        );
         let size = BATCHES_IN_FLIGHT_MAX as u64;
         for seq in 1..=size + 1 {
             assert_eq!(window.answer(seq), None);
             window.push(done(100 + seq));
             assert!(window.is_plausible());
         }
-        assert_eq!(window.answer(1), Some(Err(BatchRefused::TooOld { oldest: 2 })));
+        assert_eq!(
+            window.answer(1),
+            Some(Err(BatchRefused::TooOld { oldest: 2 }))
+        );
         assert_eq!(window.answer(2), Some(Ok(done(102))));
         assert_eq!(window.answer(size + 1), Some(Ok(done(101 + size))));
-        assert_eq!(window.answer(u64::MAX), Some(Err(BatchRefused::Gap { expected: size + 2 })));
+        assert_eq!(
+            window.answer(u64::MAX),
+            Some(Err(BatchRefused::Gap { expected: size + 2 }))
+        );
     }
 }

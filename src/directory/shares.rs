@@ -16,7 +16,11 @@ impl Directory {
 
     /// Limit for all apps together.
     pub(super) fn of_all_apps(&self, max: usize) -> usize {
-        if self.form() >= FORM_8 { SHARES * max } else { max }
+        if self.form() >= FORM_8 {
+            SHARES * max
+        } else {
+            max
+        }
     }
 
     /// Whether apps are about to compete for a list, so that the state should have format 8.
@@ -28,7 +32,9 @@ impl Directory {
             (self.webhooks.len(), WEBHOOKS_MAX),
             (self.audit.len(), AUDIT_RECORDS_MAX),
         ];
-        self.form() < FORM_8 && !self.apps.is_empty() && lists.iter().any(|(all, max)| 4 * all >= 3 * max)
+        self.form() < FORM_8
+            && !self.apps.is_empty()
+            && lists.iter().any(|(all, max)| 4 * all >= 3 * max)
     }
 }
 
@@ -38,7 +44,8 @@ mod tests {
 
     use crate::scope::scoped;
     use crate::{
-        ApiKey, App, AppCommand, AuditRecord, Ban, Command, Entry, KeyHash, Outcome, Revocation, Role, Secret, Webhook,
+        ApiKey, App, AppCommand, AuditRecord, Ban, Command, Entry, KeyHash, Outcome, Revocation,
+        Role, Secret, Webhook,
     };
 
     use super::*;
@@ -46,13 +53,25 @@ mod tests {
     const APPS: [&str; 5] = ["a", "b", "c", "d", "e"];
 
     fn apply(directory: &mut Directory, command: Command) -> Outcome {
-        directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands: vec![command] }).outcomes.remove(0)
+        directory
+            .apply(
+                directory.revision() + 1,
+                &Entry {
+                    at_ms: 0,
+                    commands: vec![command],
+                },
+            )
+            .outcomes
+            .remove(0)
     }
 
     fn with_apps() -> Directory {
         let mut directory = Directory::new();
         for id in APPS {
-            apply(&mut directory, Command::App(AppCommand::Put(Arc::new(App::new(id, id, "secret", 0)))));
+            apply(
+                &mut directory,
+                Command::App(AppCommand::Put(Arc::new(App::new(id, id, "secret", 0)))),
+            );
         }
         directory
     }
@@ -61,28 +80,60 @@ mod tests {
         let mut bytes = Vec::new();
         directory.write_to(&mut bytes).unwrap();
         let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
-        assert_eq!((directory.check_invariants(), read.check_invariants()), (Ok(()), Ok(())));
+        assert_eq!(
+            (directory.check_invariants(), read.check_invariants()),
+            (Ok(()), Ok(()))
+        );
         read
     }
 
     fn webhook(app: &str, n: u64) -> Command {
         let (url, secret, prefix) = ("http://a/".into(), Secret::new("s"), Some(scoped(app, "")));
-        Command::PutWebhook(Webhook { key: n, url, secret, types: Vec::new(), user: None, prefix })
+        Command::PutWebhook(Webhook {
+            key: n,
+            url,
+            secret,
+            types: Vec::new(),
+            user: None,
+            prefix,
+        })
     }
 
     fn key(app: &str, n: u64) -> Command {
         let name = scoped(app, &n.to_string());
-        let (hash, roles, users, topics) = (KeyHash::of(&name), vec![Role::Read], Vec::new(), Vec::new());
-        Command::PutKey(ApiKey { name, hash, roles, users, topics, rate_per_s: 0, until_ms: None, created_ms: 0 })
+        let (hash, roles, users, topics) =
+            (KeyHash::of(&name), vec![Role::Read], Vec::new(), Vec::new());
+        Command::PutKey(ApiKey {
+            name,
+            hash,
+            roles,
+            users,
+            topics,
+            rate_per_s: 0,
+            until_ms: None,
+            created_ms: 0,
+        })
     }
 
     fn ban(app: &str, n: u64) -> Command {
-        Command::Ban { user: scoped(app, &n.to_string()), ban: Ban { until_ms: None, reason: None } }
+        Command::Ban {
+            user: scoped(app, &n.to_string()),
+            ban: Ban {
+                until_ms: None,
+                reason: None,
+            },
+        }
     }
 
     fn logout(app: &str, n: u64) -> Command {
-        let revocation = Revocation { issued_before_ms: 1, until_ms: 2 };
-        Command::RevokeTokens { user: scoped(app, &n.to_string()), revocation }
+        let revocation = Revocation {
+            issued_before_ms: 1,
+            until_ms: 2,
+        };
+        Command::RevokeTokens {
+            user: scoped(app, &n.to_string()),
+            revocation,
+        }
     }
 
     /// Adds entries of an app until one is refused, and returns their number.
@@ -101,11 +152,20 @@ mod tests {
     fn check_shares(command: fn(&str, u64) -> Command, max: usize) {
         let mut directory = with_apps();
         assert!(!directory.needs_shares());
-        assert_eq!([fill(&mut directory, "a", command), fill(&mut directory, "b", command)], [max, 0]);
+        assert_eq!(
+            [
+                fill(&mut directory, "a", command),
+                fill(&mut directory, "b", command)
+            ],
+            [max, 0]
+        );
         assert!(directory.needs_shares());
         apply(&mut directory, Command::AdoptForm8);
         let mut directory = reread(&directory);
-        assert_eq!(APPS.map(|app| fill(&mut directory, app, command)), [0, max, max, max, 0]);
+        assert_eq!(
+            APPS.map(|app| fill(&mut directory, app, command)),
+            [0, max, max, max, 0]
+        );
         assert!(!reread(&directory).needs_shares());
     }
 
@@ -128,8 +188,15 @@ mod tests {
         for (app, n) in [("a", 1), ("a", 2), ("a", 2), ("b", 1)] {
             apply(&mut directory, ban(app, n));
         }
-        apply(&mut directory, Command::Unban { user: scoped("b", "1"), made: None });
-        let counts = [scoped("a", "x"), scoped("b", "x"), "x".into()].map(|user| reread(&directory).bans.beside(&user));
+        apply(
+            &mut directory,
+            Command::Unban {
+                user: scoped("b", "1"),
+                made: None,
+            },
+        );
+        let counts = [scoped("a", "x"), scoped("b", "x"), "x".into()]
+            .map(|user| reread(&directory).bans.beside(&user));
         assert_eq!(counts, [2, 0, 0]);
     }
 
@@ -138,13 +205,29 @@ mod tests {
         let mut directory = with_apps();
         apply(&mut directory, Command::AdoptForm8);
         let mut record = |app: &str, count: usize| {
-            let (action, first): (Arc<str>, _) = (format!("user.ban@{app}").into(), directory.revision() << 20);
+            let (action, first): (Arc<str>, _) =
+                (format!("user.ban@{app}").into(), directory.revision() << 20);
             let (from, process, target, request_id) = Default::default();
-            let one = AuditRecord { at_ms: 0, key: None, from, process, action, target, status: 200, request_id };
-            let records = (first..).take(count).map(|at_ms| AuditRecord { at_ms, ..one.clone() });
+            let one = AuditRecord {
+                at_ms: 0,
+                key: None,
+                from,
+                process,
+                action,
+                target,
+                status: 200,
+                request_id,
+            };
+            let records = (first..).take(count).map(|at_ms| AuditRecord {
+                at_ms,
+                ..one.clone()
+            });
             apply(&mut directory, Command::RecordAudit(records.collect()));
             APPS.map(|app| {
-                directory.audit_before(None).filter(|(_, record)| record.action_and_app().1 == Some(app)).count()
+                directory
+                    .audit_before(None)
+                    .filter(|(_, record)| record.action_and_app().1 == Some(app))
+                    .count()
             })
         };
         let max = AUDIT_RECORDS_MAX;

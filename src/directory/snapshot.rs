@@ -68,7 +68,9 @@ pub enum SnapshotError {
     #[error("this is not a snapshot of a directory")]
     NotASnapshot,
     /// The format is unknown to this release.
-    #[error("the snapshot has format {found}, this version reads formats {FORMAT_OLDEST} to {FORMAT}")]
+    #[error(
+        "the snapshot has format {found}, this version reads formats {FORMAT_OLDEST} to {FORMAT}"
+    )]
     UnknownFormat {
         /// Format of the snapshot.
         found: u32,
@@ -88,33 +90,96 @@ impl From<SnapshotError> for io::Error {
 /// [`Connection`].
 #[derive(Serialize, Deserialize)]
 enum Record<C> {
-    Head { revision: Revision },
-    Gateway { name: Arc<str>, incumbent: Incumbent },
-    Ban { user: Arc<str>, banned: BanEntry },
-    Drain { gateway: Arc<str>, mark: DrainMark },
-    Webhook { id: Revision, registered: Arc<Registered> },
-    Session { epoch: Epoch, session: Arc<Session>, last_serial: Option<Serial>, last_batch: u64 },
+    Head {
+        revision: Revision,
+    },
+    Gateway {
+        name: Arc<str>,
+        incumbent: Incumbent,
+    },
+    Ban {
+        user: Arc<str>,
+        banned: BanEntry,
+    },
+    Drain {
+        gateway: Arc<str>,
+        mark: DrainMark,
+    },
+    Webhook {
+        id: Revision,
+        registered: Arc<Registered>,
+    },
+    Session {
+        epoch: Epoch,
+        session: Arc<Session>,
+        last_serial: Option<Serial>,
+        last_batch: u64,
+    },
     Batch(BatchDone),
-    Ended { epoch: Epoch, session: Arc<Session>, reason: Reason, claims: bool },
-    Connection { id: ConnectionId, connection: C },
-    Contest { user: Arc<str>, contest: Arc<Contest> },
-    Involved { id: ConnectionId, involved: ContestEntry },
-    Topic { topic: Arc<str>, epoch: Epoch },
-    End { records: u64 },
+    Ended {
+        epoch: Epoch,
+        session: Arc<Session>,
+        reason: Reason,
+        claims: bool,
+    },
+    Connection {
+        id: ConnectionId,
+        connection: C,
+    },
+    Contest {
+        user: Arc<str>,
+        contest: Arc<Contest>,
+    },
+    Involved {
+        id: ConnectionId,
+        involved: ContestEntry,
+    },
+    Topic {
+        topic: Arc<str>,
+        epoch: Epoch,
+    },
+    End {
+        records: u64,
+    },
     // Since format 4.
-    Revoked { user: Arc<str>, revoked: RevocationEntry },
-    Patience { webhook: Revision, offline_after_ms: u32 },
+    Revoked {
+        user: Arc<str>,
+        revoked: RevocationEntry,
+    },
+    Patience {
+        webhook: Revision,
+        offline_after_ms: u32,
+    },
     // Since format 5.
     FirstKeys(Arc<[KeyHash]>),
     Key(Arc<ApiKey>),
-    Audit { position: (Revision, u32), record: Arc<AuditRecord> },
+    Audit {
+        position: (Revision, u32),
+        record: Arc<AuditRecord>,
+    },
     // Since format 6.
-    App { app: Arc<App>, posted: Revision },
-    Membership { topic: Arc<str>, epoch: Epoch },
+    App {
+        app: Arc<App>,
+        posted: Revision,
+    },
+    Membership {
+        topic: Arc<str>,
+        epoch: Epoch,
+    },
     // Since format 8. The other two belong to the last outbox.
-    Outbox { app: Arc<str>, dropped: u64 },
-    Receiver { key: u64, progress: Arc<ReceiverProgress> },
-    Waiting { place: FeedPlace, at_ms: u64, change: ChannelChange },
+    Outbox {
+        app: Arc<str>,
+        dropped: u64,
+    },
+    Receiver {
+        key: u64,
+        progress: Arc<ReceiverProgress>,
+    },
+    Waiting {
+        place: FeedPlace,
+        at_ms: u64,
+        change: ChannelChange,
+    },
     // Since format 9.
     Store(StoreChoice),
     Rules(Arc<AppRules>),
@@ -174,29 +239,54 @@ impl Directory {
     /// Those of `out`.
     pub fn write_to(&self, out: &mut dyn Write) -> io::Result<()> {
         let mut blocks = BlockWriter::begin(out, self.form().into())?;
-        blocks.put(&Record::Head { revision: self.revision })?;
+        blocks.put(&Record::Head {
+            revision: self.revision,
+        })?;
         for (name, incumbent) in &self.gateways {
-            blocks.put(&Record::Gateway { name: Arc::clone(name), incumbent: incumbent.clone() })?;
+            blocks.put(&Record::Gateway {
+                name: Arc::clone(name),
+                incumbent: incumbent.clone(),
+            })?;
         }
         for (user, banned) in self.bans.after(None) {
-            blocks.put(&Record::Ban { user: Arc::clone(user), banned: banned.clone() })?;
+            blocks.put(&Record::Ban {
+                user: Arc::clone(user),
+                banned: banned.clone(),
+            })?;
         }
         for (user, revoked) in self.revocations.after(None) {
-            blocks.put(&Record::Revoked { user: Arc::clone(user), revoked: revoked.clone() })?;
+            blocks.put(&Record::Revoked {
+                user: Arc::clone(user),
+                revoked: revoked.clone(),
+            })?;
         }
         for (gateway, mark) in &self.drains {
-            blocks.put(&Record::Drain { gateway: Arc::clone(gateway), mark: mark.clone() })?;
+            blocks.put(&Record::Drain {
+                gateway: Arc::clone(gateway),
+                mark: mark.clone(),
+            })?;
         }
         for (id, registered) in &self.webhooks {
-            blocks.put(&Record::Webhook { id: *id, registered: Arc::clone(registered) })?;
+            blocks.put(&Record::Webhook {
+                id: *id,
+                registered: Arc::clone(registered),
+            })?;
         }
         for (webhook, offline_after_ms) in &self.patience {
-            blocks.put(&Record::Patience { webhook: *webhook, offline_after_ms: *offline_after_ms })?;
+            blocks.put(&Record::Patience {
+                webhook: *webhook,
+                offline_after_ms: *offline_after_ms,
+            })?;
         }
         self.write_access(&mut blocks)?;
         for (epoch, alive) in &self.sessions {
             let (session, last_batch) = (Arc::clone(&alive.session), alive.window.last());
-            blocks.put(&Record::Session { epoch: *epoch, session, last_serial: alive.last_serial, last_batch })?;
+            blocks.put(&Record::Session {
+                epoch: *epoch,
+                session,
+                last_serial: alive.last_serial,
+                last_batch,
+            })?;
             if let Some(attachment) = &alive.session.attachment {
                 blocks.put(&Record::Attachment(Arc::clone(attachment)))?;
             }
@@ -205,23 +295,41 @@ impl Directory {
             }
         }
         for (epoch, ended) in &self.ended {
-            let (session, reason, claims) = (Arc::clone(&ended.session), ended.reason, ended.claims);
-            blocks.put(&Record::Ended { epoch: *epoch, session, reason, claims })?;
+            let (session, reason, claims) =
+                (Arc::clone(&ended.session), ended.reason, ended.claims);
+            blocks.put(&Record::Ended {
+                epoch: *epoch,
+                session,
+                reason,
+                claims,
+            })?;
         }
         for (id, connection) in self.pages.iter() {
             blocks.put(&Record::Connection { id, connection })?;
         }
         for (user, contest) in &self.contests {
-            blocks.put(&Record::Contest { user: Arc::clone(user), contest: Arc::clone(contest) })?;
+            blocks.put(&Record::Contest {
+                user: Arc::clone(user),
+                contest: Arc::clone(contest),
+            })?;
         }
         for (id, involved) in &self.involved {
-            blocks.put(&Record::Involved { id: *id, involved: involved.clone() })?;
+            blocks.put(&Record::Involved {
+                id: *id,
+                involved: involved.clone(),
+            })?;
         }
         for (topic, epoch) in self.topics.iter() {
-            blocks.put(&Record::Topic { topic: topic.into(), epoch })?;
+            blocks.put(&Record::Topic {
+                topic: topic.into(),
+                epoch,
+            })?;
         }
         for (topic, epoch) in self.members.0.iter() {
-            blocks.put(&Record::Membership { topic: topic.into(), epoch })?;
+            blocks.put(&Record::Membership {
+                topic: topic.into(),
+                epoch,
+            })?;
         }
         self.write_outboxes(&mut blocks)?;
         self.write_rules(&mut blocks)?;
@@ -231,17 +339,29 @@ impl Directory {
     fn write_rules(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
         let records = self.rules.store().map(Record::Store).into_iter();
         let records = records.chain(self.rules.apps().cloned().map(Record::Rules));
-        records.chain(self.is_before_apps.then_some(Record::BeforeApps)).try_for_each(|record| blocks.put(&record))
+        records
+            .chain(self.is_before_apps.then_some(Record::BeforeApps))
+            .try_for_each(|record| blocks.put(&record))
     }
 
     fn write_outboxes(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
         for (app, outbox) in &self.outboxes {
-            blocks.put(&Record::Outbox { app: Arc::clone(app), dropped: outbox.dropped })?;
+            blocks.put(&Record::Outbox {
+                app: Arc::clone(app),
+                dropped: outbox.dropped,
+            })?;
             for (key, progress) in &outbox.receivers {
-                blocks.put(&Record::Receiver { key: *key, progress: Arc::clone(progress) })?;
+                blocks.put(&Record::Receiver {
+                    key: *key,
+                    progress: Arc::clone(progress),
+                })?;
             }
             for (place, (at_ms, change)) in &outbox.changes {
-                blocks.put(&Record::Waiting { place: *place, at_ms: *at_ms, change: change.clone() })?;
+                blocks.put(&Record::Waiting {
+                    place: *place,
+                    at_ms: *at_ms,
+                    change: change.clone(),
+                })?;
             }
         }
         Ok(())
@@ -256,10 +376,16 @@ impl Directory {
             blocks.put(&Record::Key(Arc::clone(key)))?;
         }
         for (position, record) in self.audit.iter() {
-            blocks.put(&Record::Audit { position: *position, record: Arc::clone(record) })?;
+            blocks.put(&Record::Audit {
+                position: *position,
+                record: Arc::clone(record),
+            })?;
         }
         for app in self.apps.iter() {
-            blocks.put(&Record::App { app: Arc::clone(app), posted: self.posted(&app.id) })?;
+            blocks.put(&Record::App {
+                app: Arc::clone(app),
+                posted: self.posted(&app.id),
+            })?;
         }
         Ok(())
     }
@@ -271,18 +397,23 @@ impl Directory {
     pub fn read_from(input: &mut dyn Read) -> io::Result<Self> {
         let mut blocks = BlockReader::begin(input)?;
         let mut loading = SnapshotLoader::default();
-        loading.state.newest_form = u8::try_from(blocks.format).expect("the reader accepts only small formats");
+        loading.state.newest_form =
+            u8::try_from(blocks.format).expect("the reader accepts only small formats");
         loop {
             let payload = blocks.next()?;
             let mut rest = payload.as_slice();
             while !rest.is_empty() {
-                let (record, after) =
-                    postcard::take_from_bytes(rest).map_err(|_| SnapshotError::Damaged("a record can't be read"))?;
+                let (record, after) = postcard::take_from_bytes(rest)
+                    .map_err(|_| SnapshotError::Damaged("a record can't be read"))?;
                 rest = after;
                 let at_end = loading.take(record).map_err(SnapshotError::Damaged)?;
                 if at_end {
                     let is_last = rest.is_empty();
-                    return if is_last { Ok(loading.state) } else { Err(damaged("records follow the end")) };
+                    return if is_last {
+                        Ok(loading.state)
+                    } else {
+                        Err(damaged("records follow the end"))
+                    };
                 }
             }
         }
@@ -322,7 +453,11 @@ impl SnapshotLoader {
             return Err("records are out of order");
         }
         self.stage = stage;
-        if record.form() > self.state.form() { Err("a record is newer than the format") } else { Ok(()) }
+        if record.form() > self.state.form() {
+            Err("a record is newer than the format")
+        } else {
+            Ok(())
+        }
     }
 
     /// Adds the next record, and returns whether it was the end.
@@ -335,7 +470,12 @@ impl SnapshotLoader {
                 ascends(state.gateways.get_max().map(|(last, _)| last), &name)?;
                 state.gateways.insert(name, incumbent);
             }
-            Record::Session { epoch, session, last_serial, last_batch } => {
+            Record::Session {
+                epoch,
+                session,
+                last_serial,
+                last_batch,
+            } => {
                 ascends(state.sessions.get_max().map(|(last, _)| last), &epoch)?;
                 let alive = SessionState {
                     last_serial,
@@ -354,7 +494,10 @@ impl SnapshotLoader {
                 ascends(state.revocations.last(), &user)?;
                 state.revocations.insert(user, revoked);
             }
-            Record::Patience { webhook, offline_after_ms } => self.take_patience(webhook, offline_after_ms)?,
+            Record::Patience {
+                webhook,
+                offline_after_ms,
+            } => self.take_patience(webhook, offline_after_ms)?,
             Record::FirstKeys(hashes) if state.first_keys.is_empty() => state.first_keys = hashes,
             Record::FirstKeys(_) => return Err("the first keys come twice"),
             Record::Key(key) => self.take_key(key)?,
@@ -364,9 +507,22 @@ impl SnapshotLoader {
                 state.drains.insert(gateway, mark);
             }
             Record::Webhook { id, registered } => self.take_webhook(id, registered)?,
-            Record::Ended { epoch, session, reason, claims } => {
+            Record::Ended {
+                epoch,
+                session,
+                reason,
+                claims,
+            } => {
                 ascends(state.ended.get_max().map(|(last, _)| last), &epoch)?;
-                state.ended.insert(epoch, UnreclaimedSession { session, reason, held: 0, claims });
+                state.ended.insert(
+                    epoch,
+                    UnreclaimedSession {
+                        session,
+                        reason,
+                        held: 0,
+                        claims,
+                    },
+                );
             }
             Record::Connection { id, connection } => self.take_connection(id, &connection)?,
             Record::Contest { user, contest } => {
@@ -380,10 +536,14 @@ impl SnapshotLoader {
             Record::Topic { topic, epoch } => self.take_topic(&topic, epoch)?,
             Record::App { app, posted } => self.take_app(app, posted)?,
             Record::Membership { topic, epoch } => self.take_membership(&topic, epoch)?,
-            of_outbox @ (Record::Outbox { .. } | Record::Receiver { .. } | Record::Waiting { .. }) => {
+            of_outbox @ (Record::Outbox { .. }
+            | Record::Receiver { .. }
+            | Record::Waiting { .. }) => {
                 self.take_outbox(of_outbox)?;
             }
-            of_rules @ (Record::Store(_) | Record::Rules(_) | Record::BeforeApps) => self.take_rules(of_rules)?,
+            of_rules @ (Record::Store(_) | Record::Rules(_) | Record::BeforeApps) => {
+                self.take_rules(of_rules)?
+            }
             Record::End { records } => return self.take_end(records).map(|()| true),
         }
         self.records += 1;
@@ -393,24 +553,41 @@ impl SnapshotLoader {
     fn take_batch(&mut self, done: BatchDone) -> Result<(), &'static str> {
         let sessions = &mut self.state.sessions;
         let epoch = sessions.get_max().map(|(epoch, _)| *epoch);
-        let alive = epoch.and_then(|epoch| sessions.get_mut(&epoch)).ok_or("a batch has no session")?;
+        let alive = epoch
+            .and_then(|epoch| sessions.get_mut(&epoch))
+            .ok_or("a batch has no session")?;
         Arc::make_mut(alive).window.restore(done);
         Ok(())
     }
 
-    fn take_webhook(&mut self, id: Revision, registered: Arc<Registered>) -> Result<(), &'static str> {
+    fn take_webhook(
+        &mut self,
+        id: Revision,
+        registered: Arc<Registered>,
+    ) -> Result<(), &'static str> {
         ascends(self.state.webhooks.get_max().map(|(last, _)| last), &id)?;
         self.state.webhooks.insert(id, registered);
         Ok(())
     }
 
-    fn take_patience(&mut self, webhook: Revision, offline_after_ms: u32) -> Result<(), &'static str> {
-        ascends(self.state.patience.get_max().map(|(last, _)| last), &webhook)?;
+    fn take_patience(
+        &mut self,
+        webhook: Revision,
+        offline_after_ms: u32,
+    ) -> Result<(), &'static str> {
+        ascends(
+            self.state.patience.get_max().map(|(last, _)| last),
+            &webhook,
+        )?;
         self.state.patience.insert(webhook, offline_after_ms);
         Ok(())
     }
 
-    fn take_audit(&mut self, position: (Revision, u32), record: Arc<AuditRecord>) -> Result<(), &'static str> {
+    fn take_audit(
+        &mut self,
+        position: (Revision, u32),
+        record: Arc<AuditRecord>,
+    ) -> Result<(), &'static str> {
         ascends(self.state.audit.last(), &position)?;
         self.state.audit.insert(position, record);
         Ok(())
@@ -421,16 +598,28 @@ impl SnapshotLoader {
         let last = outboxes.get_max().map(|(app, _)| Arc::clone(app));
         if let Record::Outbox { app, dropped } = record {
             ascends(last.as_ref(), &app)?;
-            outboxes.insert(app, AppOutbox { dropped, ..AppOutbox::default() });
+            outboxes.insert(
+                app,
+                AppOutbox {
+                    dropped,
+                    ..AppOutbox::default()
+                },
+            );
             return Ok(());
         }
-        let outbox = last.and_then(|app| outboxes.get_mut(&app)).ok_or("a record has no outbox")?;
+        let outbox = last
+            .and_then(|app| outboxes.get_mut(&app))
+            .ok_or("a record has no outbox")?;
         match record {
             Record::Receiver { key, progress } if outbox.changes.is_empty() => {
                 ascends(outbox.receivers.get_max().map(|(last, _)| last), &key)?;
                 outbox.receivers.insert(key, progress);
             }
-            Record::Waiting { place, at_ms, change } => {
+            Record::Waiting {
+                place,
+                at_ms,
+                change,
+            } => {
                 ascends(outbox.changes.get_max().map(|(last, _)| last), &place)?;
                 outbox.changes.insert(place, (at_ms, change));
             }
@@ -442,7 +631,9 @@ impl SnapshotLoader {
     fn take_rules(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
         let rules = Arc::make_mut(&mut self.state.rules);
         match record {
-            Record::Store(choice) if rules.store().is_none() => rules.change(RuleChange::Store(choice)),
+            Record::Store(choice) if rules.store().is_none() => {
+                rules.change(RuleChange::Store(choice))
+            }
             Record::Rules(of_app) => {
                 ascends(rules.apps().next_back().map(|last| &last.app), &of_app.app)?;
                 rules.change(RuleChange::Put(of_app));
@@ -482,7 +673,11 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_connection(&mut self, id: ConnectionId, connection: &Connection) -> Result<(), &'static str> {
+    fn take_connection(
+        &mut self,
+        id: ConnectionId,
+        connection: &Connection,
+    ) -> Result<(), &'static str> {
         ascends(self.last_id.as_ref(), &id)?;
         self.last_id = Some(id);
         let state = &mut self.state;
@@ -498,9 +693,14 @@ impl SnapshotLoader {
             alive.exclusive += u64::from(connection.claim.is_some());
             state.live += 1;
         } else {
-            state.ended.get_mut(&id.epoch).ok_or("a connection has no session")?.held += 1;
+            state
+                .ended
+                .get_mut(&id.epoch)
+                .ok_or("a connection has no session")?
+                .held += 1;
         }
-        self.index.push((hash_of(&connection.user), state.pages.put(id, connection)));
+        self.index
+            .push((hash_of(&connection.user), state.pages.put(id, connection)));
         Ok(())
     }
 
@@ -530,10 +730,18 @@ impl SnapshotLoader {
         if records != self.records {
             return Err("records are missing");
         }
-        if state.ended.keys().any(|epoch| state.sessions.contains_key(epoch)) {
+        if state
+            .ended
+            .keys()
+            .any(|epoch| state.sessions.contains_key(epoch))
+        {
             return Err("a session is both alive and ended");
         }
-        if state.sessions.values().any(|alive| !alive.window.is_plausible()) {
+        if state
+            .sessions
+            .values()
+            .any(|alive| !alive.window.is_plausible())
+        {
             return Err("batches are missing");
         }
         self.index();
@@ -546,12 +754,25 @@ impl SnapshotLoader {
 
 /// Whether the texts are within their limits, on which the pages rely.
 fn is_within_limits(connection: &Connection) -> bool {
-    let Connection { device, remote, meta, .. } = connection;
-    device.len() <= NAME_BYTES_MAX && [remote, meta].into_iter().flatten().all(|text| text.len() <= TEXT_BYTES_MAX)
+    let Connection {
+        device,
+        remote,
+        meta,
+        ..
+    } = connection;
+    device.len() <= NAME_BYTES_MAX
+        && [remote, meta]
+            .into_iter()
+            .flatten()
+            .all(|text| text.len() <= TEXT_BYTES_MAX)
 }
 
 fn ascends<T: Ord>(last: Option<&T>, next: &T) -> Result<(), &'static str> {
-    if last < Some(next) { Ok(()) } else { Err("records are out of order") }
+    if last < Some(next) {
+        Ok(())
+    } else {
+        Err("records are out of order")
+    }
 }
 
 /// Writer that collects records into blocks.
@@ -569,17 +790,28 @@ impl<'a> BlockWriter<'a> {
         out.write_all(&head)?;
         let mut checksum = crc32fast::Hasher::new();
         checksum.update(&head);
-        Ok(Self { out, block: Vec::with_capacity(2 * BLOCK_BYTES), checksum, records: 0 })
+        Ok(Self {
+            out,
+            block: Vec::with_capacity(2 * BLOCK_BYTES),
+            checksum,
+            records: 0,
+        })
     }
 
     fn put(&mut self, record: &Record<PackedConnection<'_>>) -> io::Result<()> {
         postcard::to_io(record, &mut self.block).map_err(io::Error::other)?;
         self.records += 1;
-        if self.block.len() >= BLOCK_BYTES { self.flush() } else { Ok(()) }
+        if self.block.len() >= BLOCK_BYTES {
+            self.flush()
+        } else {
+            Ok(())
+        }
     }
 
     fn end(mut self) -> io::Result<()> {
-        self.put(&Record::End { records: self.records })?;
+        self.put(&Record::End {
+            records: self.records,
+        })?;
         self.flush()
     }
 
@@ -587,11 +819,13 @@ impl<'a> BlockWriter<'a> {
         if self.block.is_empty() {
             return Ok(());
         }
-        let length = u32::try_from(self.block.len()).map_err(|_| io::Error::other("a record exceeds 4 GiB"))?;
+        let length = u32::try_from(self.block.len())
+            .map_err(|_| io::Error::other("a record exceeds 4 GiB"))?;
         self.checksum.update(&length.to_le_bytes());
         self.checksum.update(&self.block);
         self.out.write_all(&length.to_le_bytes())?;
-        self.out.write_all(&self.checksum.clone().finalize().to_le_bytes())?;
+        self.out
+            .write_all(&self.checksum.clone().finalize().to_le_bytes())?;
         self.out.write_all(&self.block)?;
         self.block.clear();
         Ok(())
@@ -618,11 +852,16 @@ impl<'a> BlockReader<'a> {
         let mut checksum = crc32fast::Hasher::new();
         checksum.update(&magic);
         checksum.update(&format);
-        Ok(Self { input, format: found, checksum })
+        Ok(Self {
+            input,
+            format: found,
+            checksum,
+        })
     }
 
     fn next(&mut self) -> io::Result<Vec<u8>> {
-        let (length, checksum): ([u8; 4], [u8; 4]) = (read_array(self.input)?, read_array(self.input)?);
+        let (length, checksum): ([u8; 4], [u8; 4]) =
+            (read_array(self.input)?, read_array(self.input)?);
         let claimed = u64::from(u32::from_le_bytes(length));
         // Allocates for the bytes that arrive, not for the length that the block claims.
         let mut payload = Vec::new();
@@ -635,7 +874,11 @@ impl<'a> BlockReader<'a> {
         if self.checksum.clone().finalize() != u32::from_le_bytes(checksum) {
             return Err(damaged("a checksum does not match"));
         }
-        if payload.is_empty() { Err(damaged("a block is empty")) } else { Ok(payload) }
+        if payload.is_empty() {
+            Err(damaged("a block is empty"))
+        } else {
+            Ok(payload)
+        }
     }
 }
 

@@ -13,12 +13,16 @@ use super::apps::outbox::AppOutboxes;
 use super::apps::{ChannelChange, Movement};
 use super::audit::AuditRecords;
 use super::bans::BanEntry;
-use super::command::{Command, Entry, FORM_3, FORM_4, FORM_6, FORM_9, GatewayAddresses, OpenSession, Reason};
+use super::command::{
+    Command, Entry, FORM_3, FORM_4, FORM_6, FORM_9, GatewayAddresses, OpenSession, Reason,
+};
 use super::expiring::ExpiringEntries;
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::keys::{ApiKeys, KeyHash};
 use super::limits::{TEXT_BYTES_MAX, is_name, is_user};
-use super::outcome::{Applied, Connection, DrainMark, Event, Invalid, OpenRefused, Outcome, Session, SessionEnd};
+use super::outcome::{
+    Applied, Connection, DrainMark, Event, Invalid, OpenRefused, Outcome, Session, SessionEnd,
+};
 use super::ownership::{Contest, ContestEntry, ids_of};
 use super::pages::Pages;
 use super::revocations::RevocationEntry;
@@ -90,7 +94,11 @@ impl Directory {
     /// # Panics
     /// If `revision` is not above the current one: entries are applied once and in order.
     pub fn apply(&mut self, revision: Revision, entry: &Entry) -> Applied {
-        assert!(revision > self.revision, "entry {revision} was applied at {}", self.revision);
+        assert!(
+            revision > self.revision,
+            "entry {revision} was applied at {}",
+            self.revision
+        );
         self.revision = revision;
         self.raise_form(entry.state_form());
         let mut applied = Applied::default();
@@ -100,26 +108,42 @@ impl Directory {
                 Command::OpenSession(open) => {
                     opens += 1;
                     let alone = opens == 1;
-                    Outcome::Opened(if alone { self.open(open, &mut applied) } else { Err(OpenRefused::NotAlone) })
+                    Outcome::Opened(if alone {
+                        self.open(open, &mut applied)
+                    } else {
+                        Err(OpenRefused::NotAlone)
+                    })
                 }
-                Command::EndSession { epoch, reason, fenced } => {
-                    Outcome::Ended(self.end(*epoch, *reason, *fenced, &mut applied))
+                Command::EndSession {
+                    epoch,
+                    reason,
+                    fenced,
+                } => Outcome::Ended(self.end(*epoch, *reason, *fenced, &mut applied)),
+                Command::ReleaseClaims { epoch } => {
+                    Outcome::ClaimsReleased(self.release_claims(*epoch))
                 }
-                Command::ReleaseClaims { epoch } => Outcome::ClaimsReleased(self.release_claims(*epoch)),
                 Command::Batch(batch) => Outcome::Batch(self.batch(batch, &mut applied.events)),
-                Command::Reclaim { epoch, limit } => {
-                    Outcome::Reclaimed { left: self.reclaim(*epoch, *limit, &mut applied.events) }
+                Command::Reclaim { epoch, limit } => Outcome::Reclaimed {
+                    left: self.reclaim(*epoch, *limit, &mut applied.events),
+                },
+                Command::Disconnect(disconnect) => {
+                    Outcome::Asked(self.disconnect(disconnect, &mut applied.events))
                 }
-                Command::Disconnect(disconnect) => Outcome::Asked(self.disconnect(disconnect, &mut applied.events)),
-                Command::Ban { user, ban } => Outcome::Banned(self.ban(user, ban, &mut applied.events)),
+                Command::Ban { user, ban } => {
+                    Outcome::Banned(self.ban(user, ban, &mut applied.events))
+                }
                 Command::Unban { user, made } => Outcome::Unbanned(self.unban(user, *made)),
                 Command::Drain(drain) => Outcome::Drained(self.drain(drain, &mut applied.events)),
-                Command::Undrain { gateway } => Outcome::Undrained(self.undrain(gateway, &mut applied.events)),
+                Command::Undrain { gateway } => {
+                    Outcome::Undrained(self.undrain(gateway, &mut applied.events))
+                }
                 Command::PutWebhook(webhook) => Outcome::WebhookPut(self.put_webhook(webhook)),
                 Command::RemoveWebhook { id } => Outcome::WebhookRemoved(self.remove_webhook(*id)),
-                Command::ReportWebhook { id, report, letters } => {
-                    Outcome::WebhookReported(self.report_webhook(*id, report, letters))
-                }
+                Command::ReportWebhook {
+                    id,
+                    report,
+                    letters,
+                } => Outcome::WebhookReported(self.report_webhook(*id, report, letters)),
                 Command::AdoptForm4 => Outcome::Form4Adopted,
                 Command::RevokeTokens { user, revocation } => {
                     Outcome::TokensRevoked(self.revoke_tokens(user, *revocation))
@@ -127,23 +151,34 @@ impl Directory {
                 Command::ForgetRevocation { user, made } => {
                     Outcome::RevocationForgotten(self.revocations.end(user, Some(*made)))
                 }
-                Command::PutPatientWebhook { webhook, offline_after_ms } => {
-                    Outcome::WebhookPut(self.put_patient_webhook(webhook, *offline_after_ms))
-                }
+                Command::PutPatientWebhook {
+                    webhook,
+                    offline_after_ms,
+                } => Outcome::WebhookPut(self.put_patient_webhook(webhook, *offline_after_ms)),
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
                 Command::RemoveKey { name } => Outcome::KeyRemoved(self.keys.remove(name)),
                 Command::FirstKey(key) => Outcome::KeyPut(self.put_first_key(key)),
                 Command::RecordAudit(records) => Outcome::AuditRecorded(self.record_audit(records)),
-                Command::ForgetAudit { before } => Outcome::AuditForgotten(self.forget_audit(*before)),
-                Command::SealWebhook { id, secret } => Outcome::WebhookSealed(self.seal_webhook(*id, secret)),
-                Command::App(command) => Outcome::App(self.change_app(command, &mut applied.events)),
-                Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
+                Command::ForgetAudit { before } => {
+                    Outcome::AuditForgotten(self.forget_audit(*before))
+                }
+                Command::SealWebhook { id, secret } => {
+                    Outcome::WebhookSealed(self.seal_webhook(*id, secret))
+                }
+                Command::App(command) => {
+                    Outcome::App(self.change_app(command, &mut applied.events))
+                }
+                Command::ForgetGateways { names } => {
+                    Outcome::GatewaysForgotten(self.forget_gateways(names))
+                }
                 Command::AdoptForm8 => Outcome::Form8Adopted,
                 Command::AdoptForm10 => Outcome::Form10Adopted,
                 Command::SealUrl { of, url } => Outcome::UrlSealed(self.seal_url(*of, url)),
                 Command::Rule(command) => Outcome::Rule(self.change_rules(command)),
-                Command::Attachment(command) => Outcome::Attachment(self.change_attachment(command, &mut applied)),
+                Command::Attachment(command) => {
+                    Outcome::Attachment(self.change_attachment(command, &mut applied))
+                }
             };
             applied.outcomes.push(outcome);
         }
@@ -162,7 +197,11 @@ impl Directory {
     /// # Panics
     /// If `revision` is below the current one.
     pub fn advance(&mut self, revision: Revision) {
-        assert!(revision >= self.revision, "the revision {revision} is before {}", self.revision);
+        assert!(
+            revision >= self.revision,
+            "the revision {revision} is before {}",
+            self.revision
+        );
         self.revision = revision;
     }
 
@@ -195,7 +234,11 @@ impl Directory {
                 self.end(incumbent.epoch, Reason::Replaced, false, applied);
             } else if let Some(alive) = alive {
                 let (nonce, addresses) = (incumbent.nonce, alive.session.addresses.clone());
-                return Err(OpenRefused::Conflict { epoch: incumbent.epoch, nonce, addresses });
+                return Err(OpenRefused::Conflict {
+                    epoch: incumbent.epoch,
+                    nonce,
+                    addresses,
+                });
             }
         }
         let epoch = self.revision;
@@ -207,9 +250,14 @@ impl Directory {
             addresses: open.addresses.clone(),
             attachment: None,
         });
-        let incumbent = Incumbent { nonce: Arc::clone(&open.nonce), attempt: open.attempt, epoch };
+        let incumbent = Incumbent {
+            nonce: Arc::clone(&open.nonce),
+            attempt: open.attempt,
+            epoch,
+        };
         self.gateways.insert(Arc::clone(&open.gateway), incumbent);
-        self.sessions.insert(epoch, Arc::new(SessionState::new(Arc::clone(&session))));
+        self.sessions
+            .insert(epoch, Arc::new(SessionState::new(Arc::clone(&session))));
         applied.events.push(Event::SessionOpened { epoch, session });
         Ok(epoch)
     }
@@ -217,7 +265,13 @@ impl Directory {
     /// Ends a session in O(1). Its connections are no longer live because the session is not;
     /// `reclaim` does the rest. If the session has ended already and is now known to be fenced,
     /// this releases its claims.
-    pub(super) fn end(&mut self, epoch: Epoch, reason: Reason, fenced: bool, applied: &mut Applied) -> bool {
+    pub(super) fn end(
+        &mut self,
+        epoch: Epoch,
+        reason: Reason,
+        fenced: bool,
+        applied: &mut Applied,
+    ) -> bool {
         let Some(alive) = self.sessions.remove(&epoch) else {
             if fenced {
                 self.release_claims(epoch);
@@ -231,18 +285,36 @@ impl Directory {
         let involved = self.involved.range(ids_of(epoch)).next().is_some();
         if alive.connections > 0 || alive.topics > 0 || involved {
             let claims = !fenced && (alive.exclusive > 0 || involved);
-            self.ended.insert(epoch, UnreclaimedSession { session, reason, held: alive.connections, claims });
+            self.ended.insert(
+                epoch,
+                UnreclaimedSession {
+                    session,
+                    reason,
+                    held: alive.connections,
+                    claims,
+                },
+            );
         }
         let n = applied.events.len();
-        applied.events.push(Event::SessionEnded { epoch, gateway, reason });
-        applied.ends.push(SessionEnd { n, epoch, frozen: self.clone() });
+        applied.events.push(Event::SessionEnded {
+            epoch,
+            gateway,
+            reason,
+        });
+        applied.ends.push(SessionEnd {
+            n,
+            epoch,
+            frozen: self.clone(),
+        });
         true
     }
 
     /// Releases the claims of an ended session that is no longer served. `reclaim` then grants the
     /// connections that waited for them.
     pub(super) fn release_claims(&mut self, epoch: Epoch) -> bool {
-        let Some(ended) = self.ended.get_mut(&epoch) else { return false };
+        let Some(ended) = self.ended.get_mut(&epoch) else {
+            return false;
+        };
         std::mem::take(&mut ended.claims)
     }
 
@@ -250,28 +322,47 @@ impl Directory {
     /// lowest serials first, and its topics. `limit` bounds the sum of all of them. Returns the
     /// number of remaining connections.
     pub(super) fn reclaim(&mut self, epoch: Epoch, limit: u32, events: &mut Vec<Event>) -> u64 {
-        let Some(ended) = self.ended.get(&epoch) else { return 0 };
+        let Some(ended) = self.ended.get(&epoch) else {
+            return 0;
+        };
         let (held, mut limit) = (ended.held, limit as usize);
         if ended.claims {
             return held;
         }
-        let involved: Vec<_> = self.involved.range(ids_of(epoch)).take(limit).map(|(id, _)| *id).collect();
+        let involved: Vec<_> = self
+            .involved
+            .range(ids_of(epoch))
+            .take(limit)
+            .map(|(id, _)| *id)
+            .collect();
         limit -= involved.len();
         let mut counts = SessionDeltas::default();
         for id in involved {
-            let Some(user) = self.withdraw(id) else { continue };
+            let Some(user) = self.withdraw(id) else {
+                continue;
+            };
             let online = self.is_online(&user);
             let granted = self.settle(&user, &mut counts);
             self.tell_granted(granted, !online, events);
         }
         self.recount(counts);
-        let slice: Vec<ConnectionId> = self.pages.scan(epoch, None).take(limit).map(|(id, _)| id).collect();
+        let slice: Vec<ConnectionId> = self
+            .pages
+            .scan(epoch, None)
+            .take(limit)
+            .map(|(id, _)| id)
+            .collect();
         limit -= slice.len();
         let left = held - slice.len() as u64;
         for id in slice {
             self.take(id);
         }
-        let topics: Vec<_> = self.topics.of_session(epoch, None).take(limit).map(Arc::from).collect();
+        let topics: Vec<_> = self
+            .topics
+            .of_session(epoch, None)
+            .take(limit)
+            .map(Arc::from)
+            .collect();
         for topic in &topics {
             self.move_topic(topic, epoch, Movement::Departure);
         }
@@ -285,7 +376,14 @@ impl Directory {
 
     /// Adds the changed numbers of connections to their sessions.
     pub(super) fn recount(&mut self, counts: SessionDeltas) {
-        for (epoch, SessionDelta { connections, exclusive }) in counts.changes() {
+        for (
+            epoch,
+            SessionDelta {
+                connections,
+                exclusive,
+            },
+        ) in counts.changes()
+        {
             if let Some(alive) = self.sessions.get_mut(&epoch) {
                 let alive = Arc::make_mut(alive);
                 alive.connections = alive.connections.strict_add_signed(connections);
@@ -300,7 +398,8 @@ impl Directory {
         let place = self.pages.put(id, connection);
         let users = self.users.len();
         self.users.insert(hash, place, &self.pages);
-        self.app_counts.add(&connection.user, id.epoch, self.users.len() > users);
+        self.app_counts
+            .add(&connection.user, id.epoch, self.users.len() > users);
     }
 
     /// Removes a connection from the pages and the index. The caller updates the counts of its
@@ -309,15 +408,20 @@ impl Directory {
         let place = self.pages.place(id)?;
         let connection = self.pages.at(place).to_connection();
         let users = self.users.len();
-        self.users.remove(hash_of(&connection.user), place, &self.pages);
-        self.app_counts.remove(&connection.user, id.epoch, self.users.len() < users);
+        self.users
+            .remove(hash_of(&connection.user), place, &self.pages);
+        self.app_counts
+            .remove(&connection.user, id.epoch, self.users.len() < users);
         self.pages.remove(place);
         Some(connection)
     }
 
     /// Counts the live connections of a user.
     pub(super) fn live_of(&self, held: &ConnectionsOfUser<'_>) -> usize {
-        held.runs().filter(|(epoch, _)| self.sessions.contains_key(epoch)).map(|(_, count)| count).sum()
+        held.runs()
+            .filter(|(epoch, _)| self.sessions.contains_key(epoch))
+            .map(|(_, count)| count)
+            .sum()
     }
 }
 
@@ -333,15 +437,26 @@ impl fmt::Debug for Directory {
 
 /// Checks that an optional text is within the limit.
 pub(super) fn check_text(text: Option<&Arc<str>>) -> Result<(), Invalid> {
-    if text.is_some_and(|text| text.len() > TEXT_BYTES_MAX) { Err(Invalid::TooLong) } else { Ok(()) }
+    if text.is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
+        Err(Invalid::TooLong)
+    } else {
+        Ok(())
+    }
 }
 
 fn check_open(open: &OpenSession) -> Result<(), Invalid> {
     if !is_name(&open.gateway) || !is_name(&open.nonce) {
         return Err(Invalid::Gateway);
     }
-    let GatewayAddresses { url, api, peer, deliver_url } = &open.addresses;
-    [url, api, peer, deliver_url].into_iter().try_for_each(|text| check_text(text.as_ref()))
+    let GatewayAddresses {
+        url,
+        api,
+        peer,
+        deliver_url,
+    } = &open.addresses;
+    [url, api, peer, deliver_url]
+        .into_iter()
+        .try_for_each(|text| check_text(text.as_ref()))
 }
 
 #[cfg(test)]
@@ -379,7 +494,14 @@ mod tests {
     }
 
     fn batch(directory: &mut Directory, epoch: Epoch, ops: Vec<Op>) -> Vec<OpOutcome> {
-        let applied = apply(directory, vec![Command::Batch(Batch { epoch, seq: None, ops })]);
+        let applied = apply(
+            directory,
+            vec![Command::Batch(Batch {
+                epoch,
+                seq: None,
+                ops,
+            })],
+        );
         match &applied.outcomes[0] {
             Outcome::Batch(Ok(BatchDone { ops, .. })) => ops.to_vec(),
             other => panic!("{other:?}"),
@@ -391,19 +513,54 @@ mod tests {
         let mut directory = Directory::new();
         apply(&mut directory, vec![open("gw-1")]);
         apply(&mut directory, vec![open("gw-2")]);
-        batch(&mut directory, 1, (1..=100).map(|n| register(n, &format!("u{}", n / 2))).collect());
-        let ended = apply(&mut directory, vec![Command::EndSession { epoch: 1, reason: Reason::Died, fenced: true }]);
-        assert!(matches!(ended.events[..], [Event::SessionEnded { epoch: 1, reason: Reason::Died, .. }]));
+        batch(
+            &mut directory,
+            1,
+            (1..=100)
+                .map(|n| register(n, &format!("u{}", n / 2)))
+                .collect(),
+        );
+        let ended = apply(
+            &mut directory,
+            vec![Command::EndSession {
+                epoch: 1,
+                reason: Reason::Died,
+                fenced: true,
+            }],
+        );
+        assert!(matches!(
+            ended.events[..],
+            [Event::SessionEnded {
+                epoch: 1,
+                reason: Reason::Died,
+                ..
+            }]
+        ));
         assert_eq!(directory.connections_of("u7").len(), 0);
         assert_eq!(directory.scan(None).count(), 0);
-        assert_eq!(directory.stats(), Stats { connections: 0, users: 51, sessions: 1 });
+        assert_eq!(
+            directory.stats(),
+            Stats {
+                connections: 0,
+                users: 51,
+                sessions: 1
+            }
+        );
 
         // Connections of the ended session do not count for the limit of the user, nor for `first`.
         let again = apply(
             &mut directory,
-            vec![Command::Batch(Batch { epoch: 2, seq: None, ops: vec![register(1, "u7"), register(2, "u7")] })],
+            vec![Command::Batch(Batch {
+                epoch: 2,
+                seq: None,
+                ops: vec![register(1, "u7"), register(2, "u7")],
+            })],
         );
-        let firsts: Vec<_> = again.events.iter().map(|e| matches!(e, Event::Opened { first: true, .. })).collect();
+        let firsts: Vec<_> = again
+            .events
+            .iter()
+            .map(|e| matches!(e, Event::Opened { first: true, .. }))
+            .collect();
         assert_eq!(firsts, [true, false]);
         assert_eq!(
             batch(&mut directory, 2, vec![register(3, "u7")]),
@@ -411,14 +568,34 @@ mod tests {
         );
 
         for left in [60, 20, 0, 0] {
-            let applied = apply(&mut directory, vec![Command::Reclaim { epoch: 1, limit: 40 }]);
+            let applied = apply(
+                &mut directory,
+                vec![Command::Reclaim {
+                    epoch: 1,
+                    limit: 40,
+                }],
+            );
             assert_eq!(applied.outcomes, [Outcome::Reclaimed { left }]);
             assert!(applied.events.is_empty());
         }
-        assert_eq!(directory.stats(), Stats { connections: 2, users: 1, sessions: 1 });
+        assert_eq!(
+            directory.stats(),
+            Stats {
+                connections: 2,
+                users: 1,
+                sessions: 1
+            }
+        );
         assert_eq!(directory.ended_sessions().count(), 0);
         assert_eq!(
-            apply(&mut directory, vec![Command::Reclaim { epoch: 2, limit: 40 }]).outcomes,
+            apply(
+                &mut directory,
+                vec![Command::Reclaim {
+                    epoch: 2,
+                    limit: 40
+                }]
+            )
+            .outcomes,
             [Outcome::Reclaimed { left: 0 }]
         );
         assert_eq!(directory.stats().connections, 2);
@@ -429,16 +606,37 @@ mod tests {
         let mut directory = Directory::new();
         apply(&mut directory, vec![open("gw-1")]);
         apply(&mut directory, vec![open("gw-2")]);
-        batch(&mut directory, 1, vec![register(1, "a"), register(2, "a"), register(3, "b"), register(4, "c")]);
+        batch(
+            &mut directory,
+            1,
+            vec![
+                register(1, "a"),
+                register(2, "a"),
+                register(3, "b"),
+                register(4, "c"),
+            ],
+        );
         batch(&mut directory, 2, vec![register(1, "b")]);
         // Later commands of the same entry must not show: `c` returns, and the second session ends,
         // too.
         let applied = apply(
             &mut directory,
             vec![
-                Command::EndSession { epoch: 1, reason: Reason::Expired, fenced: true },
-                Command::Batch(Batch { epoch: 2, seq: None, ops: vec![register(2, "c")] }),
-                Command::EndSession { epoch: 2, reason: Reason::Expired, fenced: true },
+                Command::EndSession {
+                    epoch: 1,
+                    reason: Reason::Expired,
+                    fenced: true,
+                },
+                Command::Batch(Batch {
+                    epoch: 2,
+                    seq: None,
+                    ops: vec![register(2, "c")],
+                }),
+                Command::EndSession {
+                    epoch: 2,
+                    reason: Reason::Expired,
+                    fenced: true,
+                },
             ],
         );
         let told: Vec<Vec<(u64, bool)>> = applied
@@ -455,7 +653,13 @@ mod tests {
                     .collect()
             })
             .collect();
-        assert_eq!(told, [vec![(1, false), (2, true), (3, false), (4, true)], vec![(1, true), (2, true)]]);
+        assert_eq!(
+            told,
+            [
+                vec![(1, false), (2, true), (3, false), (4, true)],
+                vec![(1, true), (2, true)]
+            ]
+        );
     }
 
     #[test]
@@ -463,17 +667,47 @@ mod tests {
         let mut directory = Directory::new();
         apply(&mut directory, vec![open("gw-1")]);
         apply(&mut directory, vec![open("gw-2")]);
-        batch(&mut directory, 1, (1..=5000).map(|n| register(n, &format!("user-{n}"))).collect());
-        batch(&mut directory, 2, (1..=9).map(|n| register(n * 1000, &format!("user-{n}"))).collect());
-        apply(&mut directory, vec![Command::EndSession { epoch: 1, reason: Reason::Closed, fenced: true }]);
+        batch(
+            &mut directory,
+            1,
+            (1..=5000)
+                .map(|n| register(n, &format!("user-{n}")))
+                .collect(),
+        );
+        batch(
+            &mut directory,
+            2,
+            (1..=9)
+                .map(|n| register(n * 1000, &format!("user-{n}")))
+                .collect(),
+        );
+        apply(
+            &mut directory,
+            vec![Command::EndSession {
+                epoch: 1,
+                reason: Reason::Closed,
+                fenced: true,
+            }],
+        );
         let mut bytes = Vec::new();
         directory.write_to(&mut bytes).unwrap();
         let mut read = Directory::read_from(&mut bytes.as_slice()).unwrap();
         read.check_invariants().unwrap();
         assert_eq!(read.digest(), directory.digest());
-        assert_eq!((read.stats(), read.revision()), (directory.stats(), directory.revision()));
-        let reclaim = || vec![Command::Reclaim { epoch: 1, limit: 4000 }];
-        assert_eq!(apply(&mut read, reclaim()).outcomes, apply(&mut directory, reclaim()).outcomes);
+        assert_eq!(
+            (read.stats(), read.revision()),
+            (directory.stats(), directory.revision())
+        );
+        let reclaim = || {
+            vec![Command::Reclaim {
+                epoch: 1,
+                limit: 4000,
+            }]
+        };
+        assert_eq!(
+            apply(&mut read, reclaim()).outcomes,
+            apply(&mut directory, reclaim()).outcomes
+        );
         assert_eq!(read.digest(), directory.digest());
     }
 }

@@ -26,7 +26,11 @@ pub struct Retention {
 
 impl Retention {
     /// Limits of a rule that names none.
-    pub const DEFAULT: Self = Self { count: 1000, age_s: 24 * 3600, bytes: 1 << 20 };
+    pub const DEFAULT: Self = Self {
+        count: 1000,
+        age_s: 24 * 3600,
+        bytes: 1 << 20,
+    };
 }
 
 /// Stream that a rule covers.
@@ -60,12 +64,20 @@ impl<'a> StreamName<'a> {
             ("t", name) => (StreamKind::Topic, name),
             _ => return None,
         };
-        Some(Self { generation: Self::generation_of(app)?, kind, name })
+        Some(Self {
+            generation: Self::generation_of(app)?,
+            kind,
+            name,
+        })
     }
 
     /// Key of the stream.
     pub fn key(&self) -> Arc<str> {
-        let letter = if self.kind == StreamKind::Inbox { 'u' } else { 't' };
+        let letter = if self.kind == StreamKind::Inbox {
+            'u'
+        } else {
+            't'
+        };
         format!("{:016x}:{letter}:{}", self.generation, self.name).into()
     }
 
@@ -76,7 +88,9 @@ impl<'a> StreamName<'a> {
 
     /// Generation in an [`app_part`](Self::app_part).
     pub fn generation_of(app_part: &str) -> Option<u64> {
-        u64::from_str_radix(app_part, 16).ok().filter(|_| app_part.len() == 16)
+        u64::from_str_radix(app_part, 16)
+            .ok()
+            .filter(|_| app_part.len() == 16)
     }
 }
 
@@ -96,13 +110,18 @@ pub struct StoreChoice {
 impl StoreChoice {
     /// Store of a cluster that had none.
     pub const fn new(node: u64, is_external: bool) -> Self {
-        Self { node, is_external, generation: 0 }
+        Self {
+            node,
+            is_external,
+            generation: 0,
+        }
     }
 
     /// The same store with the generation that it has after the `current` one.
     pub fn after(self, current: Option<Self>) -> Self {
         let generation = current.map_or(0, |current| {
-            let is_move = current.is_external != self.is_external || (!self.is_external && current.node != self.node);
+            let is_move = current.is_external != self.is_external
+                || (!self.is_external && current.node != self.node);
             current.generation.wrapping_add(is_move.into())
         });
         Self { generation, ..self }

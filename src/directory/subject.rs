@@ -8,8 +8,13 @@ use super::scope::{self, Membership};
 impl Event {
     /// Topic whose sessions or members the event changes, if it concerns a single topic.
     pub fn topic(&self) -> Option<Arc<str>> {
-        let (Self::TopicJoined { topic, .. } | Self::TopicLeft { topic, .. }) = self else { return None };
-        Some(Membership::of(topic).map_or_else(|| Arc::clone(topic), |of| scope::scoped(of.app, of.channel)))
+        let (Self::TopicJoined { topic, .. } | Self::TopicLeft { topic, .. }) = self else {
+            return None;
+        };
+        Some(
+            Membership::of(topic)
+                .map_or_else(|| Arc::clone(topic), |of| scope::scoped(of.app, of.channel)),
+        )
     }
 
     /// User whose connections the event changes, if it concerns a single user.

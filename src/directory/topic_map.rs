@@ -30,7 +30,11 @@ pub struct TopicMap {
 impl TopicMap {
     /// Adds a topic to a session. Returns whether the session lacked it.
     pub fn insert(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
-        let added = self.by_session.entry(epoch).or_default().insert(Pair::new(topic, 0));
+        let added = self
+            .by_session
+            .entry(epoch)
+            .or_default()
+            .insert(Pair::new(topic, 0));
         if added {
             let is_new = self.sessions(topic).next().is_none();
             self.note_added(topic, is_new);
@@ -47,7 +51,10 @@ impl TopicMap {
         }
         self.note_added(topic, last.is_none_or(|last| last.bytes != pair.bytes));
         self.by_topic.push(pair);
-        self.by_session.entry(epoch).or_default().push(Pair::new(topic, 0));
+        self.by_session
+            .entry(epoch)
+            .or_default()
+            .push(Pair::new(topic, 0));
         true
     }
 
@@ -61,7 +68,9 @@ impl TopicMap {
 
     /// Removes a topic from a session. Returns whether the session had it.
     pub fn remove(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
-        let Some(of_session) = self.by_session.get_mut(&epoch) else { return false };
+        let Some(of_session) = self.by_session.get_mut(&epoch) else {
+            return false;
+        };
         if !of_session.remove(Pair::new(topic, 0)) {
             return false;
         }
@@ -84,29 +93,53 @@ impl TopicMap {
     /// Epochs of the sessions of a topic, in order.
     pub fn sessions(&self, topic: &Arc<str>) -> impl Iterator<Item = Epoch> {
         let pairs = self.by_topic.from(Pair::new(topic, 0));
-        pairs.take_while(|pair| pair.bytes == topic.as_bytes()).map(|pair| pair.number)
+        pairs
+            .take_while(|pair| pair.bytes == topic.as_bytes())
+            .map(|pair| pair.number)
     }
 
     /// Topics of a session in order, starting after the topic `after`.
-    pub fn of_session(&self, epoch: Epoch, after: Option<&Arc<str>>) -> impl Iterator<Item = &str> + use<'_> {
+    pub fn of_session(
+        &self,
+        epoch: Epoch,
+        after: Option<&Arc<str>>,
+    ) -> impl Iterator<Item = &str> + use<'_> {
         let first = after.map_or(Pair::FIRST, |after| Pair::new(after, 1));
-        self.by_session.get(&epoch).map(|topics| topics.from(first)).into_iter().flatten().map(|pair| pair.name())
+        self.by_session
+            .get(&epoch)
+            .map(|topics| topics.from(first))
+            .into_iter()
+            .flatten()
+            .map(|pair| pair.name())
     }
 
     /// Topics in order from `first` on, each with the sessions that `is_shown` accepts. Topics
     /// without such a session are left out.
-    pub fn grouped<F: Fn(Epoch) -> bool>(&self, first: &str, is_shown: F) -> impl Iterator<Item = Topic> + use<'_, F> {
-        let mut pairs = self.by_topic.from(Pair::new(first, 0)).filter(move |pair| is_shown(pair.number)).peekable();
+    pub fn grouped<F: Fn(Epoch) -> bool>(
+        &self,
+        first: &str,
+        is_shown: F,
+    ) -> impl Iterator<Item = Topic> + use<'_, F> {
+        let mut pairs = self
+            .by_topic
+            .from(Pair::new(first, 0))
+            .filter(move |pair| is_shown(pair.number))
+            .peekable();
         std::iter::from_fn(move || {
             let first = *pairs.peek()?;
             let sessions = std::iter::from_fn(|| pairs.next_if(|pair| pair.bytes == first.bytes));
-            Some(Topic { topic: first.name().into(), sessions: sessions.map(|pair| pair.number).collect() })
+            Some(Topic {
+                topic: first.name().into(),
+                sessions: sessions.map(|pair| pair.number).collect(),
+            })
         })
     }
 
     /// Pairs ordered by topic and then by session, starting with this topic.
     pub(super) fn from(&self, topic: &str) -> impl Iterator<Item = (&str, Epoch)> + use<'_> {
-        self.by_topic.from(Pair::new(topic, 0)).map(|pair| (pair.name(), pair.number))
+        self.by_topic
+            .from(Pair::new(topic, 0))
+            .map(|pair| (pair.name(), pair.number))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Epoch)> {
@@ -115,7 +148,11 @@ impl TopicMap {
 
     /// All pairs in order. The first call after a change copies them.
     pub(super) fn unpacked(&self) -> &[Unpacked] {
-        self.unpacked.get_or_init(|| self.iter().map(|(topic, epoch)| (topic.into(), epoch)).collect())
+        self.unpacked.get_or_init(|| {
+            self.iter()
+                .map(|(topic, epoch)| (topic.into(), epoch))
+                .collect()
+        })
     }
 
     /// Sessions with topics, in order.
@@ -143,22 +180,39 @@ impl TopicMap {
 
     /// Estimated memory, in bytes.
     pub(super) fn state_bytes(&self) -> u64 {
-        self.by_session.values().chain([&self.by_topic]).map(NameSet::state_bytes).sum::<usize>() as u64
+        self.by_session
+            .values()
+            .chain([&self.by_topic])
+            .map(NameSet::state_bytes)
+            .sum::<usize>() as u64
     }
 
     /// Checks that both indexes and the count agree.
     pub(super) fn check(&self) -> Result<(), String> {
-        self.by_session.values().chain([&self.by_topic]).try_for_each(NameSet::check)?;
+        self.by_session
+            .values()
+            .chain([&self.by_topic])
+            .try_for_each(NameSet::check)?;
         let topics = self.grouped("", |_| true).count();
         if topics as u64 != self.count {
-            return Err(format!("there are {topics} topics, and {} are counted", self.count));
+            return Err(format!(
+                "there are {topics} topics, and {} are counted",
+                self.count
+            ));
         }
-        let of_session = |epoch| self.of_session(epoch, None).map(move |topic| (topic, epoch));
+        let of_session = |epoch| {
+            self.of_session(epoch, None)
+                .map(move |topic| (topic, epoch))
+        };
         let mut mirrored: Vec<_> = self.epochs().flat_map(of_session).collect();
         mirrored.sort_unstable();
         if mirrored.iter().copied().eq(self.iter()) {
             return Ok(());
         }
-        Err(format!("topics and sessions differ: {} and {} pairs", self.by_topic.len(), mirrored.len()))
+        Err(format!(
+            "topics and sessions differ: {} and {} pairs",
+            self.by_topic.len(),
+            mirrored.len()
+        ))
     }
 }

@@ -22,39 +22,70 @@ impl Directory {
     /// These are all that a copy of the directory needs.
     pub fn topics_and_members(&self, after: Option<&Arc<str>>) -> impl Iterator<Item = Topic> {
         let first = after.map_or("", |after| after);
-        let topics = self.topics.grouped(first, |epoch| self.sessions.contains_key(&epoch));
-        self.members.0.grouped(first, |_| true).chain(topics).skip_while(move |of| Some(&of.topic) == after)
+        let topics = self
+            .topics
+            .grouped(first, |epoch| self.sessions.contains_key(&epoch));
+        self.members
+            .0
+            .grouped(first, |_| true)
+            .chain(topics)
+            .skip_while(move |of| Some(&of.topic) == after)
     }
 
     /// The part of [`Self::topics_and_members`] that belongs to one topic.
     pub fn topic_and_members(&self, topic: &Arc<str>) -> impl Iterator<Item = Topic> {
         let (app, channel) = scope::split(topic);
-        let members = app.into_iter().flat_map(|app| self.members.topics_of_channel(app, channel));
-        let own = Topic { topic: Arc::clone(topic), sessions: self.sessions_of(topic) };
+        let members = app
+            .into_iter()
+            .flat_map(|app| self.members.topics_of_channel(app, channel));
+        let own = Topic {
+            topic: Arc::clone(topic),
+            sessions: self.sessions_of(topic),
+        };
         members.chain(Some(own).filter(|own| !own.sessions.is_empty()))
     }
 
     /// Records that the session of a batch has subscribers of these topics. Returns the number of
     /// topics that are new to the session.
-    pub(super) fn join(&mut self, work: &mut BatchContext<'_>, topics: &[Arc<str>]) -> Result<u32, OpRefused> {
+    pub(super) fn join(
+        &mut self,
+        work: &mut BatchContext<'_>,
+        topics: &[Arc<str>],
+    ) -> Result<u32, OpRefused> {
         check(topics, self.form()).map_err(OpRefused::Invalid)?;
         if work.topics + topics.len() as u64 > SESSION_TOPICS_MAX {
             return Err(OpRefused::TopicLimit);
         }
         let epoch = work.epoch;
-        let joined = topics.iter().filter(|topic| self.move_topic(topic, epoch, Movement::Arrival));
-        let changed = work.tell_topics(joined, |topic, epoch, gateway| Event::TopicJoined { topic, epoch, gateway });
+        let joined = topics
+            .iter()
+            .filter(|topic| self.move_topic(topic, epoch, Movement::Arrival));
+        let changed = work.tell_topics(joined, |topic, epoch, gateway| Event::TopicJoined {
+            topic,
+            epoch,
+            gateway,
+        });
         work.topics += u64::from(changed);
         Ok(changed)
     }
 
     /// Records that the session has no more subscribers of these topics. Returns the number of
     /// topics that it had joined.
-    pub(super) fn leave(&mut self, work: &mut BatchContext<'_>, topics: &[Arc<str>]) -> Result<u32, OpRefused> {
+    pub(super) fn leave(
+        &mut self,
+        work: &mut BatchContext<'_>,
+        topics: &[Arc<str>],
+    ) -> Result<u32, OpRefused> {
         check(topics, self.form()).map_err(OpRefused::Invalid)?;
         let epoch = work.epoch;
-        let left = topics.iter().filter(|topic| self.move_topic(topic, epoch, Movement::Departure));
-        let changed = work.tell_topics(left, |topic, epoch, gateway| Event::TopicLeft { topic, epoch, gateway });
+        let left = topics
+            .iter()
+            .filter(|topic| self.move_topic(topic, epoch, Movement::Departure));
+        let changed = work.tell_topics(left, |topic, epoch, gateway| Event::TopicLeft {
+            topic,
+            epoch,
+            gateway,
+        });
         work.topics -= u64::from(changed);
         Ok(changed)
     }
@@ -70,7 +101,11 @@ impl BatchContext<'_> {
         let mut count = 0;
         for topic in changed {
             count += 1;
-            self.events.push(event(Arc::clone(topic), self.epoch, Arc::clone(&self.gateway)));
+            self.events.push(event(
+                Arc::clone(topic),
+                self.epoch,
+                Arc::clone(&self.gateway),
+            ));
         }
         count
     }
@@ -80,7 +115,10 @@ fn check(topics: &[Arc<str>], form: u8) -> Result<(), Invalid> {
     if topics.len() > OP_TOPICS_MAX {
         return Err(Invalid::TooManyTopics);
     }
-    if topics.iter().all(|topic| is_name(topic) || (form >= FORM_6 && is_app_topic(topic))) {
+    if topics
+        .iter()
+        .all(|topic| is_name(topic) || (form >= FORM_6 && is_app_topic(topic)))
+    {
         Ok(())
     } else {
         Err(Invalid::Topic)

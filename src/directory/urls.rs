@@ -9,9 +9,16 @@ use super::state::Directory;
 impl Directory {
     /// URLs of webhooks and of custom gateways. Those of apps change with their app.
     pub fn urls(&self) -> impl Iterator<Item = (UrlOwner, &Arc<str>)> {
-        let webhooks = self.webhooks().map(|(id, known)| (UrlOwner::Webhook(id), &known.webhook.url));
+        let webhooks = self
+            .webhooks()
+            .map(|(id, known)| (UrlOwner::Webhook(id), &known.webhook.url));
         let sessions = self.sessions.iter().filter_map(|(epoch, alive)| {
-            alive.session.addresses.deliver_url.as_ref().map(|url| (UrlOwner::Session(*epoch), url))
+            alive
+                .session
+                .addresses
+                .deliver_url
+                .as_ref()
+                .map(|url| (UrlOwner::Session(*epoch), url))
         });
         webhooks.chain(sessions)
     }
@@ -20,9 +27,15 @@ impl Directory {
     pub(super) fn seal_url(&mut self, of: UrlOwner, url: &Arc<str>) -> bool {
         let stored = match of {
             _ if !(1..=TEXT_BYTES_MAX).contains(&url.len()) => None,
-            UrlOwner::Webhook(id) => self.webhooks.get_mut(&id).map(|known| &mut Arc::make_mut(known).webhook.url),
+            UrlOwner::Webhook(id) => self
+                .webhooks
+                .get_mut(&id)
+                .map(|known| &mut Arc::make_mut(known).webhook.url),
             UrlOwner::Session(epoch) => {
-                let session = self.sessions.get_mut(&epoch).map(|alive| &mut Arc::make_mut(alive).session);
+                let session = self
+                    .sessions
+                    .get_mut(&epoch)
+                    .map(|alive| &mut Arc::make_mut(alive).session);
                 session.and_then(|session| Arc::make_mut(session).addresses.deliver_url.as_mut())
             }
         };

@@ -24,22 +24,35 @@ impl ConnectionsOfUser<'_> {
     /// Number of connections in each session, ordered by epoch.
     pub(super) fn runs(&self) -> impl Iterator<Item = (Epoch, usize)> {
         let (few, many) = self.parts();
-        let few = few.chunk_by(|(a, _), (b, _)| a.epoch == b.epoch).map(|run| (run[0].0.epoch, run.len()));
-        few.chain(many.into_iter().flat_map(|many| many.counts.iter().copied()))
+        let few = few
+            .chunk_by(|(a, _), (b, _)| a.epoch == b.epoch)
+            .map(|run| (run[0].0.epoch, run.len()));
+        few.chain(
+            many.into_iter()
+                .flat_map(|many| many.counts.iter().copied()),
+        )
     }
 
     /// Serials of the connections in one session, in order from both ends.
     pub(super) fn serials(&self, epoch: Epoch) -> impl DoubleEndedIterator<Item = Serial> {
         let (few, many) = self.parts();
-        let few = few.iter().map(|(id, _)| id).filter(move |id| id.epoch == epoch);
-        let many = many.into_iter().flat_map(move |many| many.ids.range(first_of(epoch)..=last_of(epoch)));
+        let few = few
+            .iter()
+            .map(|(id, _)| id)
+            .filter(move |id| id.epoch == epoch);
+        let many = many
+            .into_iter()
+            .flat_map(move |many| many.ids.range(first_of(epoch)..=last_of(epoch)));
         few.chain(many).map(|id| id.serial)
     }
 
     /// Every connection with its position, ordered by id.
     pub(super) fn places(&self, pages: &Pages) -> impl Iterator<Item = (ConnectionId, Location)> {
         let (few, many) = self.parts();
-        let many = many.into_iter().flat_map(ConnectionSet::ids).filter_map(|id| Some((id, pages.place(id)?)));
+        let many = many
+            .into_iter()
+            .flat_map(ConnectionSet::ids)
+            .filter_map(|id| Some((id, pages.place(id)?)));
         few.iter().copied().chain(many)
     }
 
@@ -47,9 +60,15 @@ impl ConnectionsOfUser<'_> {
     /// device, and those that claim the whole user. Others may be among them.
     pub(super) fn near(&self, device: &str, claims_only: bool) -> Vec<ConnectionId> {
         let (few, many) = self.parts();
-        let groups = [Group::User, Group::Claiming(hash_of(device)), Group::Sharing(hash_of(device))];
+        let groups = [
+            Group::User,
+            Group::Claiming(hash_of(device)),
+            Group::Sharing(hash_of(device)),
+        ];
         let groups = &groups[..if claims_only { 2 } else { 3 }];
-        let many = many.into_iter().flat_map(|many| groups.iter().flat_map(|group| many.of_group(*group)));
+        let many = many
+            .into_iter()
+            .flat_map(|many| groups.iter().flat_map(|group| many.of_group(*group)));
         let mut ids: Vec<ConnectionId> = few.iter().map(|(id, _)| *id).chain(many).collect();
         ids.sort_unstable();
         ids
@@ -74,7 +93,10 @@ fn first_of(epoch: Epoch) -> ConnectionId {
 }
 
 fn last_of(epoch: Epoch) -> ConnectionId {
-    ConnectionId { epoch, serial: Serial::MAX }
+    ConnectionId {
+        epoch,
+        serial: Serial::MAX,
+    }
 }
 
 /// Connections of a user that a newcomer treats alike. Devices are hashes.
@@ -117,7 +139,9 @@ impl ConnectionSet {
     }
 
     fn of_group(&self, group: Group) -> impl Iterator<Item = ConnectionId> {
-        self.by_group.range((group, first_of(0))..=(group, last_of(Epoch::MAX))).map(|(_, id)| *id)
+        self.by_group
+            .range((group, first_of(0))..=(group, last_of(Epoch::MAX)))
+            .map(|(_, id)| *id)
     }
 
     /// Adds a connection that is not in the set.
@@ -125,7 +149,10 @@ impl ConnectionSet {
         let id = pages.id_at(place);
         self.by_group.insert((Group::of(&pages.at(place)), id));
         self.ids.insert(id);
-        match self.counts.binary_search_by_key(&id.epoch, |(epoch, _)| *epoch) {
+        match self
+            .counts
+            .binary_search_by_key(&id.epoch, |(epoch, _)| *epoch)
+        {
             Ok(at) => self.counts[at].1 += 1,
             Err(at) => self.counts.insert(at, (id.epoch, 1)),
         }
@@ -138,7 +165,10 @@ impl ConnectionSet {
         if self.ids.remove(&id).is_none() {
             return;
         }
-        if let Ok(at) = self.counts.binary_search_by_key(&id.epoch, |(epoch, _)| *epoch) {
+        if let Ok(at) = self
+            .counts
+            .binary_search_by_key(&id.epoch, |(epoch, _)| *epoch)
+        {
             self.counts[at].1 -= 1;
             if self.counts[at].1 == 0 {
                 self.counts.remove(at);
@@ -149,11 +179,22 @@ impl ConnectionSet {
     /// Checks that the groups and the counts match the ids.
     pub(super) fn check(&self, pages: &Pages) -> Result<(), String> {
         let ids: Vec<ConnectionId> = self.ids().collect();
-        let is_grouped = |id| pages.get(id).is_some_and(|there| self.by_group.contains(&(Group::of(&there), id)));
+        let is_grouped = |id| {
+            pages
+                .get(id)
+                .is_some_and(|there| self.by_group.contains(&(Group::of(&there), id)))
+        };
         if ids.len() != self.by_group.len() || !self.ids().all(is_grouped) {
             return Err(format!("{ids:?} are grouped as {:?}", self.by_group));
         }
-        let counts: Vec<_> = ids.chunk_by(|a, b| a.epoch == b.epoch).map(|run| (run[0].epoch, run.len())).collect();
-        if counts == self.counts { Ok(()) } else { Err(format!("{counts:?} are counted as {:?}", self.counts)) }
+        let counts: Vec<_> = ids
+            .chunk_by(|a, b| a.epoch == b.epoch)
+            .map(|run| (run[0].epoch, run.len()))
+            .collect();
+        if counts == self.counts {
+            Ok(())
+        } else {
+            Err(format!("{counts:?} are counted as {:?}", self.counts))
+        }
     }
 }

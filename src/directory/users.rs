@@ -76,7 +76,13 @@ pub(super) struct UserIndex {
 
 impl Default for UserIndex {
     fn default() -> Self {
-        Self { rows: vec![None; ROWS], many: OrdMap::new(), count: 0, slots: 0, in_many: 0 }
+        Self {
+            rows: vec![None; ROWS],
+            many: OrdMap::new(),
+            count: 0,
+            slots: 0,
+            in_many: 0,
+        }
     }
 }
 
@@ -97,7 +103,12 @@ impl UserIndex {
     }
 
     /// Connections of a user; `hash` is [`hash_of`] the user.
-    pub(super) fn get(&self, hash: u64, user: &str, pages: &Pages) -> Option<ConnectionsOfUser<'_>> {
+    pub(super) fn get(
+        &self,
+        hash: u64,
+        user: &str,
+        pages: &Pages,
+    ) -> Option<ConnectionsOfUser<'_>> {
         let tagged = tagged(self.shard(hash), hash);
         if tagged.last() == Some(&Slot::many(hash))
             && let Some(many) = self.many.get(user)
@@ -106,7 +117,9 @@ impl UserIndex {
         }
         let mut found = places_of(tagged, user, pages).map(|place| (pages.id_at(place), place));
         let first = found.next()?;
-        let Some(second) = found.next() else { return Some(ConnectionsOfUser::One(first)) };
+        let Some(second) = found.next() else {
+            return Some(ConnectionsOfUser::One(first));
+        };
         let mut few: Vec<_> = [first, second].into_iter().chain(found).collect();
         few.sort_unstable();
         Some(ConnectionsOfUser::Few(few))
@@ -153,7 +166,10 @@ impl UserIndex {
         if remove_slot(shard, Slot::at(hash, place)) {
             self.slots -= 1;
             let others = tagged(shard, hash);
-            let is_last = others.is_empty() || places_of(others, pages.at(place).user, pages).next().is_none();
+            let is_last = others.is_empty()
+                || places_of(others, pages.at(place).user, pages)
+                    .next()
+                    .is_none();
             self.count -= usize::from(is_last);
             if shard.is_empty() {
                 // Frees the empty shard. Small blocks all over the memory would keep the allocator
@@ -163,7 +179,9 @@ impl UserIndex {
             return;
         }
         let user = pages.at(place).user;
-        let Some(many) = self.many.get_mut(user) else { return };
+        let Some(many) = self.many.get_mut(user) else {
+            return;
+        };
         many.remove(place, pages);
         self.in_many -= 1;
         if many.len() < FEW / 2 {
@@ -194,7 +212,12 @@ impl UserIndex {
     pub(super) fn check(&self, pages: &Pages) -> Result<(), String> {
         let mut users: BTreeMap<&str, usize> = BTreeMap::new();
         let (mut slots, mut in_many, mut signs) = (0, 0, 0);
-        for shard in self.rows.iter().flatten().flat_map(|row| row.iter().flatten()) {
+        for shard in self
+            .rows
+            .iter()
+            .flatten()
+            .flat_map(|row| row.iter().flatten())
+        {
             slots += shard.len();
             if !shard.is_sorted() {
                 return Err(format!("a shard of the index is not in order: {shard:?}"));
@@ -206,7 +229,13 @@ impl UserIndex {
                 };
                 let user = pages.at(place).user;
                 let hash = hash_of(user);
-                if self.shard(hash).iter().filter(|other| **other == Slot::at(hash, place)).count() != 1 {
+                if self
+                    .shard(hash)
+                    .iter()
+                    .filter(|other| **other == Slot::at(hash, place))
+                    .count()
+                    != 1
+                {
                     return Err(format!("the index holds {slot:?}, which belongs to {user}"));
                 }
                 *users.entry(user).or_insert(0) += 1;
@@ -215,9 +244,16 @@ impl UserIndex {
         for (user, many) in &self.many {
             many.check(pages)?;
             in_many += many.len();
-            let is_theirs = |id| pages.get(id).is_some_and(|connection| connection.user == &**user);
+            let is_theirs = |id| {
+                pages
+                    .get(id)
+                    .is_some_and(|connection| connection.user == &**user)
+            };
             let hash = hash_of(user);
-            if many.len() < FEW / 2 || !many.ids().all(is_theirs) || !self.shard(hash).contains(&Slot::many(hash)) {
+            if many.len() < FEW / 2
+                || !many.ids().all(is_theirs)
+                || !self.shard(hash).contains(&Slot::many(hash))
+            {
                 return Err(format!("the index holds {many:?} for {user}"));
             }
             if users.insert(user, 0).is_some() {
@@ -225,8 +261,13 @@ impl UserIndex {
             }
         }
         let counts = (users.len(), slots, in_many, signs);
-        if counts != (self.count, self.slots, self.in_many, self.many.len()) || users.values().any(|few| *few > FEW) {
-            return Err(format!("the index holds {counts:?}, counted as {:?}", (self.count, self.slots, self.in_many)));
+        if counts != (self.count, self.slots, self.in_many, self.many.len())
+            || users.values().any(|few| *few > FEW)
+        {
+            return Err(format!(
+                "the index holds {counts:?}, counted as {:?}",
+                (self.count, self.slots, self.in_many)
+            ));
         }
         Ok(())
     }
@@ -258,7 +299,10 @@ fn shard_slot(rows: &mut [Option<Arc<Row>>], hash: u64) -> &mut Option<Arc<Shard
 fn tagged(shard: &[Slot], hash: u64) -> &[Slot] {
     let tag = Slot::tag(hash);
     let start = first_from(shard, Slot(tag));
-    let count = shard[start..].iter().take_while(|slot| slot.0 & Slot::TAG == tag).count();
+    let count = shard[start..]
+        .iter()
+        .take_while(|slot| slot.0 & Slot::TAG == tag)
+        .count();
     &shard[start..start + count]
 }
 
@@ -281,7 +325,10 @@ fn guess(shard: &[Slot], slot: Slot) -> usize {
 
 /// Positions among these slots that belong to the user.
 fn places_of(tagged: &[Slot], user: &str, pages: &Pages) -> impl Iterator<Item = Location> {
-    tagged.iter().filter_map(|slot| slot.place()).filter(move |place| pages.user_is(*place, user))
+    tagged
+        .iter()
+        .filter_map(|slot| slot.place())
+        .filter(move |place| pages.user_is(*place, user))
 }
 
 /// Inserts a slot. A full shard grows by an eighth and does not double: the unused capacity of

@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ids::Revision;
 use super::limits::{
-    DEAD_LETTER_BYTES_MAX, DEAD_LETTERS_MAX, OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX, WEBHOOK_BEHIND_MAX,
-    WEBHOOK_SECRET_BYTES_MAX, WEBHOOK_TYPES_MAX, WEBHOOKS_MAX, is_name, is_user,
+    DEAD_LETTER_BYTES_MAX, DEAD_LETTERS_MAX, OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX,
+    WEBHOOK_BEHIND_MAX, WEBHOOK_SECRET_BYTES_MAX, WEBHOOK_TYPES_MAX, WEBHOOKS_MAX, is_name,
+    is_user,
 };
 use super::scope;
 use super::state::Directory;
@@ -83,7 +84,9 @@ impl Webhook {
 
 /// Position in the feed of changes, right before line `n` of a revision. Lines are numbered within
 /// each revision.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 pub struct FeedPlace {
     /// Revision of the next line.
     pub revision: Revision,
@@ -96,7 +99,10 @@ impl FeedPlace {
     pub fn after((revision, n): (Revision, Option<u32>)) -> Self {
         match n.and_then(|n| n.checked_add(1)) {
             Some(n) => Self { revision, n },
-            None => Self { revision: revision + 1, n: 0 },
+            None => Self {
+                revision: revision + 1,
+                n: 0,
+            },
         }
     }
 
@@ -159,10 +165,14 @@ impl DeadLetter {
 /// Drops the oldest letters beyond the limits.
 pub fn trim_letters(letters: &mut Vec<DeadLetter>) {
     let mut bytes = 0;
-    let newest = letters.iter().rev().take(DEAD_LETTERS_MAX).take_while(|letter| {
-        bytes += letter.bytes();
-        bytes <= DEAD_LETTER_BYTES_MAX
-    });
+    let newest = letters
+        .iter()
+        .rev()
+        .take(DEAD_LETTERS_MAX)
+        .take_while(|letter| {
+            bytes += letter.bytes();
+            bytes <= DEAD_LETTER_BYTES_MAX
+        });
     let kept = newest.count();
     letters.drain(..letters.len() - kept);
 }
@@ -182,13 +192,17 @@ pub struct Registered {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum WebhookRefused {
     /// The maximum number of webhooks is registered.
-    #[error("64 webhooks of this app, or 256 of all apps, are registered already; remove one first")]
+    #[error(
+        "64 webhooks of this app, or 256 of all apps, are registered already; remove one first"
+    )]
     TooMany,
     /// The entry has a second new webhook, which the proposer must prevent. Safe to propose again.
     #[error("two webhooks can't be registered by one log entry")]
     NotAlone,
     /// A field is outside its limits.
-    #[error("the URL has 1 to 4,096 bytes, the secret 1 to 256, each type 1 to 128, and a user or prefix 1 to 255")]
+    #[error(
+        "the URL has 1 to 4,096 bytes, the secret 1 to 256, each type 1 to 128, and a user or prefix 1 to 255"
+    )]
     Invalid,
 }
 
@@ -199,18 +213,33 @@ impl Directory {
         if !webhook.is_within_limits(|name| self.is_user(name)) || !has_app {
             return Err(WebhookRefused::Invalid);
         }
-        if let Some((id, _)) = self.webhooks.iter().find(|(_, known)| known.webhook.key == webhook.key) {
+        if let Some((id, _)) = self
+            .webhooks
+            .iter()
+            .find(|(_, known)| known.webhook.key == webhook.key)
+        {
             return Ok(*id);
         }
-        let own = self.webhooks.values().filter(|known| known.webhook.app() == webhook.app()).count();
+        let own = self
+            .webhooks
+            .values()
+            .filter(|known| known.webhook.app() == webhook.app())
+            .count();
         if !self.has_room(own, self.webhooks.len(), WEBHOOKS_MAX) {
             return Err(WebhookRefused::TooMany);
         }
         if self.webhooks.contains_key(&self.revision) {
             return Err(WebhookRefused::NotAlone);
         }
-        let report = WebhookReport { next: FeedPlace::after((self.revision, None)), ..WebhookReport::default() };
-        let registered = Registered { webhook: webhook.clone(), report, letters: Vec::new() };
+        let report = WebhookReport {
+            next: FeedPlace::after((self.revision, None)),
+            ..WebhookReport::default()
+        };
+        let registered = Registered {
+            webhook: webhook.clone(),
+            report,
+            letters: Vec::new(),
+        };
         self.webhooks.insert(self.revision, Arc::new(registered));
         Ok(self.revision)
     }
@@ -223,7 +252,8 @@ impl Directory {
     ) -> Result<Revision, WebhookRefused> {
         let id = self.put_webhook(webhook)?;
         if id == self.revision && offline_after_ms > 0 {
-            self.patience.insert(id, offline_after_ms.min(OFFLINE_AFTER_MS_MAX));
+            self.patience
+                .insert(id, offline_after_ms.min(OFFLINE_AFTER_MS_MAX));
         }
         Ok(id)
     }
@@ -231,7 +261,9 @@ impl Directory {
     /// Replaces the secret of a webhook. Returns whether the webhook exists and has the new one.
     pub(super) fn seal_webhook(&mut self, id: Revision, secret: &Secret) -> bool {
         let is_valid = (1..=WEBHOOK_SECRET_BYTES_MAX).contains(&secret.reveal().len());
-        let Some(known) = self.webhooks.get_mut(&id).filter(|_| is_valid) else { return false };
+        let Some(known) = self.webhooks.get_mut(&id).filter(|_| is_valid) else {
+            return false;
+        };
         Arc::make_mut(known).webhook.secret = secret.clone();
         true
     }
@@ -249,8 +281,15 @@ impl Directory {
 
     /// Stores the progress and the new dead letters of a webhook, unless the report is older than
     /// the stored one. Returns whether it was stored.
-    pub(super) fn report_webhook(&mut self, id: Revision, report: &WebhookReport, letters: &[DeadLetter]) -> bool {
-        let Some(known) = self.webhooks.get_mut(&id) else { return false };
+    pub(super) fn report_webhook(
+        &mut self,
+        id: Revision,
+        report: &WebhookReport,
+        letters: &[DeadLetter],
+    ) -> bool {
+        let Some(known) = self.webhooks.get_mut(&id) else {
+            return false;
+        };
         let known = Arc::make_mut(known);
         record_report((&mut known.report, &mut known.letters), report, letters)
     }
@@ -268,8 +307,14 @@ impl Directory {
     /// Checks that all webhooks could have been registered and reported.
     pub(super) fn check_webhooks(&self) -> Result<(), String> {
         let is_wrong = |(id, known): &(&Revision, &Arc<Registered>)| {
-            let Registered { webhook, report, letters } = &***known;
-            **id > self.revision || !webhook.is_within_limits(is_stored_user) || !is_within_limits(report, letters)
+            let Registered {
+                webhook,
+                report,
+                letters,
+            } = &***known;
+            **id > self.revision
+                || !webhook.is_within_limits(is_stored_user)
+                || !is_within_limits(report, letters)
         };
         match self.webhooks.iter().find(is_wrong) {
             Some((id, known)) => Err(format!("webhook {id} is invalid: {known:?}")),
@@ -291,11 +336,18 @@ pub(super) fn record_report(
     report: &WebhookReport,
     letters: &[DeadLetter],
 ) -> bool {
-    let goes_back = report.next < before.next || report.delivered < before.delivered || report.dead < before.dead;
+    let goes_back = report.next < before.next
+        || report.delivered < before.delivered
+        || report.dead < before.dead;
     if goes_back || !is_within_limits(report, letters) {
         return false;
     }
-    known.extend(letters.iter().filter(|letter| letter.number > before.dead).cloned());
+    known.extend(
+        letters
+            .iter()
+            .filter(|letter| letter.number > before.dead)
+            .cloned(),
+    );
     trim_letters(known);
     *before = report.clone();
     true
@@ -303,9 +355,16 @@ pub(super) fn record_report(
 
 /// Whether a report is within the limits that a leader keeps.
 pub(super) fn is_within_limits(report: &WebhookReport, letters: &[DeadLetter]) -> bool {
-    let error = report.failing.as_ref().map_or(0, |failing| failing.error.len());
+    let error = report
+        .failing
+        .as_ref()
+        .map_or(0, |failing| failing.error.len());
     report.behind.len() <= WEBHOOK_BEHIND_MAX
-        && report.behind.iter().filter_map(|(user, _)| user.as_ref()).all(|user| is_stored_user(user))
+        && report
+            .behind
+            .iter()
+            .filter_map(|(user, _)| user.as_ref())
+            .all(|user| is_stored_user(user))
         && error <= TEXT_BYTES_MAX
         && letters.len() <= DEAD_LETTERS_MAX
         && letters.iter().map(DeadLetter::bytes).sum::<usize>() <= DEAD_LETTER_BYTES_MAX

@@ -29,7 +29,8 @@ use switchboard_runtime::net::http::Proxies;
 use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use switchboard_wire::later::{KeyChanges, LaterRequest};
 use switchboard_wire::peer::{
-    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, Request, Response, Stamp, WatchFrame,
+    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, Request, Response,
+    Stamp, WatchFrame,
 };
 use switchboard_wire::store_link::{StoreRequest, StoreResponse};
 
@@ -90,13 +91,17 @@ fn frame_reads_back<T: Frame + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
     check(bytes);
     // A list of frames has the length before each.
     if let Some((length, rest)) = bytes.split_first_chunk() {
-        rest.get(..u32::from_be_bytes(*length) as usize).into_iter().for_each(check);
+        rest.get(..u32::from_be_bytes(*length) as usize)
+            .into_iter()
+            .for_each(check);
     }
 }
 
 /// Messages between processes of the cluster. The first byte selects their type.
 pub fn peer_messages(data: &[u8]) {
-    let Some((kind, messages)) = data.split_first() else { return };
+    let Some((kind, messages)) = data.split_first() else {
+        return;
+    };
     match kind % 18 {
         0 => read_back::<Hello>(messages),
         1 => read_back::<HelloAnswer>(messages),
@@ -124,7 +129,11 @@ fn read_back<T: Serialize + DeserializeOwned>(mut messages: &[u8]) {
     while let Ok((message, rest)) = postcard::take_from_bytes::<T>(messages) {
         let written = postcard::to_allocvec(&message).expect("what was read can be written");
         let again: T = postcard::from_bytes(&written).expect("what was written can be read");
-        assert_eq!(postcard::to_allocvec(&again).as_ref(), Ok(&written), "a message reads back as itself");
+        assert_eq!(
+            postcard::to_allocvec(&again).as_ref(),
+            Ok(&written),
+            "a message reads back as itself"
+        );
         if rest.len() == messages.len() {
             return;
         }
@@ -140,16 +149,35 @@ pub fn log_entries(data: &[u8]) {
 /// States from snapshots and backups. If the first byte is odd, the others are records, which are
 /// put into blocks with valid checksums. So the fuzzer also reaches the code behind the checksums.
 pub fn states(data: &[u8]) {
-    let Some((summed, data)) = data.split_first() else { return };
-    let bytes = if summed % 2 == 1 { switchboard_directory::fuzz::in_blocks(data) } else { data.to_vec() };
-    let Ok(state) = Directory::read_from(&mut bytes.as_slice()) else { return };
+    let Some((summed, data)) = data.split_first() else {
+        return;
+    };
+    let bytes = if summed % 2 == 1 {
+        switchboard_directory::fuzz::in_blocks(data)
+    } else {
+        data.to_vec()
+    };
+    let Ok(state) = Directory::read_from(&mut bytes.as_slice()) else {
+        return;
+    };
     // Invented bytes may give an inconsistent state, but checking it must not panic.
     let consistent = state.check_invariants().is_ok();
     let mut written = Vec::new();
-    state.write_to(&mut written).expect("memory takes all bytes");
-    let again = Directory::read_from(&mut written.as_slice()).expect("what was written can be read");
-    assert_eq!(again.digest(), state.digest(), "a state reads back as itself");
-    assert_eq!(again.check_invariants().is_ok(), consistent, "a state reads back as itself");
+    state
+        .write_to(&mut written)
+        .expect("memory takes all bytes");
+    let again =
+        Directory::read_from(&mut written.as_slice()).expect("what was written can be read");
+    assert_eq!(
+        again.digest(),
+        state.digest(),
+        "a state reads back as itself"
+    );
+    assert_eq!(
+        again.check_invariants().is_ok(),
+        consistent,
+        "a state reads back as itself"
+    );
 }
 
 /// HTTP requests to the API: a line with method and path, headers, an empty line, a body.
@@ -166,21 +194,42 @@ pub fn texts(data: &[u8]) {
 /// Checks that the header of a load balancer is parsed without the bytes after it, or refused.
 fn balancers(data: &[u8]) {
     let trusted = ["10.0.0.0/8".parse().expect("it is a network")];
-    let proxies = Proxies { trusted: trusted.into(), proxy_protocol: true };
+    let proxies = Proxies {
+        trusted: trusted.into(),
+        proxy_protocol: true,
+    };
     let from = SocketAddr::from(([10, 0, 0, 1], 9));
     let mut rest = data;
-    let named = proxies.connection(&mut rest, from).now_or_never().expect("the bytes are there");
-    assert!(named.is_err() || data.len() - rest.len() >= 16, "a header has 16 bytes or more");
-    let Ok(value) = HeaderValue::from_bytes(data) else { return };
-    let client = proxies.client(from, &HeaderMap::from_iter([(HeaderName::from_static("x-forwarded-for"), value)]));
-    assert!(client == from || !data.is_empty(), "{client} comes from nowhere");
+    let named = proxies
+        .connection(&mut rest, from)
+        .now_or_never()
+        .expect("the bytes are there");
+    assert!(
+        named.is_err() || data.len() - rest.len() >= 16,
+        "a header has 16 bytes or more"
+    );
+    let Ok(value) = HeaderValue::from_bytes(data) else {
+        return;
+    };
+    let client = proxies.client(
+        from,
+        &HeaderMap::from_iter([(HeaderName::from_static("x-forwarded-for"), value)]),
+    );
+    assert!(
+        client == from || !data.is_empty(),
+        "{client} comes from nowhere"
+    );
 }
 
 /// Configuration files, and values with units.
 pub fn configuration(data: &[u8]) {
-    let Ok(text) = std::str::from_utf8(data) else { return };
+    let Ok(text) = std::str::from_utf8(data) else {
+        return;
+    };
     text.lines().for_each(config::fuzz::units);
-    let Some((command, set)) = config::fuzz::file(text, &CommandLine::command()) else { return };
+    let Some((command, set)) = config::fuzz::file(text, &CommandLine::command()) else {
+        return;
+    };
     for role in set.keys().filter(|role| !role.is_empty()) {
         // Values may be refused here, but must not cause a panic.
         let matches = command.clone().try_get_matches_from(["switchboard", role]);

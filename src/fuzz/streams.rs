@@ -25,13 +25,27 @@ thread_local! {
 /// Checks that the sizes of the pieces change neither the frames nor the end of a stream. The input
 /// is a number of sizes, the sizes in bytes, and the stream.
 pub fn peer_streams(data: &[u8]) {
-    let Some((&sizes, data)) = data.split_first() else { return };
+    let Some((&sizes, data)) = data.split_first() else {
+        return;
+    };
     let (sizes, bytes) = data.split_at(data.len().min(sizes.into()));
-    let at_once = ChunkedBytes { rest: bytes, sizes: &[], nth: 0 };
-    let in_pieces = ChunkedBytes { rest: bytes, sizes, nth: 0 };
+    let at_once = ChunkedBytes {
+        rest: bytes,
+        sizes: &[],
+        nth: 0,
+    };
+    let in_pieces = ChunkedBytes {
+        rest: bytes,
+        sizes,
+        nth: 0,
+    };
     RUNTIME.with(|runtime| {
-        let (expected, found) = runtime.block_on(async { (all(at_once).await, all(in_pieces).await) });
-        assert_eq!(found, expected, "the pieces in which a stream arrives make no difference");
+        let (expected, found) =
+            runtime.block_on(async { (all(at_once).await, all(in_pieces).await) });
+        assert_eq!(
+            found, expected,
+            "the pieces in which a stream arrives make no difference"
+        );
     });
 }
 
@@ -56,13 +70,19 @@ struct ChunkedBytes<'a> {
 }
 
 impl AsyncRead for ChunkedBytes<'_> {
-    fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let size = match self.sizes {
             [] => usize::MAX,
             sizes => usize::from(sizes[self.nth % sizes.len()]).max(1),
         };
         self.nth += 1;
-        let (piece, rest) = self.rest.split_at(size.min(into.remaining()).min(self.rest.len()));
+        let (piece, rest) = self
+            .rest
+            .split_at(size.min(into.remaining()).min(self.rest.len()));
         into.put_slice(piece);
         self.rest = rest;
         Poll::Ready(Ok(()))

@@ -149,7 +149,11 @@ const REQUESTS: [&str; 53] = [
 ];
 
 fn golden(name: &str) -> Vec<u8> {
-    fixture::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("{name}.hex")))
+    fixture::read(
+        &Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("tests/golden")
+            .join(format!("{name}.hex")),
+    )
 }
 
 fn bytes(texts: &[&str]) -> Vec<Vec<u8>> {
@@ -168,7 +172,11 @@ fn masked(frames: &[(u8, &[u8])]) -> Vec<u8> {
 }
 
 fn sockets() -> Vec<Vec<u8>> {
-    let long = [&[0x81, 0xfe, 0, 200, 0, 0, 0, 0], vec![b'x'; 200].as_slice()].concat();
+    let long = [
+        &[0x81, 0xfe, 0, 200, 0, 0, 0, 0],
+        vec![b'x'; 200].as_slice(),
+    ]
+    .concat();
     vec![
         masked(&[(0x81, FRAMES[1].as_bytes()), (0x89, b"ping"), (0x88, b"\x03\xe8bye")]),
         masked(&[(0x01, b"{\"type\":"), (0x8a, b""), (0x80, b"\"pong\"}"), (0x82, b"\x00\x01")]),
@@ -183,9 +191,23 @@ fn sockets() -> Vec<Vec<u8>> {
 /// Sizes of the pieces, and the frames of a stream.
 fn streams() -> Vec<Vec<u8>> {
     let requests = golden("request-3");
-    let frame = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_be_bytes()[..], bytes].concat();
-    let stream = [frame(&requests[..40]), frame(&[]), frame(&requests[40..]), frame(&[1, 7])].concat();
-    [&[0][..], &[1, 1], &[4, 3, 1, 200, 1]].map(|sizes| [sizes, &stream].concat()).to_vec()
+    let frame = |bytes: &[u8]| {
+        [
+            &u32::try_from(bytes.len()).unwrap().to_be_bytes()[..],
+            bytes,
+        ]
+        .concat()
+    };
+    let stream = [
+        frame(&requests[..40]),
+        frame(&[]),
+        frame(&requests[40..]),
+        frame(&[1, 7]),
+    ]
+    .concat();
+    [&[0][..], &[1, 1], &[4, 3, 1, 200, 1]]
+        .map(|sizes| [sizes, &stream].concat())
+        .to_vec()
 }
 
 fn states() -> Vec<Vec<u8>> {
@@ -205,7 +227,13 @@ fn states() -> Vec<Vec<u8>> {
 
 /// Pseudo-random bytes for generating structures with varied contents.
 fn drawn(rows: usize) -> Vec<Vec<u8>> {
-    (0..rows).map(|row| (0..128 + 96 * row).map(|n| ((n * n + 7 * n * row + row) % 251) as u8).collect()).collect()
+    (0..rows)
+        .map(|row| {
+            (0..128 + 96 * row)
+                .map(|n| ((n * n + 7 * n * row + row) % 251) as u8)
+                .collect()
+        })
+        .collect()
 }
 
 fn seeds(target: &str) -> Vec<Vec<u8>> {
@@ -214,9 +242,10 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
         "client_sockets" => sockets(),
         "client_upgrades" => bytes(&UPGRADES),
         "client_tokens" => bytes(&TOKENS),
-        "peer_messages" => {
-            (0u8..).zip(MESSAGES).map(|(kind, name)| [&[kind], golden(name).as_slice()].concat()).collect()
-        }
+        "peer_messages" => (0u8..)
+            .zip(MESSAGES)
+            .map(|(kind, name)| [&[kind], golden(name).as_slice()].concat())
+            .collect(),
         "peer_streams" => streams(),
         "log_entries" => entries(),
         "states" => states(),
@@ -256,7 +285,16 @@ fn the_state_that_requests_and_entries_meet_has_something_of_everything() {
         (3, 3, 2),
         "those of the ended session count until they are reclaimed"
     );
-    let ended: Vec<_> = directory.ended_sessions().map(|ended| ended.epoch).collect();
-    assert_eq!((ended, directory.bans().count(), directory.topic_count()), (vec![3], 1, 3));
-    assert!(directory.is_pending("c-2-2".parse().unwrap()), "one waits for the place of another");
+    let ended: Vec<_> = directory
+        .ended_sessions()
+        .map(|ended| ended.epoch)
+        .collect();
+    assert_eq!(
+        (ended, directory.bans().count(), directory.topic_count()),
+        (vec![3], 1, 3)
+    );
+    assert!(
+        directory.is_pending("c-2-2".parse().unwrap()),
+        "one waits for the place of another"
+    );
 }

@@ -11,7 +11,9 @@ use switchboard_peer::Directory;
 use switchboard_push::carrier::Carrier;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{LINEARIZE_MAX, View};
-use switchboard_push::{CallRequest, CallResult, PushRequest, PushResult, PushTally, Router, SearchResult};
+use switchboard_push::{
+    CallRequest, CallResult, PushRequest, PushResult, PushTally, Router, SearchResult,
+};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, cluster_id};
@@ -116,7 +118,11 @@ impl Backend for GatewayBackend {
             let within = self.settings.ask;
             // Operators ask for the status of the cluster to find a fault, so this answer must not
             // take long.
-            let within = if matches!(request, DirectoryRequest::Cluster) { within.min(CLUSTER_WITHIN) } else { within };
+            let within = if matches!(request, DirectoryRequest::Cluster) {
+                within.min(CLUSTER_WITHIN)
+            } else {
+                within
+            };
             let mut answer = self.directory.ask(request, within).await;
             match &mut answer {
                 Ok(Answer::Cluster(cluster)) => cluster.node = None,
@@ -185,7 +191,11 @@ impl Backend for GatewayBackend {
         Box::pin(async move { feed::pass_on(&self.directory, &self.nodes, path).await })
     }
 
-    fn history<'a>(&'a self, user: &'a str, revision: Revision) -> BoxFuture<'a, Result<History, FeedError>> {
+    fn history<'a>(
+        &'a self,
+        user: &'a str,
+        revision: Revision,
+    ) -> BoxFuture<'a, Result<History, FeedError>> {
         Box::pin(async move { feed::history(&self.directory, &self.nodes, user, revision).await })
     }
 
@@ -202,7 +212,10 @@ impl Backend for GatewayBackend {
             let mut seen = Vec::with_capacity(users.len());
             for some in users.chunks(USERS_A_REQUEST) {
                 let asked = some.iter().map(|user| Arc::from(*user)).collect();
-                let asked = DirectoryRequest::LastSeen { users: asked, revision };
+                let asked = DirectoryRequest::LastSeen {
+                    users: asked,
+                    revision,
+                };
                 match self.directory.ask(asked, LAST_SEEN_WITHIN).await {
                     Ok(Answer::LastSeen(told)) if told.len() == some.len() => seen.extend(told),
                     _ => break,

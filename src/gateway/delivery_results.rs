@@ -23,7 +23,17 @@ const REMEMBERED_REPLY_BYTES_MAX: usize = 512;
 /// All statuses, in the order of their declaration.
 const STATUSES: [TargetStatus; TargetStatus::Refused as usize + 1] = {
     use TargetStatus::{Acked, Fenced, Gone, Queued, Refused, Slow, Timeout, Unreachable, Written};
-    [Acked, Written, Gone, Fenced, Slow, Unreachable, Timeout, Queued, Refused]
+    [
+        Acked,
+        Written,
+        Gone,
+        Fenced,
+        Slow,
+        Unreachable,
+        Timeout,
+        Queued,
+        Refused,
+    ]
 };
 
 /// Code of a target that is not settled.
@@ -53,12 +63,22 @@ impl PendingResults {
 
     /// Creates the ticket of one target.
     pub(super) fn ticket(self: &Arc<Self>, target: usize) -> Ticket {
-        Ticket { answers: Arc::clone(self), target, otherwise: TargetStatus::Gone, progress: None }
+        Ticket {
+            answers: Arc::clone(self),
+            target,
+            otherwise: TargetStatus::Gone,
+            progress: None,
+        }
     }
 
     /// Settles one target. The first status counts, and returns `true`.
     pub(super) fn settle(&self, target: usize, status: TargetStatus) -> bool {
-        let is_first = self.statuses[target].compare_exchange(OPEN, status as u8, Ordering::AcqRel, Ordering::Acquire);
+        let is_first = self.statuses[target].compare_exchange(
+            OPEN,
+            status as u8,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
         if is_first.is_ok() && self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.complete.notify_one();
         }
@@ -74,18 +94,27 @@ impl PendingResults {
 
     /// Takes the replies of clients that have arrived by now, by target.
     pub(super) fn replies(&self) -> BTreeMap<usize, ClientReply> {
-        std::mem::take(&mut *self.replies.lock().expect("no code panics while holding this lock"))
+        std::mem::take(
+            &mut *self
+                .replies
+                .lock()
+                .expect("no code panics while holding this lock"),
+        )
     }
 
     /// Waits until all targets are settled. Returns `false` if the deadline comes first.
     pub(super) async fn is_complete_by(&self, deadline: Deadline) -> bool {
-        self.open.load(Ordering::Acquire) == 0 || deadline.limit(self.complete.notified()).await.is_ok()
+        self.open.load(Ordering::Acquire) == 0
+            || deadline.limit(self.complete.notified()).await.is_ok()
     }
 
     /// Status of a target; `Timeout` while it is open.
     pub(super) fn status(&self, target: usize) -> TargetStatus {
         let code = self.statuses[target].load(Ordering::Acquire);
-        STATUSES.get(usize::from(code)).copied().unwrap_or(TargetStatus::Timeout)
+        STATUSES
+            .get(usize::from(code))
+            .copied()
+            .unwrap_or(TargetStatus::Timeout)
     }
 }
 
@@ -126,7 +155,11 @@ impl Ticket {
             if let Some(progress) = &self.progress {
                 progress.replied(reply.clone());
             }
-            self.answers.replies.lock().expect("no code panics while holding this lock").insert(self.target, reply);
+            self.answers
+                .replies
+                .lock()
+                .expect("no code panics while holding this lock")
+                .insert(self.target, reply);
         }
         self.settle(status);
     }
@@ -144,13 +177,20 @@ impl Ticket {
     /// that. Otherwise the sender has stopped waiting, and the message stays for the client.
     pub(super) fn withdraw(self) -> bool {
         let is_awaited = self.answers.settle(self.target, TargetStatus::Gone);
-        self.settle(if is_awaited { TargetStatus::Gone } else { TargetStatus::Queued });
+        self.settle(if is_awaited {
+            TargetStatus::Gone
+        } else {
+            TargetStatus::Queued
+        });
         is_awaited
     }
 
     /// Whether nobody waits for the result any more, nor may ask for it again.
     pub(super) fn is_over(&self) -> bool {
-        let is_remembered = self.progress.as_ref().is_some_and(|progress| Arc::strong_count(progress) > 1);
+        let is_remembered = self
+            .progress
+            .as_ref()
+            .is_some_and(|progress| Arc::strong_count(progress) > 1);
         self.answers.statuses[self.target].load(Ordering::Acquire) != OPEN && !is_remembered
     }
 }
@@ -193,7 +233,10 @@ impl Stage {
 
     /// Reply for a repetition that asks for `ack`.
     fn reply(&self, ack: Ack) -> Option<ClientReply> {
-        self.reply.as_deref().filter(|_| ack == Ack::Client).cloned()
+        self.reply
+            .as_deref()
+            .filter(|_| ack == Ack::Client)
+            .cloned()
     }
 }
 
@@ -205,13 +248,20 @@ impl Progress {
 
     /// Progress of a message with this result.
     pub(crate) fn settled(status: TargetStatus, reply: Option<ClientReply>) -> Arc<Self> {
-        Arc::new(Self(Mutex::new(Stage { status: Some(status), reply: reply.map(Box::new), ..Stage::default() })))
+        Arc::new(Self(Mutex::new(Stage {
+            status: Some(status),
+            reply: reply.map(Box::new),
+            ..Stage::default()
+        })))
     }
 
     /// Status and reply; `Timeout` while the message has no result.
     pub(crate) fn result(&self) -> (TargetStatus, Option<ClientReply>) {
         let stage = self.stage();
-        (stage.status.unwrap_or(TargetStatus::Timeout), stage.reply(Ack::Client))
+        (
+            stage.status.unwrap_or(TargetStatus::Timeout),
+            stage.reply(Ack::Client),
+        )
     }
 
     /// Records that the message is in the socket, and that its client has not acknowledged it yet.
@@ -228,7 +278,9 @@ impl Progress {
 
     /// Settles the message as acknowledged. A long reply reaches only the waiting repetitions.
     fn replied(&self, reply: ClientReply) {
-        let is_long = reply.as_ref().is_ok_and(|text| text.len() > REMEMBERED_REPLY_BYTES_MAX);
+        let is_long = reply
+            .as_ref()
+            .is_ok_and(|text| text.len() > REMEMBERED_REPLY_BYTES_MAX);
         self.change(|stage| {
             if stage.status.is_none() {
                 (stage.status, stage.reply) = (Some(TargetStatus::Acked), Some(Box::new(reply)));
@@ -259,10 +311,14 @@ impl Progress {
         let mut stage = self.stage();
         change(&mut stage);
         let followers = std::mem::take(&mut stage.followers);
-        let (answered, waiting): (Vec<_>, _) = followers.into_iter().partition(|(_, ack)| stage.answer(*ack).is_some());
+        let (answered, waiting): (Vec<_>, _) = followers
+            .into_iter()
+            .partition(|(_, ack)| stage.answer(*ack).is_some());
         stage.followers = waiting;
-        let answered: Vec<_> =
-            answered.into_iter().map(|(ticket, ack)| (ticket, stage.answer(ack), stage.reply(ack))).collect();
+        let answered: Vec<_> = answered
+            .into_iter()
+            .map(|(ticket, ack)| (ticket, stage.answer(ack), stage.reply(ack)))
+            .collect();
         // Waiting tickets are settled without the lock.
         drop(stage);
         for (ticket, answer, reply) in answered {
@@ -271,7 +327,9 @@ impl Progress {
     }
 
     fn stage(&self) -> MutexGuard<'_, Stage> {
-        self.0.lock().expect("no code panics while holding this lock")
+        self.0
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
@@ -286,7 +344,9 @@ mod tests {
         pub(crate) async fn wait(&self, within: Duration) -> Vec<TargetStatus> {
             self.is_complete_by(Deadline::after(within)).await;
             self.expire(0..self.statuses.len());
-            (0..self.statuses.len()).map(|target| self.status(target)).collect()
+            (0..self.statuses.len())
+                .map(|target| self.status(target))
+                .collect()
         }
     }
 
@@ -301,7 +361,15 @@ mod tests {
         drop(written);
         drop(tickets);
         let got = answers.wait(Duration::from_secs(1)).await;
-        assert_eq!(got, [TargetStatus::Gone, TargetStatus::Timeout, TargetStatus::Acked, TargetStatus::Timeout]);
+        assert_eq!(
+            got,
+            [
+                TargetStatus::Gone,
+                TargetStatus::Timeout,
+                TargetStatus::Acked,
+                TargetStatus::Timeout
+            ]
+        );
         assert!(open.is_over());
     }
 

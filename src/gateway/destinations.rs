@@ -26,16 +26,36 @@ pub(super) fn outside_cluster(
     directory: &Directory,
     replica: &Arc<Replica>,
 ) -> Arc<Destinations> {
-    let nodes: Vec<_> = peers.iter().map(|peer| (peer.clone(), String::new())).collect();
-    let (nodes, directory, replica) = (Arc::new(Lock::new(nodes)), directory.clone(), Arc::clone(replica));
+    let nodes: Vec<_> = peers
+        .iter()
+        .map(|peer| (peer.clone(), String::new()))
+        .collect();
+    let (nodes, directory, replica) = (
+        Arc::new(Lock::new(nodes)),
+        directory.clone(),
+        Arc::clone(replica),
+    );
     let list: ListAddresses = Arc::new(move || {
-        let (nodes, directory, replica) = (Arc::clone(&nodes), directory.clone(), Arc::clone(&replica));
+        let (nodes, directory, replica) =
+            (Arc::clone(&nodes), directory.clone(), Arc::clone(&replica));
         Box::pin(async move {
-            if let Ok(Answer::Cluster(cluster)) = directory.ask(DirectoryRequest::Cluster, NODES_TIMEOUT).await {
-                *nodes.lock() = cluster.members.into_iter().map(|member| (member.peer, member.api)).collect();
+            if let Ok(Answer::Cluster(cluster)) = directory
+                .ask(DirectoryRequest::Cluster, NODES_TIMEOUT)
+                .await
+            {
+                *nodes.lock() = cluster
+                    .members
+                    .into_iter()
+                    .map(|member| (member.peer, member.api))
+                    .collect();
             }
             let nodes = nodes.lock().clone();
-            listeners::of_cluster(&*replica, nodes.iter().map(|(peer, api)| (peer.as_str(), api.as_str())))
+            listeners::of_cluster(
+                &*replica,
+                nodes
+                    .iter()
+                    .map(|(peer, api)| (peer.as_str(), api.as_str())),
+            )
         })
     });
     Arc::new(destinations.except_cluster(bound, list))

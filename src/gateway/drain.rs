@@ -72,7 +72,9 @@ pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
                     mark.as_ref() != now.filter(|now| now.session.is_none())
                 };
                 // The sender lives as long as the replica, and `driver` holds the replica.
-                let _ = drains.wait_for(|drains| changes(&mark, drains.get(&*driver.peers.settings.id))).await;
+                let _ = drains
+                    .wait_for(|drains| changes(&mark, drains.get(&*driver.peers.settings.id)))
+                    .await;
             };
             match &mark {
                 Some(mark) => {
@@ -82,7 +84,10 @@ pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
                         if !all_left {
                             driver.entrance.close_rest(CloseCode::Restart);
                         }
-                        tracing::info!(all_left, "drained; it takes no clients until `switchboard gateways undrain`");
+                        tracing::info!(
+                            all_left,
+                            "drained; it takes no clients until `switchboard gateways undrain`"
+                        );
                         std::future::pending::<()>().await;
                     };
                     tokio::select! {
@@ -116,7 +121,11 @@ pub(super) async fn send_away(driver: &Driver, plan: &DrainPlan) -> bool {
 
 /// Drains the gateway because its process ends. Returns whether, before the deadline, all clients
 /// have left, are unregistered, and need nothing more from this process.
-pub(super) async fn send_away_for_good(driver: &Driver, plan: &DrainPlan, deadline: Deadline) -> bool {
+pub(super) async fn send_away_for_good(
+    driver: &Driver,
+    plan: &DrainPlan,
+    deadline: Deadline,
+) -> bool {
     let done = async {
         empty(driver, plan).await;
         unregistered(driver).await;
@@ -142,7 +151,10 @@ async fn by_deadline(driver: &Driver, deadline: Deadline, done: impl Future<Outp
         () = tell_progress(driver) => false,
     };
     if !is_done {
-        tracing::warn!(open = driver.entrance.connection_limit.taken(), "the drain took too long; closing the rest");
+        tracing::warn!(
+            open = driver.entrance.connection_limit.taken(),
+            "the drain took too long; closing the rest"
+        );
     }
     is_done
 }
@@ -152,8 +164,14 @@ async fn empty(driver: &Driver, plan: &DrainPlan) {
     driver.entrance.refuse_clients(plan);
     let open = driver.entrance.connection_limit.taken();
     let (rate_per_s, deadline_ms) = (plan.rate_per_s, plan.deadline_ms);
-    tracing::info!(open, rate_per_s, deadline_ms, "draining: clients are asked to reconnect elsewhere");
-    if !plan.redirect_to.is_empty() && driver.entrance.redirects.urls(&plan.redirect_to).is_empty() {
+    tracing::info!(
+        open,
+        rate_per_s,
+        deadline_ms,
+        "draining: clients are asked to reconnect elsewhere"
+    );
+    if !plan.redirect_to.is_empty() && driver.entrance.redirects.urls(&plan.redirect_to).is_empty()
+    {
         tracing::warn!(
             targets = ?plan.redirect_to,
             "clients choose their next gateway, because no target of the drain runs, accepts clients and has --advertise-url"
@@ -166,7 +184,13 @@ async fn empty(driver: &Driver, plan: &DrainPlan) {
 /// Waits until the closed connections are unregistered, as long as there is a leader.
 async fn unregistered(driver: &Driver) {
     let (tell, idle) = oneshot::channel();
-    if driver.peers.commands.send(RegistrarCommand::WhenIdle(tell)).await.is_err() {
+    if driver
+        .peers
+        .commands
+        .send(RegistrarCommand::WhenIdle(tell))
+        .await
+        .is_err()
+    {
         return;
     }
     let without_leader = async {
@@ -189,7 +213,12 @@ async fn close_stranded(driver: &Driver) -> Infallible {
         if driver.peers.lease.is_held() && driver.entrance.redirects.has_others() {
             had_place = Instant::now();
         } else if had_place.elapsed() >= STRANDED_AFTER {
-            driver.table().draining.give_up().iter().for_each(|told| told.close_drained());
+            driver
+                .table()
+                .draining
+                .give_up()
+                .iter()
+                .for_each(|told| told.close_drained());
         }
     }
 }
@@ -237,7 +266,11 @@ async fn tell(
                     continue;
                 }
                 told += 1;
-                let close_reason = driver.entrance.redirects.close_reason(CloseCode::Drain, jitter, &ways);
+                let close_reason =
+                    driver
+                        .entrance
+                        .redirects
+                        .close_reason(CloseCode::Drain, jitter, &ways);
                 match has_others {
                     true => driver.tell_to_leave(&handle, close_reason),
                     // No other gateway could serve the client until it comes back here.
@@ -256,18 +289,35 @@ async fn tell_progress(driver: &Driver) {
     ticks.tick().await;
     loop {
         ticks.tick().await;
-        tracing::info!(open = driver.entrance.connection_limit.taken(), "draining: clients are leaving");
+        tracing::info!(
+            open = driver.entrance.connection_limit.taken(),
+            "draining: clients are leaving"
+        );
     }
 }
 
 /// Marks this gateway as draining in the directory, so that other gateways send it no clients. If
 /// that fails, its listener still refuses new clients.
 pub(super) async fn announce(driver: &Driver, directory: &Directory, plan: DrainPlan) {
-    let Some(epoch) = driver.peers.lease.epoch() else { return };
-    let drain = Drain { gateway: driver.peers.settings.id.as_str().into(), session: Some(epoch), plan };
-    match directory.ask(DirectoryRequest::Drain(drain), driver.peers.settings.ask).await {
+    let Some(epoch) = driver.peers.lease.epoch() else {
+        return;
+    };
+    let drain = Drain {
+        gateway: driver.peers.settings.id.as_str().into(),
+        session: Some(epoch),
+        plan,
+    };
+    match directory
+        .ask(DirectoryRequest::Drain(drain), driver.peers.settings.ask)
+        .await
+    {
         Ok(Answer::Drained { changed: Ok(_), .. }) => {}
-        Ok(answer) => tracing::info!(?answer, "the directory does not mark this gateway as draining"),
-        Err(error) => tracing::info!(%error, "the directory could not be told that this gateway drains"),
+        Ok(answer) => tracing::info!(
+            ?answer,
+            "the directory does not mark this gateway as draining"
+        ),
+        Err(error) => {
+            tracing::info!(%error, "the directory could not be told that this gateway drains")
+        }
     }
 }

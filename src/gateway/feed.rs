@@ -44,8 +44,14 @@ pub(super) async fn open(
     files: Option<&Arc<FileShare>>,
     request: &FeedRequest,
 ) -> Result<Feed, FeedError> {
-    let no_file = || FeedError::Unavailable(String::from("this gateway has reached its limit of open files"));
-    let file = files.map(|files| files.take().ok_or_else(no_file)).transpose()?;
+    let no_file = || {
+        FeedError::Unavailable(String::from(
+            "this gateway has reached its limit of open files",
+        ))
+    };
+    let file = files
+        .map(|files| files.take().ok_or_else(no_file))
+        .transpose()?;
 
     let feed = first_answer(directory, http, |api| open_at(api, request)).await?;
     Ok(Box::pin(feed.inspect(move |_| {
@@ -69,7 +75,12 @@ pub(super) async fn pass_on(
     http: &NodeClients,
     path: &str,
 ) -> Result<ForwardedResponse, FeedError> {
-    first_answer(directory, http, |api| async move { get(&api, path, READ).await }).await
+    first_answer(
+        directory,
+        http,
+        |api| async move { get(&api, path, READ).await },
+    )
+    .await
 }
 
 /// Asks the directory nodes in turn, beginning at a random one, until one is available.
@@ -90,10 +101,16 @@ where
         members.rotate_left(first);
     }
     let mut why = String::from("no directory node can be reached");
-    for api in members.iter().flat_map(|member| http.of(member)).collect::<Vec<_>>() {
+    for api in members
+        .iter()
+        .flat_map(|member| http.of(member))
+        .collect::<Vec<_>>()
+    {
         let url = api.url.clone();
         match ask(api).await {
-            Err(FeedError::Unavailable(refused)) => why = format!("the directory node at {url}: {refused}"),
+            Err(FeedError::Unavailable(refused)) => {
+                why = format!("the directory node at {url}: {refused}")
+            }
             settled => return settled,
         }
     }
@@ -104,37 +121,80 @@ fn unavailable(why: impl Display) -> FeedError {
     FeedError::Unavailable(why.to_string())
 }
 
-async fn get(NodeApi { url, http }: &NodeApi, path: &str, within: Duration) -> Result<ForwardedResponse, FeedError> {
-    let answer = http.request(Method::GET, &format!("{url}{path}"), HeaderMap::new(), Bytes::new(), within).await;
+async fn get(
+    NodeApi { url, http }: &NodeApi,
+    path: &str,
+    within: Duration,
+) -> Result<ForwardedResponse, FeedError> {
+    let answer = http
+        .request(
+            Method::GET,
+            &format!("{url}{path}"),
+            HeaderMap::new(),
+            Bytes::new(),
+            within,
+        )
+        .await;
     match answer.map_err(unavailable)? {
-        Response { status: status @ StatusCode::SERVICE_UNAVAILABLE, .. } => {
-            Err(unavailable(format!("it answered {status}")))
-        }
-        Response { status, headers, body } => Ok(ForwardedResponse { status, headers, body }),
+        Response {
+            status: status @ StatusCode::SERVICE_UNAVAILABLE,
+            ..
+        } => Err(unavailable(format!("it answered {status}"))),
+        Response {
+            status,
+            headers,
+            body,
+        } => Ok(ForwardedResponse {
+            status,
+            headers,
+            body,
+        }),
     }
 }
 
 async fn history_at(api: NodeApi, user: &str, revision: Revision) -> Result<History, FeedError> {
     // The node has to show everything that this process has shown. That also makes the answer as
     // fresh as the request demands.
-    let knobs = format!("consistency=cached&min_revision={revision}&timeout_ms={}", BEGIN.as_millis());
+    let knobs = format!(
+        "consistency=cached&min_revision={revision}&timeout_ms={}",
+        BEGIN.as_millis()
+    );
     let (app, user) = scope::split(user);
     let app = app.map(|app| format!("&app={app}")).unwrap_or_default();
-    let path = format!("/v1/users/{}/history?{knobs}{app}", utf8_percent_encode(user, NON_ALPHANUMERIC));
+    let path = format!(
+        "/v1/users/{}/history?{knobs}{app}",
+        utf8_percent_encode(user, NON_ALPHANUMERIC)
+    );
     let answer = get(&api, &path, BEGIN).await?;
     if answer.status != StatusCode::OK {
         return Err(unavailable(format!("it answered {}", answer.status)));
     }
     let body: HistoryBody = serde_json::from_slice(&answer.body).map_err(unavailable)?;
-    let lines = body.events.into_iter().map(|line| Bytes::from(String::from(Box::<str>::from(line)))).collect();
-    Ok(History { lines, oldest_revision: body.oldest_revision })
+    let lines = body
+        .events
+        .into_iter()
+        .map(|line| Bytes::from(String::from(Box::<str>::from(line))))
+        .collect();
+    Ok(History {
+        lines,
+        oldest_revision: body.oldest_revision,
+    })
 }
 
-async fn open_at(NodeApi { url: node, http }: NodeApi, request: &FeedRequest) -> Result<Feed, FeedError> {
+async fn open_at(
+    NodeApi { url: node, http }: NodeApi,
+    request: &FeedRequest,
+) -> Result<Feed, FeedError> {
     let url = format!("{node}/v1/watch{}", query(request));
     let mut headers = HeaderMap::new();
-    headers.insert(header::ACCEPT, HeaderValue::from_static("application/x-ndjson"));
-    let answer = http.stream(&url, headers, BEGIN, IDLE).await.map_err(unavailable)?;
+    headers.insert(
+        header::ACCEPT,
+        HeaderValue::from_static("application/x-ndjson"),
+    );
+    let answer = http
+        .stream(&url, headers, BEGIN, IDLE)
+        .await
+        .map_err(unavailable)?;
     match answer.status {
         StatusCode::OK => Ok(lines(answer)),
         StatusCode::GONE => {
@@ -172,12 +232,18 @@ fn lines(answer: ResponseStream) -> Feed {
     Box::pin(stream::unfold(answer, |mut answer| async move {
         loop {
             let line = answer.line().await.ok()??;
-            let json = line.strip_suffix(b"\r").map_or_else(|| line.clone(), |cut| line.slice_ref(cut));
+            let json = line
+                .strip_suffix(b"\r")
+                .map_or_else(|| line.clone(), |cut| line.slice_ref(cut));
             if json.is_empty() {
                 // An empty line only keeps the connection alive.
                 continue;
             }
-            let Mark { revision, n, mark: resume } = serde_json::from_slice(&json).ok()?;
+            let Mark {
+                revision,
+                n,
+                mark: resume,
+            } = serde_json::from_slice(&json).ok()?;
             let mark = match &resume {
                 Some(text) => marks::read(text)?.0,
                 None => (revision, n),
@@ -192,22 +258,36 @@ fn query(request: &FeedRequest) -> String {
     let mut pairs = Vec::new();
     match (request.from, request.settled) {
         (Some(from), None) => pairs.push(format!("from_revision={}", marks::text(from))),
-        (Some(from), settled) => pairs.push(format!("from_revision={}", marks::text_with_absences(from, settled))),
+        (Some(from), settled) => pairs.push(format!(
+            "from_revision={}",
+            marks::text_with_absences(from, settled)
+        )),
         (None, _) => {}
     }
     if !request.offline_after.is_zero() {
-        pairs.push(format!("offline_after_ms={}", request.offline_after.as_millis()));
+        pairs.push(format!(
+            "offline_after_ms={}",
+            request.offline_after.as_millis()
+        ));
     }
     if !request.types.is_empty() {
         pairs.push(format!("types={}", encode(&request.types.join(","))));
     }
     let user = request.user.as_deref().map(scope::bare);
-    for (name, value) in [("app", request.app()), ("user", user), ("prefix", request.bare_prefix())] {
+    for (name, value) in [
+        ("app", request.app()),
+        ("user", user),
+        ("prefix", request.bare_prefix()),
+    ] {
         if let Some(value) = value {
             pairs.push(format!("{name}={}", encode(value)));
         }
     }
-    if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
+    if pairs.is_empty() {
+        String::new()
+    } else {
+        format!("?{}", pairs.join("&"))
+    }
 }
 
 #[cfg(test)]
@@ -223,9 +303,21 @@ mod tests {
             user: Some(String::from("a&b")),
             ..FeedRequest::default()
         };
-        assert_eq!(query(&request), "?from_revision=9.2&types=user%2Eonline%2Cuser%2Eoffline&user=a%26b");
+        assert_eq!(
+            query(&request),
+            "?from_revision=9.2&types=user%2Eonline%2Cuser%2Eoffline&user=a%26b"
+        );
         let offline_after = Duration::from_secs(30);
-        let request = FeedRequest { from: Some((9, None)), settled: Some((8, Some(1))), offline_after, ..request };
-        assert!(query(&request).starts_with("?from_revision=9~8.1&offline_after_ms=30000&"), "{}", query(&request));
+        let request = FeedRequest {
+            from: Some((9, None)),
+            settled: Some((8, Some(1))),
+            offline_after,
+            ..request
+        };
+        assert!(
+            query(&request).starts_with("?from_revision=9~8.1&offline_after_ms=30000&"),
+            "{}",
+            query(&request)
+        );
     }
 }

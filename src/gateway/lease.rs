@@ -41,7 +41,8 @@ pub(super) enum LeaseChange {
 impl Lease {
     /// Starts a granted session, which may be served until `deadline`.
     pub(super) fn hold(&self, epoch: Epoch, deadline: Duration) {
-        self.held_since.store(nanos(clock::boottime()), Ordering::SeqCst);
+        self.held_since
+            .store(nanos(clock::boottime()), Ordering::SeqCst);
         self.deadline.store(nanos(deadline), Ordering::SeqCst);
         self.epoch.store(epoch, Ordering::SeqCst);
         self.confirmed.notify_waiters();
@@ -53,7 +54,8 @@ impl Lease {
     pub(super) fn extend(&self, deadline: Duration) -> bool {
         // This comes first, so that no reader of the new deadline overlooks the lapse.
         if !self.is_held() {
-            self.held_since.store(nanos(clock::boottime()), Ordering::SeqCst);
+            self.held_since
+                .store(nanos(clock::boottime()), Ordering::SeqCst);
         }
         let former = self.deadline.fetch_max(nanos(deadline), Ordering::SeqCst);
         let was_over = nanos(clock::boottime()) >= former;
@@ -93,7 +95,8 @@ impl Lease {
     /// Time for which the lease has been held without a lapse; `None` if it is not held.
     pub(super) fn held_for(&self) -> Option<Duration> {
         let since = || Duration::from_nanos(self.held_since.load(Ordering::SeqCst));
-        self.is_held().then(|| clock::boottime().saturating_sub(since()))
+        self.is_held()
+            .then(|| clock::boottime().saturating_sub(since()))
     }
 
     /// Whether what this session was granted for itself alone may be served now.
@@ -116,7 +119,11 @@ impl Lease {
     /// Returns the change since the previous call, if any. Only the session keeper calls this.
     pub(super) fn turn(&self) -> Option<LeaseChange> {
         let is_held = self.is_held();
-        let turn = if is_held { LeaseChange::Held } else { LeaseChange::Fenced };
+        let turn = if is_held {
+            LeaseChange::Held
+        } else {
+            LeaseChange::Fenced
+        };
         (self.was_held.swap(is_held, Ordering::SeqCst) != is_held).then_some(turn)
     }
 }
@@ -148,9 +155,16 @@ mod tests {
     fn a_deadline_that_is_over_fences_but_keeps_the_session() {
         let lease = Lease::default();
         lease.hold(7, clock::boottime());
-        assert_eq!((lease.epoch(), lease.is_held(), lease.serves(7)), (Some(7), false, false));
+        assert_eq!(
+            (lease.epoch(), lease.is_held(), lease.serves(7)),
+            (Some(7), false, false)
+        );
         assert!(lease.extend(in_seconds(10)), "somebody may wait for it");
-        assert_eq!((lease.serves(7), lease.serves(6)), (true, false), "only what it was granted");
+        assert_eq!(
+            (lease.serves(7), lease.serves(6)),
+            (true, false),
+            "only what it was granted"
+        );
     }
 
     #[test]
@@ -158,8 +172,14 @@ mod tests {
         let lease = Lease::default();
         assert_eq!(lease.turn(), None);
         lease.hold(7, in_seconds(50));
-        assert_eq!((lease.turn(), lease.turn()), (Some(LeaseChange::Held), None));
+        assert_eq!(
+            (lease.turn(), lease.turn()),
+            (Some(LeaseChange::Held), None)
+        );
         lease.lose();
-        assert_eq!((lease.turn(), lease.turn()), (Some(LeaseChange::Fenced), None));
+        assert_eq!(
+            (lease.turn(), lease.turn()),
+            (Some(LeaseChange::Fenced), None)
+        );
     }
 }

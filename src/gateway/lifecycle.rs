@@ -125,7 +125,11 @@ impl Gateway {
             api: Listener::bind_setting("--listen-api", &settings.listen_api).await?,
             peer: Listener::bind_setting("--listen-peer", &settings.listen_peer).await?,
         };
-        let (clients, api, peer) = (listeners.clients.address(), listeners.api.address(), listeners.peer.address());
+        let (clients, api, peer) = (
+            listeners.clients.address(),
+            listeners.api.address(),
+            listeners.peer.address(),
+        );
         let addresses = advertised(&settings, clients, api, peer);
         let parts = Parts::build(settings, listeners, addresses, Threads::start(1, "lease")?);
         #[cfg(feature = "simulation")]
@@ -155,7 +159,11 @@ struct Listeners {
 
 impl Listeners {
     fn addresses(&self) -> Vec<SocketAddr> {
-        [&self.clients, &self.api, &self.peer].into_iter().chain(&self.goim).map(Listener::address).collect()
+        [&self.clients, &self.api, &self.peer]
+            .into_iter()
+            .chain(&self.goim)
+            .map(Listener::address)
+            .collect()
     }
 
     fn serve(
@@ -168,11 +176,25 @@ impl Listeners {
         end: &CancellationToken,
     ) {
         let (driver, settings) = (&native.driver, &native.driver.peers.settings);
-        tasks.spawn(resume::report_late_broadcasts(Arc::clone(&driver.peers), end.clone()));
-        tasks.spawn(peers::listen(self.peer, me, Arc::clone(&driver.peers), deliveries, end.clone()));
-        let of_api = settings.api.listener(&telemetry::process_name("gateway", &settings.id));
+        tasks.spawn(resume::report_late_broadcasts(
+            Arc::clone(&driver.peers),
+            end.clone(),
+        ));
+        tasks.spawn(peers::listen(
+            self.peer,
+            me,
+            Arc::clone(&driver.peers),
+            deliveries,
+            end.clone(),
+        ));
+        let of_api = settings
+            .api
+            .listener(&telemetry::process_name("gateway", &settings.id));
         let limits = ServeLimits {
-            connections_max: settings.clients.connections_max.saturating_add(settings.clients.handshakes_max),
+            connections_max: settings
+                .clients
+                .connections_max
+                .saturating_add(settings.clients.handshakes_max),
             files: settings.clients.files.clone(),
             per_address_max: settings.clients.handshakes_max / 2,
             write_stall: settings.clients.write_stall,
@@ -182,11 +204,16 @@ impl Listeners {
             idle_timeout: settings.api.listener.header_timeout,
             ..of_api.clone()
         };
-        let (of_services, signed) = api::routers(serving, settings.api.clone(), &settings.client_paths);
-        tasks.spawn(pusher::counts::keep_counting(Arc::clone(&pusher), end.clone()));
+        let (of_services, signed) =
+            api::routers(serving, settings.api.clone(), &settings.client_paths);
+        tasks.spawn(pusher::counts::keep_counting(
+            Arc::clone(&pusher),
+            end.clone(),
+        ));
         tasks.spawn(serve(self.api, of_services, of_api, end.clone()));
-        let mut of_clients =
-            native::upgrade::router(Arc::clone(native)).merge(pusher::upgrade::router(pusher)).merge(signed);
+        let mut of_clients = native::upgrade::router(Arc::clone(native))
+            .merge(pusher::upgrade::router(pusher))
+            .merge(signed);
         if let Some(goim) = Goim::new(driver, &native.authenticator) {
             of_clients = of_clients.merge(goim::upgrade::router(Arc::clone(&goim)));
             if let Some(listener) = self.goim {
@@ -197,13 +224,25 @@ impl Listeners {
     }
 }
 
-fn advertised(settings: &Settings, clients: SocketAddr, api: SocketAddr, peer: SocketAddr) -> GatewayAddresses {
+fn advertised(
+    settings: &Settings,
+    clients: SocketAddr,
+    api: SocketAddr,
+    peer: SocketAddr,
+) -> GatewayAddresses {
     let or = |given: &Option<String>, bound: String| Some(given.clone().unwrap_or(bound).into());
-    let url = settings.advertise_url.clone().or_else(|| match &settings.api.listener.tls {
-        Some(tls) => tls.host().map(|host| format!("wss://{host}:{}{CLIENT_PATH}", clients.port())),
-        // Clients can't connect to an unspecified address such as 0.0.0.0.
-        None => (!clients.ip().is_unspecified()).then(|| format!("ws://{clients}{CLIENT_PATH}")),
-    });
+    let url = settings
+        .advertise_url
+        .clone()
+        .or_else(|| match &settings.api.listener.tls {
+            Some(tls) => tls
+                .host()
+                .map(|host| format!("wss://{host}:{}{CLIENT_PATH}", clients.port())),
+            // Clients can't connect to an unspecified address such as 0.0.0.0.
+            None => {
+                (!clients.ip().is_unspecified()).then(|| format!("ws://{clients}{CLIENT_PATH}"))
+            }
+        });
     GatewayAddresses {
         url: url.map(Into::into),
         api: or(&settings.advertise_api, api.to_string()),
@@ -215,17 +254,31 @@ fn advertised(settings: &Settings, clients: SocketAddr, api: SocketAddr, peer: S
 /// Client for the directory.
 fn client_of(settings: &Settings, name: &str) -> Directory {
     let (cluster, nodes) = (settings.cluster.clone(), settings.directory.clone());
-    Directory::with_tls(client::Settings { cluster, name: name.to_owned(), nodes }, settings.tls.clone())
+    Directory::with_tls(
+        client::Settings {
+            cluster,
+            name: name.to_owned(),
+            nodes,
+        },
+        settings.tls.clone(),
+    )
 }
 
 /// Keeps the addresses of the directory nodes at hand until `stop`.
 async fn keep_resolving(directory: Directory, stop: CancellationToken) {
-    stop.run_until_cancelled(directory.routes().clone().keep_resolving(Vec::new)).await;
+    stop.run_until_cancelled(directory.routes().clone().keep_resolving(Vec::new))
+        .await;
 }
 
 /// Request for a session. The session keeper sets the number of the attempt.
 fn asked_for(settings: &Settings, nonce: Arc<str>, addresses: GatewayAddresses) -> OpenSession {
-    OpenSession { gateway: settings.id.as_str().into(), nonce, attempt: 0, lease_ms: settings.lease_ms(), addresses }
+    OpenSession {
+        gateway: settings.id.as_str().into(),
+        nonce,
+        attempt: 0,
+        lease_ms: settings.lease_ms(),
+        addresses,
+    }
 }
 
 /// Parts and tasks of a gateway. The parts end in the order of the fields of [`StopSignals`].
@@ -242,11 +295,24 @@ struct Parts {
 
 /// Starts the tasks that serve all clients: timers, token keys, online users, revocations.
 fn serve_clients(tasks: &mut JoinSet<()>, native: &Native, end: impl Fn() -> CancellationToken) {
-    let Native { driver, authenticator, following, .. } = native;
+    let Native {
+        driver,
+        authenticator,
+        following,
+        ..
+    } = native;
     tasks.spawn(look_after(Arc::clone(driver), end()));
     tasks.spawn(Arc::clone(authenticator).keep_keys(end()));
-    let (table, replica) = (Arc::clone(driver.table()), Arc::clone(&driver.peers.replica));
-    tasks.spawn(users::keep_telling(Arc::clone(following), table, replica, end()));
+    let (table, replica) = (
+        Arc::clone(driver.table()),
+        Arc::clone(&driver.peers.replica),
+    );
+    tasks.spawn(users::keep_telling(
+        Arc::clone(following),
+        table,
+        replica,
+        end(),
+    ));
     tasks.spawn(revocations::enforce(Arc::clone(&driver.peers), end()));
 }
 
@@ -258,10 +324,25 @@ struct StopSignals {
 }
 
 pub(crate) fn deliveries(
-    PeerContext { table, lease, replica, common, settings, carrier, .. }: &PeerContext,
+    PeerContext {
+        table,
+        lease,
+        replica,
+        common,
+        settings,
+        carrier,
+        ..
+    }: &PeerContext,
 ) -> Arc<Deliveries> {
     let (table, lease, replica) = (Arc::clone(table), Arc::clone(lease), Arc::clone(replica));
-    Arc::new(Deliveries::new(table, lease, replica, Arc::clone(common), settings.peers.clone(), Arc::clone(carrier)))
+    Arc::new(Deliveries::new(
+        table,
+        lease,
+        replica,
+        Arc::clone(common),
+        settings.peers.clone(),
+        Arc::clone(carrier),
+    ))
 }
 
 /// Builds the backend of the HTTP API.
@@ -272,7 +353,11 @@ pub(crate) fn backend(
     name: &str,
     nonce: &Arc<str>,
 ) -> Arc<GatewayBackend> {
-    let links = Links::new(&driver.peers.settings.cluster, name, directory.routes().clone());
+    let links = Links::new(
+        &driver.peers.settings.cluster,
+        name,
+        directory.routes().clone(),
+    );
     let to_callers = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations));
     let process = telemetry::process_name("gateway", &driver.peers.settings.id);
     let router = Router::new(
@@ -327,28 +412,59 @@ impl Drop for AbortOnDrop {
 }
 
 impl Parts {
-    fn build(mut settings: Settings, listeners: Listeners, addresses: GatewayAddresses, threads: Threads) -> Self {
+    #[expect(clippy::too_many_lines, reason = "its steps share their values")]
+    fn build(
+        mut settings: Settings,
+        listeners: Listeners,
+        addresses: GatewayAddresses,
+        threads: Threads,
+    ) -> Self {
         let nonce: Arc<str> = random::nonce().into();
         let name = format!("gateway {}", settings.id);
         let directory = client_of(&settings, &name);
         let metrics = GatewayMetrics::new(&settings.id);
         let (table, lease) = (Arc::<ConnectionTable>::default(), Arc::<Lease>::default());
-        let replica = Arc::new(Replica::new(metrics.clone(), settings.replica, directory.clone()));
+        let replica = Arc::new(Replica::new(
+            metrics.clone(),
+            settings.replica,
+            directory.clone(),
+        ));
         let (destinations, nodes) = (&settings.api.destinations, &settings.directory);
         settings.api.key_memory = settings.peers.remembered_for;
-        settings.api.destinations =
-            destinations::outside_cluster(destinations, listeners.addresses(), nodes, &directory, &replica);
+        settings.api.destinations = destinations::outside_cluster(
+            destinations,
+            listeners.addresses(),
+            nodes,
+            &directory,
+            &replica,
+        );
         let settings = Arc::new(settings);
         let (commands, commands_out) = mpsc::channel(COMMANDS_MAX);
-        let queries = QueryLinks::for_questions(&settings.cluster, &name, directory.routes().clone());
+        let queries =
+            QueryLinks::for_questions(&settings.cluster, &name, directory.routes().clone());
         let peer = addresses.peer.clone().unwrap_or_default();
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
-        let peers = Arc::new(PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries, peer));
+        let peers = Arc::new(PeerContext::new(
+            Arc::clone(&settings),
+            metrics.clone(),
+            parts,
+            commands,
+            queries,
+            peer,
+        ));
         let driver = Arc::new(Driver::new(Arc::clone(&peers)));
-        let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), metrics.clone()));
-        let ours =
-            Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), driver.peers.commands.clone()));
-        let ((session, session_out), (fenced, fenced_out)) = (watch::channel(None), watch::channel(0));
+        let authenticator = Arc::new(Authenticator::new(
+            &settings,
+            Arc::clone(&replica),
+            metrics.clone(),
+        ));
+        let ours = Arc::new(DirectoryEventHandler::new(
+            Arc::clone(&table),
+            Arc::clone(&lease),
+            driver.peers.commands.clone(),
+        ));
+        let ((session, session_out), (fenced, fenced_out)) =
+            (watch::channel(None), watch::channel(0));
         let keeper = SessionKeeper {
             ask: directory.for_leases(settings.lease * 3 / 10),
             lease: Arc::clone(&lease),
@@ -365,7 +481,11 @@ impl Parts {
             obstacles: Arc::clone(&driver.entrance.readiness.obstacles),
             on_renewal: replica.renewal_observer(),
         };
-        let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced };
+        let channels = RegistrarChannels {
+            commands: commands_out,
+            session: session_out,
+            fenced,
+        };
         let registrar = Registrar::new(
             directory.clone(),
             Arc::clone(&table),
@@ -377,34 +497,95 @@ impl Parts {
         let serving = backend(&driver, &directory, &deliveries, &name, &nonce);
         let native = Native::new(&driver, authenticator, serving.clone());
         let pusher = Pusher::new(&driver, &native.following, serving.clone());
-        let news = pass_on(ours, Arc::clone(&native.following), Arc::clone(&pusher), Arc::clone(&peers.carrier));
+        let news = pass_on(
+            ours,
+            Arc::clone(&native.following),
+            Arc::clone(&pusher),
+            Arc::clone(&peers.carrier),
+        );
         let ends = StopSignals::default();
         let rest = || ends.rest.clone();
         let mut tasks = JoinSet::new();
         tasks.spawn(registrar.run(rest()));
         tasks.spawn(keep_resolving(directory.clone(), rest()));
-        let owner =
-            replica::Owner { gateway: settings.id.as_str().into(), is_draining: driver.table().draining.follow() };
-        tasks.spawn(replica::follow(replica, directory.clone(), owner, news, rest()));
+        let owner = replica::Owner {
+            gateway: settings.id.as_str().into(),
+            is_draining: driver.table().draining.follow(),
+        };
+        tasks.spawn(replica::follow(
+            replica,
+            directory.clone(),
+            owner,
+            news,
+            rest(),
+        ));
         serve_clients(&mut tasks, &native, rest);
-        tasks.spawn(removed_apps::enforce(peers, Arc::clone(&deliveries.sockets), rest()));
+        tasks.spawn(removed_apps::enforce(
+            peers,
+            Arc::clone(&deliveries.sockets),
+            rest(),
+        ));
         let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
-        let me = Arc::new(Identity { cluster, name, nonce, tls });
-        listeners.serve(&mut tasks, &native, (serving, pusher), deliveries, me, &ends.rest);
-        Self { driver, directory, keeper, tasks, ends, threads }
+        let me = Arc::new(Identity {
+            cluster,
+            name,
+            nonce,
+            tls,
+        });
+        listeners.serve(
+            &mut tasks,
+            &native,
+            (serving, pusher),
+            deliveries,
+            me,
+            &ends.rest,
+        );
+        Self {
+            driver,
+            directory,
+            keeper,
+            tasks,
+            ends,
+            threads,
+        }
     }
 
     #[cfg(feature = "simulation")]
     fn probe(&self) -> crate::probe::Probe {
-        let PeerContext { table, lease, replica, .. } = &*self.driver.peers;
-        crate::probe::Probe { table: Arc::clone(table), lease: Arc::clone(lease), replica: Arc::clone(replica) }
+        let PeerContext {
+            table,
+            lease,
+            replica,
+            ..
+        } = &*self.driver.peers;
+        crate::probe::Probe {
+            table: Arc::clone(table),
+            lease: Arc::clone(lease),
+            replica: Arc::clone(replica),
+        }
     }
 
     /// Serves until `stop`, `kill` or a failure. After `stop` the gateway is drained.
-    async fn live(self, stop: CancellationToken, kill: CancellationToken) -> Result<(), ExitReason> {
-        let Self { driver, directory, keeper, mut tasks, ends, threads } = self;
-        let _sockets = [&driver.tasks, &driver.peers.carrier.tasks].map(|tasks| AbortOnDrop(Arc::clone(tasks)));
-        tasks.spawn(follow_mark(Arc::clone(&driver), stop.clone(), ends.rest.clone()));
+    async fn live(
+        self,
+        stop: CancellationToken,
+        kill: CancellationToken,
+    ) -> Result<(), ExitReason> {
+        let Self {
+            driver,
+            directory,
+            keeper,
+            mut tasks,
+            ends,
+            threads,
+        } = self;
+        let _sockets = [&driver.tasks, &driver.peers.carrier.tasks]
+            .map(|tasks| AbortOnDrop(Arc::clone(tasks)));
+        tasks.spawn(follow_mark(
+            Arc::clone(&driver),
+            stop.clone(),
+            ends.rest.clone(),
+        ));
         let mut session = JoinSet::new();
         session.spawn_on(keeper.run(ends.session.clone()), &threads.handle());
         let broken = tokio::select! {
@@ -455,7 +636,10 @@ async fn end_in_order(
     ends: &StopSignals,
     drained_by: Deadline,
 ) -> Result<(), ExitReason> {
-    let plan = driver.peers.settings.drain_plan(driver.entrance.connection_limit.taken());
+    let plan = driver
+        .peers
+        .settings
+        .drain_plan(driver.entrance.connection_limit.taken());
     let announced = async {
         drain::announce(driver, directory, plan.clone()).await;
         std::future::pending::<()>().await;
@@ -466,9 +650,13 @@ async fn end_in_order(
     }
     close_remaining(driver).await;
     ends.session.cancel();
-    let ended = Deadline::after(END_SESSION).limit(session.join_next()).await;
+    let ended = Deadline::after(END_SESSION)
+        .limit(session.join_next())
+        .await;
     if ended.is_err() {
-        tracing::warn!("the directory was not told that the session is over; its lease will run out");
+        tracing::warn!(
+            "the directory was not told that the session is over; its lease will run out"
+        );
     }
     ended.ok().flatten().map_or(Ok(()), settle)
 }
@@ -496,7 +684,11 @@ async fn follow_mark(driver: Arc<Driver>, stop: CancellationToken, end: Cancella
 }
 
 fn settle(ended: Result<Result<(), ExitReason>, JoinError>) -> Result<(), ExitReason> {
-    ended.unwrap_or_else(|error| Err(ExitReason::Broken(format!("a part of the gateway broke: {error}"))))
+    ended.unwrap_or_else(|error| {
+        Err(ExitReason::Broken(format!(
+            "a part of the gateway broke: {error}"
+        )))
+    })
 }
 
 /// Turns the timer wheel, forgets expired detached clients and updates gauges, until `stop`.
@@ -510,15 +702,39 @@ pub(super) async fn look_after(driver: Arc<Driver>, stop: CancellationToken) {
         driver.peers.hand_overs.expire(driver.now_ms());
         if shown.elapsed() >= SHOW_EVERY {
             shown = Instant::now();
-            let (settings, is_ready) = (&driver.peers.settings, driver.entrance.readiness.wants_clients().is_ok());
-            driver.metrics().state(is_ready, &settings.cluster, driver.replica().directory().cluster_id());
-            driver.metrics().connections(driver.entrance.connection_limit.taken(), settings.clients.connections_max);
-            driver.metrics().queued_bytes(driver.peers.common.outbox_bytes());
+            let (settings, is_ready) = (
+                &driver.peers.settings,
+                driver.entrance.readiness.wants_clients().is_ok(),
+            );
+            driver.metrics().state(
+                is_ready,
+                &settings.cluster,
+                driver.replica().directory().cluster_id(),
+            );
+            driver.metrics().connections(
+                driver.entrance.connection_limit.taken(),
+                settings.clients.connections_max,
+            );
+            driver
+                .metrics()
+                .queued_bytes(driver.peers.common.outbox_bytes());
             driver.metrics().pending(driver.peers.common.pending());
-            driver.metrics().detached(driver.table().detached().len(), driver.peers.common.replay_bytes());
-            driver.metrics().upstream_waiting(driver.upstream.as_ref().map_or(0, |upstream| upstream.waiting()));
-            driver.metrics().draining(driver.table().draining.is_draining());
-            driver.metrics().subscriptions(driver.table().subscriptions().figures());
+            driver.metrics().detached(
+                driver.table().detached().len(),
+                driver.peers.common.replay_bytes(),
+            );
+            driver.metrics().upstream_waiting(
+                driver
+                    .upstream
+                    .as_ref()
+                    .map_or(0, |upstream| upstream.waiting()),
+            );
+            driver
+                .metrics()
+                .draining(driver.table().draining.is_draining());
+            driver
+                .metrics()
+                .subscriptions(driver.table().subscriptions().figures());
             driver.replica().show_figures();
             driver.peers.event_cache.lock().expire(driver.now_ms());
         }

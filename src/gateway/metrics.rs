@@ -119,7 +119,9 @@ impl GatewayMetrics {
             page_reads: reads("page"),
             recovered: counter!("switchboard_gateway_recovered_messages_total", "process" => p()),
         }));
-        ["websocket", "sse"].into_iter().for_each(|transport| metrics.transport_connections(transport, 0));
+        ["websocket", "sse"]
+            .into_iter()
+            .for_each(|transport| metrics.transport_connections(transport, 0));
         metrics
     }
 
@@ -142,7 +144,10 @@ impl GatewayMetrics {
     /// Counts a client that came back with a resume token, and started without replay.
     pub(super) fn resume_failed(&self, reason: &'static str) {
         self.0.begun_anew.increment(1);
-        let labels = [("process", Arc::clone(&self.0.process)), ("reason", reason.into())];
+        let labels = [
+            ("process", Arc::clone(&self.0.process)),
+            ("reason", reason.into()),
+        ];
         counter!("switchboard_gateway_resume_failures_total", &labels).increment(1);
     }
 
@@ -200,13 +205,15 @@ impl GatewayMetrics {
             _ => {}
         }
         let process = Arc::clone(&self.0.process);
-        counter!("switchboard_gateway_connects_total", "process" => process, "result" => result).increment(1);
+        counter!("switchboard_gateway_connects_total", "process" => process, "result" => result)
+            .increment(1);
     }
 
     /// Counts refused credentials by reason.
     pub(super) fn auth_failed(&self, reason: &'static str) {
         let process = Arc::clone(&self.0.process);
-        counter!("switchboard_auth_failures_total", "process" => process, "reason" => reason).increment(1);
+        counter!("switchboard_auth_failures_total", "process" => process, "reason" => reason)
+            .increment(1);
     }
 
     /// Counts a closed socket by its close code, 1006 if there was none.
@@ -252,7 +259,12 @@ impl GatewayMetrics {
 
     /// Counts a read of the message store: a page of a stream, or its bounds.
     pub(super) fn stream_read(&self, is_page: bool) {
-        if is_page { &self.0.page_reads } else { &self.0.bounds_reads }.increment(1);
+        if is_page {
+            &self.0.page_reads
+        } else {
+            &self.0.bounds_reads
+        }
+        .increment(1);
     }
 
     /// Counts messages that a client gets from the store.
@@ -262,7 +274,10 @@ impl GatewayMetrics {
 
     /// Counts a gap that a client is told of.
     pub(super) fn stream_gap(&self, reason: &'static str) {
-        let labels = [("process", Arc::clone(&self.0.process)), ("reason", reason.into())];
+        let labels = [
+            ("process", Arc::clone(&self.0.process)),
+            ("reason", reason.into()),
+        ];
         counter!("switchboard_gateway_stream_gaps_total", &labels).increment(1);
     }
 
@@ -272,7 +287,12 @@ impl GatewayMetrics {
     }
 
     /// Counts a request for the upstream by its result, with its duration if it was sent.
-    pub(super) fn upstream_asked(&self, kind: &'static str, result: &'static str, took: Option<Duration>) {
+    pub(super) fn upstream_asked(
+        &self,
+        kind: &'static str,
+        result: &'static str,
+        took: Option<Duration>,
+    ) {
         let p = || Arc::clone(&self.0.process);
         counter!("switchboard_upstream_requests_total", "process" => p(), "type" => kind, "result" => result)
             .increment(1);
@@ -294,7 +314,11 @@ impl GatewayMetrics {
     /// Counts a lookup in the replica. With a full replica a hit found a connection; with a partial
     /// one a hit found the user in memory.
     pub(super) fn looked_up(&self, hit: bool) {
-        if hit { self.0.hits.increment(1) } else { self.0.misses.increment(1) }
+        if hit {
+            self.0.hits.increment(1)
+        } else {
+            self.0.misses.increment(1)
+        }
     }
 
     /// Sets the age of the replica.
@@ -339,5 +363,8 @@ fn limit_of(code: u16) -> Option<&'static str> {
         (CloseCode::RateLimited, "messages_per_second"),
         (CloseCode::SlowConsumer, "outbox"),
     ];
-    LIMITS.iter().find(|(of, _)| of.code() == code).map(|(_, limit)| *limit)
+    LIMITS
+        .iter()
+        .find(|(of, _)| of.code() == code)
+        .map(|(_, limit)| *limit)
 }

@@ -50,9 +50,20 @@ impl Probe {
             .filter(|handle| !handle.is_stopped() && !handle.is_ending() && handle.is_served())
             .filter_map(|handle| {
                 let bound = handle.grant()?;
-                let id = ConnectionId { epoch: bound.epoch, serial: handle.serial() };
-                let (user, device) = (Arc::clone(&handle.client.user), Arc::clone(&handle.client.device));
-                Some(ServedConnection { id, user, device, granted: bound.granted })
+                let id = ConnectionId {
+                    epoch: bound.epoch,
+                    serial: handle.serial(),
+                };
+                let (user, device) = (
+                    Arc::clone(&handle.client.user),
+                    Arc::clone(&handle.client.device),
+                );
+                Some(ServedConnection {
+                    id,
+                    user,
+                    device,
+                    granted: bound.granted,
+                })
             })
             .collect();
         served.sort_unstable_by_key(|served| served.id);

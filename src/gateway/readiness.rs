@@ -69,7 +69,9 @@ impl Readiness {
             NotReady::NotLoaded | NotReady::Stale if self.replica.health.is_stale() => {
                 format!("{unready}; {}", self.replica.health.cause())
             }
-            NotReady::Draining => format!("{unready}; `switchboard gateways undrain {id}` lets it take clients again"),
+            NotReady::Draining => {
+                format!("{unready}; `switchboard gateways undrain {id}` lets it take clients again")
+            }
             _ => format!("{unready}; {}", self.cause()),
         })
     }
@@ -78,13 +80,21 @@ impl Readiness {
     /// takes those that come, because the other gateways may be no better.
     pub(super) fn wants_clients(&self) -> Result<(), NotReady> {
         self.takes_clients()?;
-        if self.replica.health.is_stale() { Err(NotReady::Stale) } else { Ok(()) }
+        if self.replica.health.is_stale() {
+            Err(NotReady::Stale)
+        } else {
+            Ok(())
+        }
     }
 
     /// Whether this gateway accepts clients. If not, returns the reason.
     pub(super) fn takes_clients(&self) -> Result<(), NotReady> {
         // The replica may show the drain mark before the gateway acts on it.
-        let is_marked = self.replica.drains().get(&*self.settings.id).is_some_and(|mark| mark.session.is_none());
+        let is_marked = self
+            .replica
+            .drains()
+            .get(&*self.settings.id)
+            .is_some_and(|mark| mark.session.is_none());
         if is_marked || self.table.draining.is_draining() {
             return Err(NotReady::Draining);
         }
@@ -94,7 +104,11 @@ impl Readiness {
         if !self.lease.is_held() {
             return Err(NotReady::Fenced);
         }
-        if self.replica.is_loaded() { Ok(()) } else { Err(NotReady::NotLoaded) }
+        if self.replica.is_loaded() {
+            Ok(())
+        } else {
+            Err(NotReady::NotLoaded)
+        }
     }
 
     fn directory(&self) -> &Directory {
@@ -105,7 +119,9 @@ impl Readiness {
     pub(super) fn unreachable(&self) -> Option<String> {
         let trouble = self.directory().trouble();
         let sentence = trouble.sentence().filter(|_| trouble.is_everywhere())?;
-        Some(format!("{sentence}; start the nodes, or correct --directory or --cluster of this gateway"))
+        Some(format!(
+            "{sentence}; start the nodes, or correct --directory or --cluster of this gateway"
+        ))
     }
 
     fn cause(&self) -> String {
@@ -127,7 +143,9 @@ impl Readiness {
                 | Failure::Overloaded),
             )) => return failure.to_string(),
             Some(Obstacle::Failed(_)) => {}
-            None if self.lease.is_held() => return String::from("its copy of the directory is being loaded"),
+            None if self.lease.is_held() => {
+                return String::from("its copy of the directory is being loaded");
+            }
             None => return String::from("it asks the directory for one"),
         }
         let (why, fix) = match self.directory().cluster_id() {
@@ -141,7 +159,11 @@ impl Readiness {
                 ("the cluster is not founded yet", fix)
             }
         };
-        let reached = self.directory().trouble().sentence().map(|sentence| format!(" ({sentence})"));
+        let reached = self
+            .directory()
+            .trouble()
+            .sentence()
+            .map(|sentence| format!(" ({sentence})"));
         format!("{why}{}; {fix}", reached.unwrap_or_default())
     }
 }
@@ -156,7 +178,10 @@ mod tests {
     use switchboard_runtime::clock;
 
     fn readiness() -> Readiness {
-        let settings = Arc::new(Settings { id: String::from("gw-1"), ..Settings::default() });
+        let settings = Arc::new(Settings {
+            id: String::from("gw-1"),
+            ..Settings::default()
+        });
         let replica = Arc::new(Replica::alone(ReplicaMode::Full));
         Readiness::new(&settings, &Arc::default(), &Arc::default(), &replica)
     }
@@ -170,14 +195,18 @@ mod tests {
         };
         why("no session yet");
         readiness.directory().trouble().note("a:1", Cause::Refused);
-        readiness.obstacles.note(Some(Obstacle::Failed(Failure::NotLeader { leader: None })));
+        readiness
+            .obstacles
+            .note(Some(Obstacle::Failed(Failure::NotLeader { leader: None })));
         why("no directory node can be reached: a:1 (connection refused");
         readiness.directory().trouble().reached("b:1");
         why("not founded yet (b:1 can be reached, but not a:1 (");
         readiness.obstacles.note(Some(Obstacle::Taken(7)));
         why("another process holds the gateway id \"gw-1\" (session s-7)");
 
-        readiness.lease.hold(8, clock::boottime() + Duration::from_secs(3600));
+        readiness
+            .lease
+            .hold(8, clock::boottime() + Duration::from_secs(3600));
         readiness.obstacles.note(None);
         why("its copy of the directory is being loaded");
         readiness.replica.load_nothing();

@@ -34,14 +34,26 @@ impl AppHistory {
 }
 
 /// Closes the clients of every app that is no longer served, until `end`.
-pub(crate) async fn enforce(context: Arc<PeerContext>, sockets: Arc<Sockets>, end: CancellationToken) {
+pub(crate) async fn enforce(
+    context: Arc<PeerContext>,
+    sockets: Arc<Sockets>,
+    end: CancellationToken,
+) {
     let mut changes = AppHistory::new(context.replica.directory().apps().follow());
     while let Some(Some((before, now))) = end.run_until_cancelled(changes.next()).await {
         // Another app may have the id, if this gateway has missed the removal.
-        let next = |id: &str| now.get(id).filter(|next| before.get(id).is_none_or(|app| next.continues(app)));
-        let is_over = |id: &str| before.get(id).is_some() && !next(id).is_some_and(|next| next.settings.enabled);
+        let next = |id: &str| {
+            now.get(id)
+                .filter(|next| before.get(id).is_none_or(|app| next.continues(app)))
+        };
+        let is_over = |id: &str| {
+            before.get(id).is_some() && !next(id).is_some_and(|next| next.settings.enabled)
+        };
         if before.iter().any(|app| is_over(&app.id)) {
-            let why = CloseReason::because(CloseCode::Unauthorized, String::from("the app was removed or disabled"));
+            let why = CloseReason::because(
+                CloseCode::Unauthorized,
+                String::from("the app was removed or disabled"),
+            );
             for handle in context.table.all() {
                 if scope::split(&handle.client.user).0.is_some_and(is_over) {
                     handle.close(why.clone());
@@ -52,7 +64,10 @@ pub(crate) async fn enforce(context: Arc<PeerContext>, sockets: Arc<Sockets>, en
             }
             context.event_cache.lock().retain(|id| next(id).is_some());
             sockets.retain_apps(|id| next(id).is_some());
-            app_metrics::retain(&telemetry::process_name("gateway", &context.settings.id), |id| next(id).is_some());
+            app_metrics::retain(
+                &telemetry::process_name("gateway", &context.settings.id),
+                |id| next(id).is_some(),
+            );
         }
     }
 }

@@ -140,7 +140,9 @@ impl FromStr for ReplicaMode {
         match (text, text.strip_prefix("lru:").map(str::parse)) {
             ("full", _) => Ok(Self::Full),
             (_, Some(Ok(users))) if users > 0 => Ok(Self::Lru(users)),
-            _ => Err(String::from("it is full, or lru:N with a number of users from 1")),
+            _ => Err(String::from(
+                "it is full, or lru:N with a number of users from 1",
+            )),
         }
     }
 }
@@ -404,9 +406,13 @@ impl Settings {
             ));
         }
         if let Policy::Multi { max: 0, .. } = self.policy {
-            return refuse(String::from("--max is at least 1, not 0: a user needs at least one connection"));
+            return refuse(String::from(
+                "--max is at least 1, not 0: a user needs at least one connection",
+            ));
         }
-        if self.pusher_only && (self.goim.is_some() || self.asks_who_clients_are() || !self.client_paths.is_empty()) {
+        if self.pusher_only
+            && (self.goim.is_some() || self.asks_who_clients_are() || !self.client_paths.is_empty())
+        {
             return refuse(String::from(
                 "--pusher-only serves no clients for --client-path, --client-token-…, --connect-url, --goim or \
                  --listen-goim; leave out these settings, or --pusher-only",
@@ -419,7 +425,12 @@ impl Settings {
             ));
         }
         if !LEASES.contains(&self.lease) {
-            return refuse(format!("--lease is {:?} to {:?}, not {:?}", LEASES.start(), LEASES.end(), self.lease));
+            return refuse(format!(
+                "--lease is {:?} to {:?}, not {:?}",
+                LEASES.start(),
+                LEASES.end(),
+                self.lease
+            ));
         }
         Ok(())
     }
@@ -431,7 +442,12 @@ impl Settings {
         DrainPlan {
             rate_per_s: self.drain_rate,
             deadline_ms: millis(self.drain),
-            jitter_ms: millis(self.clients.reconnect_jitter.min(self.drain / 2).min(spread)),
+            jitter_ms: millis(
+                self.clients
+                    .reconnect_jitter
+                    .min(self.drain / 2)
+                    .min(spread),
+            ),
             redirect_to: Vec::new(),
         }
     }
@@ -470,9 +486,17 @@ mod tests {
 
     #[test]
     fn a_replica_is_full_or_of_so_many_users() {
-        assert_eq!(("full".parse(), "lru:10000".parse()), (Ok(ReplicaMode::Full), Ok(ReplicaMode::Lru(10_000))));
-        assert_eq!([ReplicaMode::Full, ReplicaMode::Lru(9)].map(|mode| mode.to_string()), ["full", "lru:9"]);
-        for bad in ["", "lru", "lru:", "lru:0", "lru:-1", "lru:x", "Full", "half"] {
+        assert_eq!(
+            ("full".parse(), "lru:10000".parse()),
+            (Ok(ReplicaMode::Full), Ok(ReplicaMode::Lru(10_000)))
+        );
+        assert_eq!(
+            [ReplicaMode::Full, ReplicaMode::Lru(9)].map(|mode| mode.to_string()),
+            ["full", "lru:9"]
+        );
+        for bad in [
+            "", "lru", "lru:", "lru:0", "lru:-1", "lru:x", "Full", "half",
+        ] {
             assert!(bad.parse::<ReplicaMode>().is_err(), "{bad}");
         }
     }

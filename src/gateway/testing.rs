@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use switchboard_directory::{
-    Batch, BatchRefused, Command, Directory, Entry, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Outcome,
-    Policy, Reason, Register, Serial,
+    Batch, BatchRefused, Command, Directory, Entry, Epoch, GatewayAddresses, Op, OpOutcome,
+    OpenSession, Outcome, Policy, Reason, Register, Serial,
 };
 use switchboard_wire::peer::{Answer, Failure, FoundUsers};
 use switchboard_wire::request::DirectoryRequest;
@@ -36,8 +36,15 @@ impl TestDirectory {
     pub(super) fn new(seed: u64) -> Self {
         let rng = fastrand::Rng::with_seed(seed);
         let directory = Directory::new();
-        let state =
-            State { directory, rng, trouble: 0, late: Vec::new(), batches: 0, requests_left: None, watcher: None };
+        let state = State {
+            directory,
+            rng,
+            trouble: 0,
+            late: Vec::new(),
+            batches: 0,
+            requests_left: None,
+            watcher: None,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -95,7 +102,13 @@ impl TestDirectory {
     }
 
     /// Registers a client of another gateway.
-    pub(super) fn register_elsewhere(&self, epoch: Epoch, serial: Serial, user: &str, policy: Policy) -> OpOutcome {
+    pub(super) fn register_elsewhere(
+        &self,
+        epoch: Epoch,
+        serial: Serial,
+        user: &str,
+        policy: Policy,
+    ) -> OpOutcome {
         let register = Register {
             serial,
             user: user.into(),
@@ -111,18 +124,32 @@ impl TestDirectory {
 
     /// Unregisters a client of another gateway.
     pub(super) fn unregister_elsewhere(&self, epoch: Epoch, serial: Serial) -> OpOutcome {
-        self.elsewhere(epoch, Op::Unregister { serial, reason: Reason::Superseded })
+        self.elsewhere(
+            epoch,
+            Op::Unregister {
+                serial,
+                reason: Reason::Superseded,
+            },
+        )
     }
 
     fn elsewhere(&self, epoch: Epoch, op: Op) -> OpOutcome {
-        match self.apply(Command::Batch(Batch { epoch, seq: None, ops: vec![op] })) {
+        match self.apply(Command::Batch(Batch {
+            epoch,
+            seq: None,
+            ops: vec![op],
+        })) {
             Outcome::Batch(Ok(done)) => done.ops[0].clone(),
             other => panic!("{other:?}"),
         }
     }
 
     pub(super) fn end_session(&self, epoch: Epoch) {
-        self.state().apply(Command::EndSession { epoch, reason: Reason::Expired, fenced: true });
+        self.state().apply(Command::EndSession {
+            epoch,
+            reason: Reason::Expired,
+            fenced: true,
+        });
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -133,7 +160,10 @@ impl TestDirectory {
 impl State {
     fn apply(&mut self, command: Command) -> Outcome {
         let revision = self.directory.revision() + 1;
-        let entry = Entry { at_ms: 0, commands: vec![command] };
+        let entry = Entry {
+            at_ms: 0,
+            commands: vec![command],
+        };
         let mut applied = self.directory.apply(revision, &entry);
         self.directory.check_invariants().unwrap();
         if let Some(watcher) = &self.watcher {
@@ -163,7 +193,11 @@ impl State {
             DirectoryRequest::Batch(batch) => return self.receive(batch),
             DirectoryRequest::Find(_) if !is_cut_off && self.rng.u8(0..100) >= self.trouble => {
                 let revision = self.directory.revision();
-                Ok(Answer::Found(FoundUsers { revision, sessions: Vec::new(), users: Vec::new() }))
+                Ok(Answer::Found(FoundUsers {
+                    revision,
+                    sessions: Vec::new(),
+                    users: Vec::new(),
+                }))
             }
             _ => Err(Failure::NoQuorum),
         };

@@ -23,8 +23,15 @@ pub(crate) struct AppSecrets {
 }
 
 impl AppSecrets {
-    pub(crate) fn new(cluster: Option<Arc<ClusterSecrets>>, state: Arc<ReplicatedDirectory>) -> Self {
-        Self { cluster, state, cache: Lock::default() }
+    pub(crate) fn new(
+        cluster: Option<Arc<ClusterSecrets>>,
+        state: Arc<ReplicatedDirectory>,
+    ) -> Self {
+        Self {
+            cluster,
+            state,
+            cache: Lock::default(),
+        }
     }
 
     /// Current apps with plain secrets, and their revision. A secret that no cluster secret
@@ -35,7 +42,9 @@ impl AppSecrets {
             let directory = self.state.read();
             (directory.apps().clone(), directory.revision())
         };
-        let Some(cluster) = &self.cluster else { return (apps, revision) };
+        let Some(cluster) = &self.cluster else {
+            return (apps, revision);
+        };
         let open = |text: &str| cluster.open(PURPOSE, text).map(|opened| opened.text);
         let changes = apps.changes_since(stored);
         *stored = apps;
@@ -45,7 +54,10 @@ impl AppSecrets {
                 if is_sealed(app.secret.reveal()) {
                     // A difference makes the next call try again: the cluster secret may be there
                     // then.
-                    stored.change(AppChange::Put(Arc::new(App { version: 0, ..App::clone(app) })));
+                    stored.change(AppChange::Put(Arc::new(App {
+                        version: 0,
+                        ..App::clone(app)
+                    })));
                 }
             }
             plain.change(change);
@@ -63,7 +75,9 @@ impl AppSecrets {
             if !is_sealed(text) {
                 return Some(cluster.seal(PURPOSE, text));
             }
-            let outdated = cluster.open(PURPOSE, text).filter(|opened| !opened.is_current)?;
+            let outdated = cluster
+                .open(PURPOSE, text)
+                .filter(|opened| !opened.is_current)?;
             Some(cluster.seal(PURPOSE, &outdated.text))
         };
         with_secrets(app, seal, |url| urls.sealed(url).filter(|_| seals_urls))
@@ -82,7 +96,12 @@ fn with_secrets(
             webhook.url = url;
         }
     }
-    for secret in app.previous_secret.iter_mut().map(|(secret, _)| secret).chain([&mut app.secret]) {
+    for secret in app
+        .previous_secret
+        .iter_mut()
+        .map(|(secret, _)| secret)
+        .chain([&mut app.secret])
+    {
         if let Some(text) = replace(secret.reveal()) {
             *secret = Secret::new(text);
         }

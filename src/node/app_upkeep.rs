@@ -66,28 +66,47 @@ impl ConfiguredApps {
     /// Whether the fixed apps are from a file that was read later. A time in the future comes from
     /// a wrong clock, and must not block every later file.
     fn is_superseded(&self, current: &Apps, now_ms: u64) -> bool {
-        let Self::Fixed { read_ms, .. } = self else { return false };
-        current.iter().any(|app| app.is_fixed && (read_ms + 1..=now_ms).contains(&app.created_ms))
+        let Self::Fixed { read_ms, .. } = self else {
+            return false;
+        };
+        current
+            .iter()
+            .any(|app| app.is_fixed && (read_ms + 1..=now_ms).contains(&app.created_ms))
     }
 }
 
 fn put(app: &App, current: &Apps) -> AppCommand {
-    AppCommand::Put(Arc::new(App { version: current.get(&app.id).map_or(0, |known| known.version), ..app.clone() }))
+    AppCommand::Put(Arc::new(App {
+        version: current.get(&app.id).map_or(0, |known| known.version),
+        ..app.clone()
+    }))
 }
 
 fn fixed_commands(wanted: &Apps, current: &Apps) -> Vec<AppCommand> {
     let is_stored = |app: &App| {
-        current.get(&app.id).is_some_and(|known| known.is_same(&App { created_ms: known.created_ms, ..app.clone() }))
+        current.get(&app.id).is_some_and(|known| {
+            known.is_same(&App {
+                created_ms: known.created_ms,
+                ..app.clone()
+            })
+        })
     };
     let mut changed: Vec<_> = wanted.iter().filter(|app| !is_stored(app)).collect();
-    let removed: Vec<_> = current.iter().filter(|app| app.is_fixed && wanted.get(&app.id).is_none()).collect();
+    let removed: Vec<_> = current
+        .iter()
+        .filter(|app| app.is_fixed && wanted.get(&app.id).is_none())
+        .collect();
     if changed.is_empty() && !removed.is_empty() {
         // A remaining app carries the time of the file.
         changed.extend(wanted.iter().next());
     }
     // Removals come first, because they free keys.
-    let removals = removed.into_iter().map(|app| AppCommand::Remove(Arc::clone(&app.id)));
-    removals.chain(changed.into_iter().map(|app| put(app, current))).collect()
+    let removals = removed
+        .into_iter()
+        .map(|app| AppCommand::Remove(Arc::clone(&app.id)));
+    removals
+        .chain(changed.into_iter().map(|app| put(app, current)))
+        .collect()
 }
 
 /// Upkeep of apps while this node leads.
@@ -147,10 +166,16 @@ impl AppUpkeep {
             return Ok(());
         }
         if self.configured.is_superseded(&current, clock::wall_ms()) {
-            return Err(String::from("another node has read another file later; restart this node with that file"));
+            return Err(String::from(
+                "another node has read another file later; restart this node with that file",
+            ));
         }
         let form = self.state.read().form();
-        let cannot_read = if form < FORM_6 { self.raft.cannot_read(FORM_6) } else { Vec::new() };
+        let cannot_read = if form < FORM_6 {
+            self.raft.cannot_read(FORM_6)
+        } else {
+            Vec::new()
+        };
         if !cannot_read.is_empty() {
             return Err(format!(
                 "the directory nodes {cannot_read:?} run an earlier release, or were not reached since this node began \
@@ -158,11 +183,13 @@ impl AppUpkeep {
             ));
         }
         // A command that the log would refuse at every turn is not proposed.
-        let conflict = commands.iter().find_map(|command| key_conflict(command, &current));
-        let waits =
-            |command: &AppCommand| matches!(command, AppCommand::Put(app) if self.state.read().has_remains_of(&app.id));
-        let possible =
-            commands.into_iter().filter(|command| key_conflict(command, &current).is_none() && !waits(command));
+        let conflict = commands
+            .iter()
+            .find_map(|command| key_conflict(command, &current));
+        let waits = |command: &AppCommand| matches!(command, AppCommand::Put(app) if self.state.read().has_remains_of(&app.id));
+        let possible = commands
+            .into_iter()
+            .filter(|command| key_conflict(command, &current).is_none() && !waits(command));
         self.propose_all(&possible.collect::<Vec<_>>()).await?;
         conflict.map_or(Ok(()), Err)
     }
@@ -170,7 +197,11 @@ impl AppUpkeep {
     /// Warns about an app whose secret no cluster secret decrypts.
     fn report_unreadable(&self, throttle: &LogThrottle) {
         let (apps, _) = self.secrets.plain_apps();
-        if let Some(why) = apps.iter().find_map(|app| check_secret(app).err()).filter(|_| throttle.is_due()) {
+        if let Some(why) = apps
+            .iter()
+            .find_map(|app| check_secret(app).err())
+            .filter(|_| throttle.is_due())
+        {
             tracing::warn!("{why}");
         }
     }
@@ -184,13 +215,19 @@ impl AppUpkeep {
             commands.extend((sealed != *app).then_some(AppCommand::Put(sealed)));
         }
         if let Err(why) = self.propose_all(&commands).await {
-            tracing::debug!(why, "the secret of an app could not be encrypted; it is tried again");
+            tracing::debug!(
+                why,
+                "the secret of an app could not be encrypted; it is tried again"
+            );
         }
     }
 
     async fn propose_all(&self, commands: &[AppCommand]) -> Result<(), String> {
         for chunk in commands.chunks(AT_ONCE_MAX) {
-            join_all(chunk.iter().map(|command| self.propose(command))).await.into_iter().collect::<Result<(), _>>()?;
+            join_all(chunk.iter().map(|command| self.propose(command)))
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
         }
         Ok(())
     }
@@ -200,9 +237,17 @@ impl AppUpkeep {
             AppCommand::Put(app) => AppCommand::Put(self.secrets.sealed(app, &self.adoption).await),
             other => other.clone(),
         };
-        match (self.gateway_versions.propose(Command::App(sealed)).await.map_err(|error| error.to_string())?, command) {
+        match (
+            self.gateway_versions
+                .propose(Command::App(sealed))
+                .await
+                .map_err(|error| error.to_string())?,
+            command,
+        ) {
             ((_, Outcome::App(Err(why))), _) => return Err(why.to_string()),
-            ((revision, _), AppCommand::Put(app)) => tracing::info!(app = %app.id, revision, "an app is stored"),
+            ((revision, _), AppCommand::Put(app)) => {
+                tracing::info!(app = %app.id, revision, "an app is stored")
+            }
             ((revision, _), AppCommand::Remove(app)) => {
                 tracing::info!(%app, revision, "a fixed app is removed: --apps-file does not have it");
             }
@@ -214,7 +259,14 @@ impl AppUpkeep {
 
 /// Sentence about the other app that has the key of the app in a command, if any.
 fn key_conflict(command: &AppCommand, current: &Apps) -> Option<String> {
-    let AppCommand::Put(app) = command else { return None };
-    let other = current.with_key(&app.key).filter(|other| other.id != app.id)?;
-    Some(format!("the key of the app {} belongs to the app {}; give one of them a new key", app.id, other.id))
+    let AppCommand::Put(app) = command else {
+        return None;
+    };
+    let other = current
+        .with_key(&app.key)
+        .filter(|other| other.id != app.id)?;
+    Some(format!(
+        "the key of the app {} belongs to the app {}; give one of them a new key",
+        app.id, other.id
+    ))
 }

@@ -15,7 +15,9 @@ use switchboard_push::{Links, PushTally, QueryLinks, Router};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::{Listener, http};
 use switchboard_runtime::random;
-use switchboard_store::embedded::{ConfirmedRules, DiskSpace, Engine, EngineSettings, FOLDER, Host};
+use switchboard_store::embedded::{
+    ConfirmedRules, DiskSpace, Engine, EngineSettings, FOLDER, Host,
+};
 use switchboard_store::{SelectedStore, StoreEngine, StoreUser};
 use switchboard_wire::http::Info;
 use switchboard_wire::peer::{Hello, Purpose};
@@ -100,14 +102,26 @@ impl Components {
         let started = Instant::now();
         let process = telemetry::process_name("directory", &settings.id.to_string());
         let hub = Arc::new(WatchHub::new(settings.retention()));
-        let state = Arc::new(ReplicatedDirectory::new(Arc::clone(&hub), &process, UrlCipher(settings.secrets.clone())));
+        let state = Arc::new(ReplicatedDirectory::new(
+            Arc::clone(&hub),
+            &process,
+            UrlCipher(settings.secrets.clone()),
+        ));
         let of_raft = settings.raft(api, peer);
         let told = of_raft.advertise.clone();
-        let nodes = of_raft.founders.values().map(|founder| founder.peer.clone()).collect();
+        let nodes = of_raft
+            .founders
+            .values()
+            .map(|founder| founder.peer.clone())
+            .collect();
         let machine = Arc::clone(&state);
         // Raft spawns its tasks on the runtime that starts it, hence `threads` below.
         let name = format!("node {}", settings.id);
-        let others = client::Settings { cluster: settings.cluster.clone(), name: name.clone(), nodes };
+        let others = client::Settings {
+            cluster: settings.cluster.clone(),
+            name: name.clone(),
+            nodes,
+        };
         let others = client::Directory::with_tls(others, settings.tls.clone());
         let connector = Connector(others.routes().clone());
         let start = async move { Raft::start(of_raft, machine, Arc::new(connector)).await };
@@ -116,19 +130,38 @@ impl Components {
         offline::note_messages(&settings.data_dir, raft.as_ref().err());
         let raft = raft?;
         let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
-        let identity = Identity { cluster, name, nonce: random::nonce().into(), tls };
-        let ((proposals, proposals_queue), (leases, renewals)) =
-            (Proposals::new(raft.clone(), settings.proposals_max), Leases::new());
+        let identity = Identity {
+            cluster,
+            name,
+            nonce: random::nonce().into(),
+            tls,
+        };
+        let ((proposals, proposals_queue), (leases, renewals)) = (
+            Proposals::new(raft.clone(), settings.proposals_max),
+            Leases::new(),
+        );
         let view = Arc::new(NodeView::new(raft.clone(), Arc::clone(&state)));
         settings.api.destinations =
             destinations::outside_cluster(&settings.api.destinations, [api, peer], &raft, &view);
         let engine = embedded_store(&settings, raft.clone(), Arc::clone(&view), &process);
-        let embedded_store = Arc::new(Host::new(settings.id, engine, Arc::clone(&view) as _, others.clone()));
+        let embedded_store = Arc::new(Host::new(
+            settings.id,
+            engine,
+            Arc::clone(&view) as _,
+            others.clone(),
+        ));
         let readiness = Readiness::new(raft.clone(), view, told.peer);
         let parts = Self {
             embedded_store,
-            app_secrets: Arc::new(AppSecrets::new(settings.secrets.clone(), Arc::clone(&state))),
-            gateway_versions: Arc::new(GatewayVersions::new(raft.clone(), Arc::clone(&state), proposals.clone())),
+            app_secrets: Arc::new(AppSecrets::new(
+                settings.secrets.clone(),
+                Arc::clone(&state),
+            )),
+            gateway_versions: Arc::new(GatewayVersions::new(
+                raft.clone(),
+                Arc::clone(&state),
+                proposals.clone(),
+            )),
             raft,
             threads,
             settings,
@@ -143,7 +176,13 @@ impl Components {
             readiness,
             has_apps: watch::Sender::default(),
         };
-        Ok((parts, QueueReceivers { proposals: proposals_queue, renewals }))
+        Ok((
+            parts,
+            QueueReceivers {
+                proposals: proposals_queue,
+                renewals,
+            },
+        ))
     }
 
     fn expiry(&self) -> Expiry {
@@ -175,8 +214,15 @@ impl Components {
         let hashes = Arc::new(StateHasher::new(state()));
         let feeds = self.feeds(&view);
         let webhooks = self.webhooks(Arc::clone(&feeds));
-        let sealing = self.webhook_secrets().keep_sealed(self.adoption(), self.leases.clone());
-        let backend = Arc::new(self.backend(requests.clone(), Arc::clone(&view), Arc::clone(&hashes), feeds));
+        let sealing = self
+            .webhook_secrets()
+            .keep_sealed(self.adoption(), self.leases.clone());
+        let backend = Arc::new(self.backend(
+            requests.clone(),
+            Arc::clone(&view),
+            Arc::clone(&hashes),
+            feeds,
+        ));
         let app_webhooks = self.app_webhooks(Arc::clone(&backend));
         let backups = self.scheduled_backups(&backend.backups);
         let (router, _) = api::routers(backend, self.settings.api.clone(), &[]);
@@ -190,20 +236,36 @@ impl Components {
             suspects,
             store: Arc::clone(&self.embedded_store),
             refusals: Arc::default(),
-            relay: Relay::new(raft(), state(), others.routes().clone(), Arc::clone(&self.identity)),
+            relay: Relay::new(
+                raft(),
+                state(),
+                others.routes().clone(),
+                Arc::clone(&self.identity),
+            ),
             api: ProcessApi::new(router.clone().into(), limits.clone()),
         };
 
         let mut tasks = JoinSet::new();
         tasks.spawn(proposals::run(raft(), state(), queues.proposals, process()));
         let of_leases = &self.threads;
-        let acknowledge = leases::acknowledge(raft(), state(), self.leases.clone(), queues.renewals, process());
+        let acknowledge = leases::acknowledge(
+            raft(),
+            state(),
+            self.leases.clone(),
+            queues.renewals,
+            process(),
+        );
         tasks.spawn_on(acknowledge, of_leases);
         tasks.spawn_on(expiry.clone().run(), of_leases);
         tasks.spawn_on(expiry.clone().beat(), of_leases);
         tasks.spawn_on(expiry.clone().release_claims(), of_leases);
         tasks.spawn_on(
-            CrashDetector::new(expiry.clone(), others.routes().clone(), Arc::clone(&requests.hello)).run(suspected),
+            CrashDetector::new(
+                expiry.clone(),
+                others.routes().clone(),
+                Arc::clone(&requests.hello),
+            )
+            .run(suspected),
             of_leases,
         );
         tasks.spawn(expiry.clone().drop_members());
@@ -256,7 +318,8 @@ impl Components {
     fn scheduled_backups(&self, backups: &Backups) -> impl Future<Output = ()> + use<> {
         let (raft, view) = (self.raft.clone(), Arc::clone(&self.readiness.view));
         let schedule = self.settings.backups.clone();
-        let task = schedule.map(|schedule| BackupTask::new(schedule, raft, view, backups.clone(), &self.process));
+        let task = schedule
+            .map(|schedule| BackupTask::new(schedule, raft, view, backups.clone(), &self.process));
         async move {
             if let Some(task) = task {
                 task.run().await;
@@ -270,7 +333,12 @@ impl Components {
         let (view, process) = (Arc::clone(&self.readiness.view), Arc::clone(&self.process));
         async move {
             if let StoreEngine::Redis(address) = engine {
-                let led_cluster = move || raft.leadership().borrow().as_ref().and_then(|_| raft.status().cluster_id);
+                let led_cluster = move || {
+                    raft.leadership()
+                        .borrow()
+                        .as_ref()
+                        .and_then(|_| raft.status().cluster_id)
+                };
                 switchboard_store::redis::sweep(address, view, led_cluster, process).await;
             }
         }
@@ -278,7 +346,13 @@ impl Components {
 
     fn release_callbacks(&self) -> ReleaseCallbacks {
         let (state, hub) = (Arc::clone(&self.state), Arc::clone(&self.hub));
-        ReleaseCallbacks::new(state, hub, self.leases.clone(), self.to_callers(), Arc::clone(&self.process))
+        ReleaseCallbacks::new(
+            state,
+            hub,
+            self.leases.clone(),
+            self.to_callers(),
+            Arc::clone(&self.process),
+        )
     }
 
     fn upkeep(&self) -> Upkeep {
@@ -306,7 +380,10 @@ impl Components {
     }
 
     fn store_chooser(&self) -> StoreChooser {
-        StoreChooser { raft: self.raft.clone(), is_external: self.settings.message_store.is_external() }
+        StoreChooser {
+            raft: self.raft.clone(),
+            is_external: self.settings.message_store.is_external(),
+        }
     }
 
     fn store_upkeep(&self) -> StoreUpkeep {
@@ -321,11 +398,16 @@ impl Components {
 
     /// Client for URLs that callers name.
     fn to_callers(&self) -> http::Client {
-        http::Client::to_callers(Arc::clone(&self.settings.api.destinations)).decrypting(self.settings.secrets.clone())
+        http::Client::to_callers(Arc::clone(&self.settings.api.destinations))
+            .decrypting(self.settings.secrets.clone())
     }
 
     fn adoption(&self) -> Adoption {
-        Adoption { raft: self.raft.clone(), state: Arc::clone(&self.state), proposals: self.proposals.clone() }
+        Adoption {
+            raft: self.raft.clone(),
+            state: Arc::clone(&self.state),
+            proposals: self.proposals.clone(),
+        }
     }
 
     fn webhook_secrets(&self) -> WebhookSecrets {
@@ -345,16 +427,32 @@ impl Components {
     }
 
     fn app_webhooks(&self, backend: Arc<NodeBackend>) -> AppWebhooks {
-        let (poster, dead_after) = (WebhookPoster::new(backend, self.to_callers()), self.settings.webhook_dead_after);
-        AppWebhooks { adoption: self.adoption(), leases: self.leases.clone(), poster, dead_after }
+        let (poster, dead_after) = (
+            WebhookPoster::new(backend, self.to_callers()),
+            self.settings.webhook_dead_after,
+        );
+        AppWebhooks {
+            adoption: self.adoption(),
+            leases: self.leases.clone(),
+            poster,
+            dead_after,
+        }
     }
 
     fn requests(&self) -> Requests {
         let (cluster, from) = (self.identity.cluster.clone(), self.identity.name.clone());
-        let (view, store) = (Arc::clone(&self.readiness.view), Arc::new(self.store(&self.readiness.view)));
+        let (view, store) = (
+            Arc::clone(&self.readiness.view),
+            Arc::new(self.store(&self.readiness.view)),
+        );
         Requests {
             stores: self.store_chooser(),
-            mover: Arc::new(StoreMover::new(self.store_chooser(), view, self.proposals.clone(), store)),
+            mover: Arc::new(StoreMover::new(
+                self.store_chooser(),
+                view,
+                self.proposals.clone(),
+                store,
+            )),
             refusal_turn: Arc::default(),
             adoption: self.adoption(),
             raft: self.raft.clone(),
@@ -400,14 +498,26 @@ impl Components {
         hashes: Arc<StateHasher>,
         feeds: Arc<Feeds>,
     ) -> NodeBackend {
-        let Identity { cluster, name, nonce, .. } = &*self.identity;
+        let Identity {
+            cluster,
+            name,
+            nonce,
+            ..
+        } = &*self.identity;
         let links = Links::new(cluster, name, self.others.routes().clone());
         let asks = QueryLinks::for_questions(cluster, name, self.others.routes().clone());
         let process = Arc::clone(&self.process);
         let store = Arc::clone(&requests.mover.store);
         NodeBackend {
             feeds,
-            router: Router::new(Arc::clone(&view), Arc::new(NoSockets), links, self.to_callers(), store, process),
+            router: Router::new(
+                Arc::clone(&view),
+                Arc::new(NoSockets),
+                links,
+                self.to_callers(),
+                store,
+                process,
+            ),
             view,
             pushes: PushTally::default(),
             readiness: self.readiness.clone(),
@@ -447,15 +557,26 @@ impl Components {
 }
 
 /// Engine of the embedded message store.
-fn embedded_store(settings: &Settings, raft: Raft, view: Arc<NodeView>, process: &Arc<str>) -> Engine {
+fn embedded_store(
+    settings: &Settings,
+    raft: Raft,
+    view: Arc<NodeView>,
+    process: &Arc<str>,
+) -> Engine {
     let node = settings.id;
     let disk = move || {
         let space = raft.space();
-        DiskSpace { free: space.free, reserve: space.reserve }
+        DiskSpace {
+            free: space.free,
+            reserve: space.reserve,
+        }
     };
     Engine::new(EngineSettings {
         dir: settings.data_dir.join(FOLDER),
-        former_dir: settings.data_dir.join(switchboard_raft::FORMER_DIR).join(FOLDER),
+        former_dir: settings
+            .data_dir
+            .join(switchboard_raft::FORMER_DIR)
+            .join(FOLDER),
         size_max: settings.message_store_max_size,
         disk: Box::new(disk),
         rules: Box::new(move || ConfirmedRules::of(&*view, node)),

@@ -88,10 +88,18 @@ impl BackupTask {
     ) -> Self {
         gauge!("switchboard_backup_interval_seconds", "process" => Arc::clone(process))
             .set(schedule.every.as_secs_f64());
-        let last_success =
-            gauge!("switchboard_backup_last_success_timestamp_seconds", "process" => Arc::clone(process));
-        let failures = counter!("switchboard_backup_failures_total", "process" => Arc::clone(process));
-        Self { schedule, raft, view, backups, last_success, failures, warnings: LogThrottle::default() }
+        let last_success = gauge!("switchboard_backup_last_success_timestamp_seconds", "process" => Arc::clone(process));
+        let failures =
+            counter!("switchboard_backup_failures_total", "process" => Arc::clone(process));
+        Self {
+            schedule,
+            raft,
+            view,
+            backups,
+            last_success,
+            failures,
+            warnings: LogThrottle::default(),
+        }
     }
 
     /// Makes backups until the task is dropped.
@@ -122,7 +130,11 @@ impl BackupTask {
         loop {
             let status = self.raft.status();
             if let Some(cluster_id) = status.cluster_id {
-                return Folder { dir: self.schedule.dir.clone(), cluster_id, node: status.id };
+                return Folder {
+                    dir: self.schedule.dir.clone(),
+                    cluster_id,
+                    node: status.id,
+                };
             }
             sleep(LOOK_EVERY).await;
         }
@@ -137,7 +149,10 @@ impl BackupTask {
     async fn watched<T>(&self, attempt: impl Future<Output = T>) -> T {
         let (mut attempt, began) = (pin!(attempt), Instant::now());
         loop {
-            match Deadline::after(self.overdue_after()).limit(&mut attempt).await {
+            match Deadline::after(self.overdue_after())
+                .limit(&mut attempt)
+                .await
+            {
                 Ok(done) => return done,
                 Err(_) => self.report(&format!(
                     "it is not finished after {} s; check whether the disk hangs",
@@ -159,7 +174,11 @@ impl BackupTask {
     }
 
     /// Makes a backup, unless the directory has a recent one other than `expired`.
-    async fn attempt(&self, folder: &Folder, expired: Option<BackupName>) -> Result<NextBackup, String> {
+    async fn attempt(
+        &self,
+        folder: &Folder,
+        expired: Option<BackupName>,
+    ) -> Result<NextBackup, String> {
         let every = self.schedule.every;
         let found = apart(folder, |folder| folder.prepare()).await?;
         let now_ms = clock::wall_ms();
@@ -169,15 +188,23 @@ impl BackupTask {
         {
             self.note_success(newest);
             if age < every {
-                return Ok(NextBackup { after: newest, due_in: every - age });
+                return Ok(NextBackup {
+                    after: newest,
+                    due_in: every - age,
+                });
             }
         }
         self.confirm_majority().await?;
         let began = Instant::now();
         let saved = self.save(folder, found).await?;
         self.note_success(saved);
-        let after = newest.filter(|newest| newest.revision > saved.revision).unwrap_or(saved);
-        Ok(NextBackup { after, due_in: every.saturating_sub(began.elapsed()) })
+        let after = newest
+            .filter(|newest| newest.revision > saved.revision)
+            .unwrap_or(saved);
+        Ok(NextBackup {
+            after,
+            due_in: every.saturating_sub(began.elapsed()),
+        })
     }
 
     /// Waits until this node has all acknowledged changes. Copies of an outdated state must not
@@ -186,7 +213,9 @@ impl BackupTask {
         let deadline = Deadline::after((self.overdue_after() / 2).min(MAJORITY_WITHIN));
         while self.view.linearize().await.is_err() {
             if deadline.has_passed() {
-                return Err(String::from("no majority confirms the state of this node; see `switchboard status`"));
+                return Err(String::from(
+                    "no majority confirms the state of this node; see `switchboard status`",
+                ));
             }
             sleep(LOOK_EVERY).await;
         }
@@ -197,8 +226,16 @@ impl BackupTask {
     async fn save(&self, folder: &Folder, found: Vec<BackupName>) -> Result<BackupName, String> {
         copy::check_reserve(&self.raft.space(), 0).map_err(|error| error.to_string())?;
         let wall_ms = clock::wall_ms();
-        let backup = self.backups.open().await.map_err(|error| error.to_string())?;
-        let name = BackupName { cluster_id: folder.cluster_id, wall_ms, revision: backup.revision };
+        let backup = self
+            .backups
+            .open()
+            .await
+            .map_err(|error| error.to_string())?;
+        let name = BackupName {
+            cluster_id: folder.cluster_id,
+            wall_ms,
+            revision: backup.revision,
+        };
         let (raft, runtime, keep) = (self.raft.clone(), Handle::current(), self.schedule.keep);
         apart(folder, move |folder| {
             let (partial, file) = folder.begin()?;

@@ -20,7 +20,9 @@ pub(super) fn outside_cluster(
     let (raft, view) = (raft.clone(), Arc::clone(view));
     let list: ListAddresses = Arc::new(move || {
         let members = raft.status().members;
-        let nodes = members.iter().map(|member| (&*member.addresses.peer, &*member.addresses.api));
+        let nodes = members
+            .iter()
+            .map(|member| (&*member.addresses.peer, &*member.addresses.api));
         Box::pin(ready(listeners::of_cluster(&*view, nodes)))
     });
     Arc::new(destinations.except_cluster(bound.to_vec(), list))

@@ -55,7 +55,11 @@ const FEATURES: [Feature; 5] = [
         is_used_by: |command| matches!(command, Command::Rule(RuleCommand::Put { rule, .. }) if !rule.is_preset),
         // Nobody has asked for the rule of `dev`, so it locks out no gateway.
         is_in_use: |directory| {
-            directory.message_rules().apps().flat_map(|of_app| &of_app.rules).any(|rule| !rule.is_preset)
+            directory
+                .message_rules()
+                .apps()
+                .flat_map(|of_app| &of_app.rules)
+                .any(|rule| !rule.is_preset)
         },
     },
     Feature {
@@ -70,7 +74,11 @@ const FEATURES: [Feature; 5] = [
         since: KEYS,
         is_used_by: |command| matches!(command, Command::PutKey(_)),
         // The first key limits nobody, and nodes get it before the gateways are upgraded.
-        is_in_use: |directory| directory.keys().any(|key| !directory.was_first_key(&key.hash)),
+        is_in_use: |directory| {
+            directory
+                .keys()
+                .any(|key| !directory.was_first_key(&key.hash))
+        },
     },
     Feature {
         name: "logouts",
@@ -94,12 +102,20 @@ pub(crate) struct GatewayVersions {
 
 impl GatewayVersions {
     pub(crate) fn new(raft: Raft, state: Arc<ReplicatedDirectory>, proposals: Proposals) -> Self {
-        Self { raft, state, proposals, by_session: Lock::default(), turn: Mutex::default() }
+        Self {
+            raft,
+            state,
+            proposals,
+            by_session: Lock::default(),
+            turn: Mutex::default(),
+        }
     }
 
     /// Proposes a command, unless it is the first use of a feature that a gateway lacks.
     pub(crate) async fn propose(&self, command: Command) -> ProposalResult {
-        let used = FEATURES.iter().find(|feature| (feature.is_used_by)(&command));
+        let used = FEATURES
+            .iter()
+            .find(|feature| (feature.is_used_by)(&command));
         let Some(feature) = used.filter(|feature| self.missing(feature.since - 1).is_none()) else {
             return self.proposals.propose(command).await;
         };
@@ -115,9 +131,12 @@ impl GatewayVersions {
             if self.raft.leadership().borrow().is_none() {
                 return Err(Failure::NotLeader { leader: None });
             }
-            let earlier = self.names(|version| version.is_some_and(|version| version < feature.since));
+            let earlier =
+                self.names(|version| version.is_some_and(|version| version < feature.since));
             let obstacle = match (earlier, self.names(|version| version.is_none())) {
-                (Some(names), _) => format!("{names}: an earlier release runs there; upgrade it or stop it"),
+                (Some(names), _) => {
+                    format!("{names}: an earlier release runs there; upgrade it or stop it")
+                }
                 (None, Some(names)) if deadline.has_passed() => {
                     format!("{names}: not heard since this leader started; try again")
                 }
@@ -127,8 +146,10 @@ impl GatewayVersions {
                 }
                 (None, None) => return Ok(()),
             };
-            let why =
-                format!("the first use of {} needs all gateways, so that none ignores them; {obstacle}", feature.name);
+            let why = format!(
+                "the first use of {} needs all gateways, so that none ignores them; {obstacle}",
+                feature.name
+            );
             return Err(Failure::Refused { why });
         }
     }
@@ -137,18 +158,29 @@ impl GatewayVersions {
     fn names(&self, is_selected: impl Fn(Option<u8>) -> bool) -> Option<String> {
         let directory = self.state.read();
         let versions = self.by_session.lock();
-        let gateways = directory.sessions().filter(|live| live.session.addresses.peer.is_some());
+        let gateways = directory
+            .sessions()
+            .filter(|live| live.session.addresses.peer.is_some());
         let mut selected = gateways.filter(|live| is_selected(versions.get(&live.epoch).copied()));
-        let mut names: Vec<_> =
-            selected.by_ref().take(NAMED_MAX).map(|live| format!("gateway {}", live.session.gateway)).collect();
-        names.extend(Some(selected.count()).filter(|more| *more > 0).map(|more| format!("{more} more")));
+        let mut names: Vec<_> = selected
+            .by_ref()
+            .take(NAMED_MAX)
+            .map(|live| format!("gateway {}", live.session.gateway))
+            .collect();
+        names.extend(
+            Some(selected.count())
+                .filter(|more| *more > 0)
+                .map(|more| format!("{more} more")),
+        );
         (!names.is_empty()).then(|| names.join(", "))
     }
 
     /// Name of a feature that is in use, and that a gateway with this version lacks.
     fn missing(&self, version: u8) -> Option<&'static str> {
         let mut newer = FEATURES.iter().filter(|feature| feature.since > version);
-        newer.find(|feature| (feature.is_in_use)(&self.state.read())).map(|feature| feature.name)
+        newer
+            .find(|feature| (feature.is_in_use)(&self.state.read()))
+            .map(|feature| feature.name)
     }
 
     /// Admits a gateway to a session. The caller holds the result until it has called
@@ -156,13 +188,23 @@ impl GatewayVersions {
     ///
     /// # Errors
     /// A sentence for the gateway, if it lacks a feature that is in use.
-    pub(crate) async fn admit(&self, open: &OpenSession, version: u8) -> Result<Option<MutexGuard<'_, ()>>, String> {
-        if open.addresses.peer.is_none() || FEATURES.iter().all(|feature| feature.since <= version) {
+    pub(crate) async fn admit(
+        &self,
+        open: &OpenSession,
+        version: u8,
+    ) -> Result<Option<MutexGuard<'_, ()>>, String> {
+        if open.addresses.peer.is_none() || FEATURES.iter().all(|feature| feature.since <= version)
+        {
             return Ok(None);
         }
         let turn = self.turn.lock().await;
-        let Some(feature) = self.missing(version) else { return Ok(Some(turn)) };
-        Err(format!("gateway {} runs a release without {feature}, which this cluster uses; upgrade it", open.gateway))
+        let Some(feature) = self.missing(version) else {
+            return Ok(Some(turn));
+        };
+        Err(format!(
+            "gateway {} runs a release without {feature}, which this cluster uses; upgrade it",
+            open.gateway
+        ))
     }
 
     /// Records the version of the gateway that has opened or renewed a session. Returns a feature

@@ -8,7 +8,9 @@ use metrics::{counter, gauge, histogram};
 use switchboard_api::pusher::signature::check_secret;
 use switchboard_api::{app_metrics, gauge_sets, telemetry};
 use switchboard_directory::{ApiKey, Apps, Directory, scope};
-use switchboard_raft::{Counters, DURATION_BOUNDS, Durations, Member, MemberRole, MemberState, NodeId, Raft, Role};
+use switchboard_raft::{
+    Counters, DURATION_BOUNDS, Durations, Member, MemberRole, MemberState, NodeId, Raft, Role,
+};
 use switchboard_runtime::clock;
 
 use crate::app_secrets::AppSecrets;
@@ -39,22 +41,43 @@ impl Gauges {
         loop {
             let status = self.raft.status();
             let (leads, has_quorum) = (status.role == Role::Leader, self.readiness.is_confirmed());
-            telemetry::process_state(&self.process, self.readiness.check().is_ok(), &status.cluster, status.cluster_id);
+            telemetry::process_state(
+                &self.process,
+                self.readiness.check().is_ok(),
+                &status.cluster,
+                status.cluster_id,
+            );
             self.set("switchboard_raft_is_leader", f64::from(u8::from(leads)));
-            self.set("switchboard_raft_has_quorum", f64::from(u8::from(has_quorum)));
+            self.set(
+                "switchboard_raft_has_quorum",
+                f64::from(u8::from(has_quorum)),
+            );
             self.set("switchboard_raft_term", status.term as f64);
-            self.set("switchboard_raft_commit_index", status.committed.unwrap_or(0) as f64);
+            self.set(
+                "switchboard_raft_commit_index",
+                status.committed.unwrap_or(0) as f64,
+            );
             self.set("switchboard_raft_applied_index", status.applied as f64);
-            let voters = status.members.iter().filter(|member| member.role == MemberRole::Voter).count();
+            let voters = status
+                .members
+                .iter()
+                .filter(|member| member.role == MemberRole::Voter)
+                .count();
             self.set("switchboard_raft_voters", voters as f64);
             // A leader that is cut off would report all others as silent.
             let speaks_for_all = leads && has_quorum;
-            self.show_members(speaks_for_all.then_some(&status.members[..]), status.committed.unwrap_or(0));
+            self.show_members(
+                speaks_for_all.then_some(&status.members[..]),
+                status.committed.unwrap_or(0),
+            );
             self.show_keys(speaks_for_all);
             if std::mem::replace(&mut snapshot, status.snapshot) != status.snapshot
                 && let Some(written) = self.raft.snapshot_written()
             {
-                self.set("switchboard_raft_snapshot_timestamp_seconds", written as f64);
+                self.set(
+                    "switchboard_raft_snapshot_timestamp_seconds",
+                    written as f64,
+                );
             }
             self.show_directory();
             apps = count_apps(&self.state.frozen(), &apps, &self.process);
@@ -70,36 +93,72 @@ impl Gauges {
     /// Shows what a leader knows of its `members`. Without them, the series vanish.
     fn show_members(&self, members: Option<&[Member]>, committed: u64) {
         let each = |name, value: &dyn Fn(&Member) -> f64| {
-            let series = members.unwrap_or_default().iter().map(|member| (labels_of(member), value(member)));
+            let series = members
+                .unwrap_or_default()
+                .iter()
+                .map(|member| (labels_of(member), value(member)));
             gauge_sets::replace(&self.process, name, series);
         };
-        each("switchboard_raft_member_answering", &|member| f64::from(u8::from(answers(member))));
-        each("switchboard_raft_member_lag_entries", &|member| match member.state {
-            MemberState::Leader => 0.0,
-            _ => committed.saturating_sub(member.matched.unwrap_or(0)) as f64,
+        each("switchboard_raft_member_answering", &|member| {
+            f64::from(u8::from(answers(member)))
         });
+        each(
+            "switchboard_raft_member_lag_entries",
+            &|member| match member.state {
+                MemberState::Leader => 0.0,
+                _ => committed.saturating_sub(member.matched.unwrap_or(0)) as f64,
+            },
+        );
         let tolerated = members.map(|members| {
-            let answering: Vec<NodeId> = members.iter().filter(|it| answers(it)).map(|member| member.id).collect();
-            (Vec::new(), failures_tolerated(&self.raft.voter_sets(), &answering) as f64)
+            let answering: Vec<NodeId> = members
+                .iter()
+                .filter(|it| answers(it))
+                .map(|member| member.id)
+                .collect();
+            (
+                Vec::new(),
+                failures_tolerated(&self.raft.voter_sets(), &answering) as f64,
+            )
         });
-        gauge_sets::replace(&self.process, "switchboard_raft_failures_tolerated", tolerated);
+        gauge_sets::replace(
+            &self.process,
+            "switchboard_raft_failures_tolerated",
+            tolerated,
+        );
     }
 
     /// Shows the keys that have an end. All nodes have the same keys, so one shows them.
     fn show_keys(&self, is_shown: bool) {
         let since_ms = clock::wall_ms().saturating_sub(ENDED_KEY_SHOWN_MS);
-        let ends = |key: &Arc<ApiKey>| Some((Arc::clone(key), key.until_ms.filter(|until| *until > since_ms)?));
-        let keys: Vec<_> = if is_shown { self.state.read().keys().filter_map(ends).collect() } else { Vec::new() };
+        let ends = |key: &Arc<ApiKey>| {
+            Some((
+                Arc::clone(key),
+                key.until_ms.filter(|until| *until > since_ms)?,
+            ))
+        };
+        let keys: Vec<_> = if is_shown {
+            self.state.read().keys().filter_map(ends).collect()
+        } else {
+            Vec::new()
+        };
         let each = |name, ms: &dyn Fn(&ApiKey, u64) -> u64| {
             let series = keys.iter().map(|(key, until_ms)| {
                 let (app, name) = scope::split(&key.name);
-                let labels = vec![("app", app.unwrap_or_default().to_owned()), ("key", name.to_owned())];
+                let labels = vec![
+                    ("app", app.unwrap_or_default().to_owned()),
+                    ("key", name.to_owned()),
+                ];
                 (labels, (ms(key, *until_ms) / 1000) as f64)
             });
             gauge_sets::replace(&self.process, name, series);
         };
-        each("switchboard_key_expiry_timestamp_seconds", &|_, until_ms| until_ms);
-        each("switchboard_key_lifetime_seconds", &|key, until_ms| until_ms.saturating_sub(key.created_ms));
+        each(
+            "switchboard_key_expiry_timestamp_seconds",
+            &|_, until_ms| until_ms,
+        );
+        each("switchboard_key_lifetime_seconds", &|key, until_ms| {
+            until_ms.saturating_sub(key.created_ms)
+        });
     }
 
     fn show_directory(&self) {
@@ -110,13 +169,25 @@ impl Gauges {
             self.set("switchboard_users_online", stats.users as f64);
             self.set("switchboard_sessions", stats.sessions as f64);
             let drained: BTreeSet<_> = directory.drains().map(|(gateway, _)| gateway).collect();
-            let undrained = directory.sessions().filter(|live| !drained.contains(&live.session.gateway)).count();
+            let undrained = directory
+                .sessions()
+                .filter(|live| !drained.contains(&live.session.gateway))
+                .count();
             self.set("switchboard_sessions_undrained", undrained as f64);
             self.set("switchboard_state_bytes", directory.state_bytes() as f64);
-            let failing = directory.webhooks().filter(|(_, known)| known.report.failing.is_some()).count();
+            let failing = directory
+                .webhooks()
+                .filter(|(_, known)| known.report.failing.is_some())
+                .count();
             self.set("switchboard_webhooks_failing", failing as f64);
         }
-        let unreadable = self.app_secrets.plain_apps().0.iter().filter(|app| check_secret(app).is_err()).count();
+        let unreadable = self
+            .app_secrets
+            .plain_apps()
+            .0
+            .iter()
+            .filter(|app| check_secret(app).is_err())
+            .count();
         self.set("switchboard_app_secrets_unreadable", unreadable as f64);
         let retained = self.hub.retained();
         self.set("switchboard_watch_retained_events", retained.events as f64);
@@ -126,27 +197,51 @@ impl Gauges {
 
     /// Shows the disk and the counters of the log, and returns these counters.
     fn show_log(&self, before: &Counters) -> Counters {
-        let (space, now, process) = (self.raft.space(), self.raft.counters(), || Arc::clone(&self.process));
+        let (space, now, process) = (self.raft.space(), self.raft.counters(), || {
+            Arc::clone(&self.process)
+        });
         self.set("switchboard_disk_free_bytes", space.free as f64);
-        self.set("switchboard_disk_refusing", f64::from(u8::from(space.short)));
+        self.set(
+            "switchboard_disk_refusing",
+            f64::from(u8::from(space.short)),
+        );
         self.set("switchboard_raft_log_bytes", now.log_bytes as f64);
-        counter!("switchboard_raft_leader_changes_total", "process" => process()).absolute(now.leader_changes);
+        counter!("switchboard_raft_leader_changes_total", "process" => process())
+            .absolute(now.leader_changes);
         counter!("switchboard_raft_snapshots_installed_total", "process" => process())
             .absolute(now.snapshots_installed.count);
         counter!("switchboard_undecodable_frames_total", "process" => process(), "stream" => "raft")
             .absolute(now.undecodable_frames);
         counter!("switchboard_peers_refused_total", "process" => process(), "reason" => "raft")
             .absolute(now.peers_refused);
-        record("switchboard_raft_fsync_duration_seconds", &before.fsyncs, &now.fsyncs, &self.process);
+        record(
+            "switchboard_raft_fsync_duration_seconds",
+            &before.fsyncs,
+            &now.fsyncs,
+            &self.process,
+        );
         let (built_before, built) = (&before.snapshots_built, &now.snapshots_built);
-        record("switchboard_raft_snapshot_duration_seconds", built_before, built, &self.process);
+        record(
+            "switchboard_raft_snapshot_duration_seconds",
+            built_before,
+            built,
+            &self.process,
+        );
         now
     }
 }
 
 fn labels_of(member: &Member) -> gauge_sets::Labels {
-    let role = if member.role == MemberRole::Voter { "voter" } else { "learner" };
-    vec![("member", member.id.to_string()), ("address", member.addresses.peer.clone()), ("role", role.to_owned())]
+    let role = if member.role == MemberRole::Voter {
+        "voter"
+    } else {
+        "learner"
+    };
+    vec![
+        ("member", member.id.to_string()),
+        ("address", member.addresses.peer.clone()),
+        ("role", role.to_owned()),
+    ]
 }
 
 fn answers(member: &Member) -> bool {
@@ -157,7 +252,11 @@ fn answers(member: &Member) -> bool {
 /// its majority.
 fn failures_tolerated(voter_sets: &[Vec<NodeId>], answering: &[NodeId]) -> usize {
     let spare = |voters: &Vec<NodeId>| {
-        voters.iter().filter(|voter| answering.contains(voter)).count().saturating_sub(voters.len() / 2 + 1)
+        voters
+            .iter()
+            .filter(|voter| answering.contains(voter))
+            .count()
+            .saturating_sub(voters.len() / 2 + 1)
     };
     voter_sets.iter().map(spare).min().unwrap_or(0)
 }
@@ -165,11 +264,17 @@ fn failures_tolerated(voter_sets: &[Vec<NodeId>], answering: &[NodeId]) -> usize
 /// Sets the connections of each app, and drops the series of removed ones. Returns the apps.
 fn count_apps(directory: &Directory, before: &Apps, process: &Arc<str>) -> Apps {
     let apps = directory.apps();
-    let is_the_same =
-        |id: &str| apps.get(id).is_some_and(|app| before.get(id).is_none_or(|former| app.continues(former)));
+    let is_the_same = |id: &str| {
+        apps.get(id)
+            .is_some_and(|app| before.get(id).is_none_or(|former| app.continues(former)))
+    };
     app_metrics::retain(process, is_the_same);
     for app in apps.iter() {
-        app_metrics::connections(process, &app.id, directory.stats_of(Some(&app.id)).connections);
+        app_metrics::connections(
+            process,
+            &app.id,
+            directory.stats_of(Some(&app.id)).connections,
+        );
     }
     apps.clone()
 }
@@ -178,7 +283,10 @@ fn count_apps(directory: &Directory, before: &Apps, process: &Arc<str>) -> Apps 
 fn record(name: &'static str, before: &Durations, now: &Durations, process: &Arc<str>) {
     let histogram = histogram!(name, "process" => Arc::clone(process));
     for (bucket, (before, now)) in before.buckets.iter().zip(&now.buckets).enumerate() {
-        let bound = DURATION_BOUNDS.get(bucket).or(DURATION_BOUNDS.last()).expect("there are bounds");
+        let bound = DURATION_BOUNDS
+            .get(bucket)
+            .or(DURATION_BOUNDS.last())
+            .expect("there are bounds");
         histogram.record_many(*bound, usize::try_from(now - before).unwrap_or(usize::MAX));
     }
 }
@@ -200,7 +308,11 @@ mod tests {
             (vec![three.clone(), five.clone()], &five[..], 1),
             (vec![three, five.clone()], &[1, 2, 4, 5], 0),
         ] {
-            assert_eq!(failures_tolerated(&voter_sets, answering), tolerated, "{voter_sets:?} {answering:?}");
+            assert_eq!(
+                failures_tolerated(&voter_sets, answering),
+                tolerated,
+                "{voter_sets:?} {answering:?}"
+            );
         }
     }
 }

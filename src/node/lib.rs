@@ -150,11 +150,15 @@ impl Node {
     ) -> Result<Self, StartError> {
         let (api_address, peer_address) = (api.address(), peer.address());
         let threads = Threads::start(THREADS, "raft")?;
-        let (parts, queues) = Components::open(settings, api_address, peer_address, threads.handle()).await?;
+        let (parts, queues) =
+            Components::open(settings, api_address, peer_address, threads.handle()).await?;
         let (raft, readiness) = (parts.raft.clone(), parts.readiness.clone());
         #[cfg(feature = "simulation")]
         let probe = parts.probe();
-        let (has_apps, store) = (parts.has_apps.subscribe(), Arc::clone(&parts.embedded_store));
+        let (has_apps, store) = (
+            parts.has_apps.subscribe(),
+            Arc::clone(&parts.embedded_store),
+        );
         let end = CancellationToken::new();
         let tasks = parts.run(queues, api, peer, &end);
         Ok(Self {
@@ -221,8 +225,16 @@ async fn majority_gone(raft: &Raft) {
     loop {
         // A successful handover finishes before the first check.
         tokio::time::sleep(LOOK_EVERY).await;
-        let raft::Status { id, members, quorum, .. } = raft.status();
-        let voters: Vec<_> = members.iter().filter(|member| member.role == raft::MemberRole::Voter).collect();
+        let raft::Status {
+            id,
+            members,
+            quorum,
+            ..
+        } = raft.status();
+        let voters: Vec<_> = members
+            .iter()
+            .filter(|member| member.role == raft::MemberRole::Voter)
+            .collect();
         let others = voters.iter().filter(|member| member.id != id);
         let refusals = join_all(others.map(|member| refuses(&member.addresses.peer))).await;
         let gone = refusals.into_iter().filter(|refuses| *refuses).count();
@@ -233,6 +245,8 @@ async fn majority_gone(raft: &Raft) {
 }
 
 async fn refuses(address: &str) -> bool {
-    let connected = Deadline::after(LOOK_EVERY).limit(net::connect(address)).await;
+    let connected = Deadline::after(LOOK_EVERY)
+        .limit(net::connect(address))
+        .await;
     matches!(connected, Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
 }

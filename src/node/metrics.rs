@@ -20,7 +20,8 @@ impl OpMetrics {
     pub(super) fn new(process: &Arc<str>) -> Self {
         let counter = |op: &'static str, result: &'static str| metrics::counter!("switchboard_ops_total", "process" => Arc::clone(process), "op" => op, "result" => result);
         Self {
-            register: ["ok", "pending", "limit", "conflict", "refused"].map(|result| counter("register", result)),
+            register: ["ok", "pending", "limit", "conflict", "refused"]
+                .map(|result| counter("register", result)),
             unregister: counter("unregister", "ok"),
             meta: [counter("meta", "ok"), counter("meta", "refused")],
             topics: [counter("topics", "ok"), counter("topics", "refused")],
@@ -47,7 +48,9 @@ impl OpMetrics {
     fn count_op(&self, op: &Op, outcome: &OpOutcome) {
         let counter = match (op, outcome) {
             (Op::Register(_), OpOutcome::Pending) => &self.register[1],
-            (Op::Register(_), OpOutcome::Refused(OpRefused::ConnectionLimit { .. })) => &self.register[2],
+            (Op::Register(_), OpOutcome::Refused(OpRefused::ConnectionLimit { .. })) => {
+                &self.register[2]
+            }
             (Op::Register(_), OpOutcome::Refused(OpRefused::Conflict { .. })) => &self.register[3],
             (Op::Register(_), OpOutcome::Refused(_)) => &self.register[4],
             (Op::Register(_), _) => &self.register[0],

@@ -38,13 +38,17 @@ pub enum FilesError {
     #[error("{0}")]
     Directory(#[from] raft::StartError),
     /// The state violates an invariant: the program or machine that wrote it was defective.
-    #[error("the state is not sound: {0}. It was written by a defective program or machine; use an older backup")]
+    #[error(
+        "the state is not sound: {0}. It was written by a defective program or machine; use an older backup"
+    )]
     Unsound(String),
     /// No revisions are left for a new cluster.
     #[error("{0}")]
     Numbers(#[from] NoRevisionsLeft),
     /// No directory takes the copy of a log. The text has the reason for each.
-    #[error("the log is read from a copy, and no directory takes it ({0}); name one with room in TMPDIR")]
+    #[error(
+        "the log is read from a copy, and no directory takes it ({0}); name one with room in TMPDIR"
+    )]
     NoScratch(String),
     /// A data directory has no stored messages, or their file can't be read.
     #[error("{0}")]
@@ -91,7 +95,9 @@ impl StateFacts {
             gateways: directory.gateways(),
             message_store: StoreFacts::of(directory.message_rules()),
             sha256: hex(&directory.digest()),
-            invariants: directory.check_invariants().map_or_else(|broken| broken, |()| INVARIANTS_HOLD.to_owned()),
+            invariants: directory
+                .check_invariants()
+                .map_or_else(|broken| broken, |()| INVARIANTS_HOLD.to_owned()),
         }
     }
 
@@ -161,12 +167,39 @@ pub fn inspect(backup: &mut dyn Read) -> Result<BackupFacts, FilesError> {
         rest.map_err(|error| unreadable(&error))?;
     }
     let bytes = u64::MAX - counted.limit();
-    let About { format, cluster, cluster_id: id, index, term, members } = about;
-    let role = |role| if role == MemberRole::Voter { "voter" } else { "learner" };
-    let members =
-        members.into_iter().map(|(id, at, as_)| MemberFacts { id, role: role(as_), peer: at.peer, api: at.api });
+    let About {
+        format,
+        cluster,
+        cluster_id: id,
+        index,
+        term,
+        members,
+    } = about;
+    let role = |role| {
+        if role == MemberRole::Voter {
+            "voter"
+        } else {
+            "learner"
+        }
+    };
+    let members = members.into_iter().map(|(id, at, as_)| MemberFacts {
+        id,
+        role: role(as_),
+        peer: at.peer,
+        api: at.api,
+    });
     let (revision, members) = (index, members.collect());
-    Ok(BackupFacts { format, cluster, cluster_id: cluster_id(id), revision, term, bytes, members, state, damage })
+    Ok(BackupFacts {
+        format,
+        cluster,
+        cluster_id: cluster_id(id),
+        revision,
+        term,
+        bytes,
+        members,
+        state,
+        damage,
+    })
 }
 
 fn unreadable(error: &io::Error) -> FilesError {
@@ -186,13 +219,18 @@ pub fn verify(backup: &mut dyn Read) -> io::Result<(Revision, String)> {
 /// Reads the description of a backup, and its state unless that is damaged.
 fn load(backup: &mut dyn Read) -> Result<(About, io::Result<Directory>), FilesError> {
     let mut start = Vec::new();
-    (&mut *backup).take(MAGIC.len() as u64).read_to_end(&mut start).map_err(|error| unreadable(&error))?;
+    (&mut *backup)
+        .take(MAGIC.len() as u64)
+        .read_to_end(&mut start)
+        .map_err(|error| unreadable(&error))?;
     if start == MAGIC {
-        let why = "it is a backup of messages, and no snapshot; `switchboard messages restore` takes it";
+        let why =
+            "it is a backup of messages, and no snapshot; `switchboard messages restore` takes it";
         return Err(FilesError::Backup(why.to_owned()));
     }
     let (machine, mut backup) = (rebuilt(&Arc::from(PROCESS)), start.as_slice().chain(backup));
-    let (about, state) = Backup::read(&mut backup, Some(&machine)).map_err(|error| unreadable(&error))?;
+    let (about, state) =
+        Backup::read(&mut backup, Some(&machine)).map_err(|error| unreadable(&error))?;
     Ok((about, state.map(|()| machine.frozen())))
 }
 
@@ -204,12 +242,22 @@ pub fn newest_backups(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut backups = folder::newest_first(folder::list(dir)?, clock::wall_ms());
     backups.sort_by_key(|backup| backup.cluster_id);
     backups.dedup_by_key(|backup| backup.cluster_id);
-    Ok(backups.iter().map(|backup| dir.join(backup.to_string())).collect())
+    Ok(backups
+        .iter()
+        .map(|backup| dir.join(backup.to_string()))
+        .collect())
 }
 
 /// Creates a state machine without watchers.
 fn rebuilt(process: &Arc<str>) -> ReplicatedDirectory {
-    ReplicatedDirectory::new(Arc::new(WatchHub::new(Retention { events: 0, bytes: 0 })), process, UrlCipher::default())
+    ReplicatedDirectory::new(
+        Arc::new(WatchHub::new(Retention {
+            events: 0,
+            bytes: 0,
+        })),
+        process,
+        UrlCipher::default(),
+    )
 }
 
 /// Seed of a new cluster that was written to a data directory.
@@ -243,10 +291,19 @@ pub struct NewCluster {
 /// # Errors
 /// If the backup is damaged or violates an invariant, or if the directory is not empty or can't be
 /// written.
-pub fn restore(backup: &mut dyn Read, data_dir: &Path, revision_above: Revision) -> Result<NewCluster, FilesError> {
+pub fn restore(
+    backup: &mut dyn Read,
+    data_dir: &Path,
+    revision_above: Revision,
+) -> Result<NewCluster, FilesError> {
     let (about, loaded) = load(backup)?;
     let directory = loaded.map_err(|error| unreadable(&error))?;
-    begin(&directory, (&about.cluster, about.cluster_id), data_dir, revision_above)
+    begin(
+        &directory,
+        (&about.cluster, about.cluster_id),
+        data_dir,
+        revision_above,
+    )
 }
 
 fn begin(
@@ -257,11 +314,17 @@ fn begin(
 ) -> Result<NewCluster, FilesError> {
     old.check_invariants().map_err(FilesError::Unsound)?;
     let first = FirstRevision::new(old.revision().max(revision_above), clock::wall_ms());
-    let new = old.clone().begin_at(first.revision).map_err(|_| NoRevisionsLeft(old.revision().max(revision_above)))?;
+    let new = old
+        .clone()
+        .begin_at(first.revision)
+        .map_err(|_| NoRevisionsLeft(old.revision().max(revision_above)))?;
     new.check_invariants().map_err(FilesError::Unsound)?;
     let (revision, id) = (new.revision(), random::number().max(1));
     let written = raft::write_seed(data_dir, cluster, id, revision, &FrozenDirectory(new));
-    written.map_err(|source| FilesError::Write { dir: data_dir.to_owned(), source })?;
+    written.map_err(|source| FilesError::Write {
+        dir: data_dir.to_owned(),
+        source,
+    })?;
     Ok(NewCluster {
         cluster: cluster.to_owned(),
         cluster_id: cluster_id(id),
@@ -305,7 +368,10 @@ impl DirectoryFacts {
             cluster: survey.cluster.clone(),
             cluster_id: cluster_id(survey.cluster_id),
             node: survey.id,
-            snapshot: survey.snapshot.as_ref().map(|(about, bytes)| (about.index, *bytes)),
+            snapshot: survey
+                .snapshot
+                .as_ref()
+                .map(|(about, bytes)| (about.index, *bytes)),
             log: survey.entries,
             committed: survey.committed,
             term: survey.term,
@@ -338,7 +404,12 @@ pub async fn force_new(
 ) -> Result<(DirectoryFacts, NewCluster), FilesError> {
     let (survey, machine) = rebuild(old_dir, Some(data_dir), UpTo::Everything).await?;
     let directory = machine.frozen();
-    let mut begun = begin(&directory, (&survey.cluster, survey.cluster_id), data_dir, revision_above)?;
+    let mut begun = begin(
+        &directory,
+        (&survey.cluster, survey.cluster_id),
+        data_dir,
+        revision_above,
+    )?;
     if StoreFacts::of(directory.message_rules()) == Some(StoreFacts::Embedded { node: survey.id }) {
         begun.messages = MessageCarryover::copy(survey.id, old_dir, data_dir);
     }
@@ -354,13 +425,24 @@ async fn rebuild(
 ) -> Result<(Survey, ReplicatedDirectory), FilesError> {
     let (temporary, leftovers) = (std::env::temp_dir(), scratch::leftovers(data_dir));
     let mut refusals = Vec::new();
-    for place in [Some(&*temporary), new_dir, Some(data_dir)].into_iter().flatten() {
-        let created = if Some(place) == new_dir { std::fs::create_dir_all(place) } else { Ok(()) };
+    for place in [Some(&*temporary), new_dir, Some(data_dir)]
+        .into_iter()
+        .flatten()
+    {
+        let created = if Some(place) == new_dir {
+            std::fs::create_dir_all(place)
+        } else {
+            Ok(())
+        };
         let refusal = match created.and_then(|()| scratch::create_in(place)) {
             Ok(copy) => {
                 let machine = rebuilt(&Arc::from(PROCESS));
                 match raft::survey(data_dir, copy.path(), up_to, &machine).await {
-                    Err(raft::StartError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => source,
+                    Err(raft::StartError::Io { source, .. })
+                        if source.kind() == io::ErrorKind::StorageFull =>
+                    {
+                        source
+                    }
                     Err(error) => return Err(error.into()),
                     Ok(survey) => {
                         scratch::remove(&leftovers);

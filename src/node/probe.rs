@@ -19,7 +19,8 @@ use switchboard_directory::{Directory, Revision};
 /// When a listener has no numeric address, a directory was used before, or a disk fails.
 pub async fn write_aged(nodes: &[Settings], term: u64, revision: Revision) -> io::Result<()> {
     let address = |text: &str| text.parse().map_err(io::Error::other);
-    let member = |node: &Settings| Ok(node.raft(address(&node.listen_api)?, address(&node.listen_peer)?));
+    let member =
+        |node: &Settings| Ok(node.raft(address(&node.listen_api)?, address(&node.listen_peer)?));
     let members: Vec<_> = nodes.iter().map(member).collect::<io::Result<_>>()?;
     let mut directory = Directory::new();
     directory.advance(revision);
@@ -51,7 +52,11 @@ impl Probe {
 
     /// Term in which this node leads, once it has applied its first entry of that term.
     pub fn leads(&self) -> Option<u64> {
-        self.raft.leadership().borrow().as_ref().map(|leadership| leadership.term)
+        self.raft
+            .leadership()
+            .borrow()
+            .as_ref()
+            .map(|leadership| leadership.term)
     }
 
     /// Copy of the applied state.

@@ -33,7 +33,12 @@ pub struct Readiness {
 
 impl Readiness {
     pub(super) fn new(raft: Raft, view: Arc<NodeView>, address: String) -> Self {
-        Self { raft, view, address, absentees: Arc::default() }
+        Self {
+            raft,
+            view,
+            address,
+            absentees: Arc::default(),
+        }
     }
 
     /// Checks whether the node should get traffic.
@@ -46,8 +51,10 @@ impl Readiness {
         }
         let is_confirmed = self.is_confirmed();
         // A rolling restart must not go on while this node's vote is still missing.
-        if let Some(obstacle) =
-            self.raft.obstacle().filter(|_| !is_confirmed || self.raft.status().role == Role::Learner)
+        if let Some(obstacle) = self
+            .raft
+            .obstacle()
+            .filter(|_| !is_confirmed || self.raft.status().role == Role::Learner)
         {
             return Err(obstacle);
         }
@@ -95,8 +102,13 @@ impl Readiness {
     /// Probes the other members while this node has no quorum.
     pub(super) async fn keep_asking(self) {
         loop {
-            let waits_for_others = !self.is_confirmed() && self.raft.standing() != Standing::Joining;
-            let absentees = if waits_for_others { Some(self.raft.absentees().await) } else { None };
+            let waits_for_others =
+                !self.is_confirmed() && self.raft.standing() != Standing::Joining;
+            let absentees = if waits_for_others {
+                Some(self.raft.absentees().await)
+            } else {
+                None
+            };
             *self.absentees() = absentees.map(|absentees| absentees.iter().map(sentence).collect());
             tokio::time::sleep(random::jittered(ASK_EVERY, 0.3)).await;
         }
@@ -104,16 +116,25 @@ impl Readiness {
 
     /// Whether a majority has confirmed the state of this node lately.
     pub(super) fn is_confirmed(&self) -> bool {
-        self.view.staleness().is_some_and(|age| age <= STALENESS_MAX)
+        self.view
+            .staleness()
+            .is_some_and(|age| age <= STALENESS_MAX)
     }
 
     fn absentees(&self) -> std::sync::MutexGuard<'_, Option<Vec<String>>> {
-        self.absentees.lock().expect("no code panics while holding this lock")
+        self.absentees
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
 fn sentence(absentee: &Absentee) -> String {
-    format!("node {} at {}: {}", absentee.id, absentee.address, Cause::from(&absentee.error))
+    format!(
+        "node {} at {}: {}",
+        absentee.id,
+        absentee.address,
+        Cause::from(&absentee.error)
+    )
 }
 
 fn founding(absentees: Option<Vec<String>>) -> String {
@@ -122,14 +143,18 @@ fn founding(absentees: Option<Vec<String>>) -> String {
             "the cluster is not founded yet: not all initial members answer ({}); start them with the same --peers",
             absentees.join("; ")
         ),
-        _ => {
-            String::from("the cluster is being founded; that needs all initial members, started with the same --peers")
-        }
+        _ => String::from(
+            "the cluster is being founded; that needs all initial members, started with the same --peers",
+        ),
     }
 }
 
 fn voters(status: &Status) -> usize {
-    status.members.iter().filter(|member| member.role == MemberRole::Voter).count()
+    status
+        .members
+        .iter()
+        .filter(|member| member.role == MemberRole::Voter)
+        .count()
 }
 
 fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
@@ -139,15 +164,24 @@ fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
         return format!("no leader is confirmed; that needs {quorum} of the {voters} voters");
     };
     let answering = voters.saturating_sub(absentees.len());
-    let absent = if absentees.is_empty() { String::new() } else { format!(" ({})", absentees.join("; ")) };
+    let absent = if absentees.is_empty() {
+        String::new()
+    } else {
+        format!(" ({})", absentees.join("; "))
+    };
     if answering < quorum {
         return format!(
             "no quorum: {answering} of {voters} voters answer, {quorum} must{absent}; start the others, or mend the way to them. Use force-new-cluster only if their data is lost"
         );
     }
-    if let (Some(_), Some(committed)) = (status.leader, status.committed.filter(|index| *index > status.applied)) {
+    if let (Some(_), Some(committed)) = (
+        status.leader,
+        status.committed.filter(|index| *index > status.applied),
+    ) {
         let applied = status.applied;
-        return format!("this node catches up: it has applied {applied} of at least {committed} entries; wait for it");
+        return format!(
+            "this node catches up: it has applied {applied} of at least {committed} entries; wait for it"
+        );
     }
     format!(
         "no leader: {answering} of {voters} voters answer{absent}, and {quorum} are enough to elect one; if that takes longer \
@@ -164,7 +198,14 @@ mod tests {
     #[test]
     fn a_node_that_is_behind_its_leader_blames_no_election() {
         let (role, state) = (MemberRole::Voter, MemberState::Unknown);
-        let voter = |id| Member { id, addresses: Addresses::default(), role, state, short: None, matched: None };
+        let voter = |id| Member {
+            id,
+            addresses: Addresses::default(),
+            role,
+            state,
+            short: None,
+            matched: None,
+        };
         let behind = Status {
             id: 1,
             cluster: String::new(),
@@ -183,18 +224,36 @@ mod tests {
             quorum: 2,
             joint: false,
         };
-        let why = |status: &Status, absent| without_quorum(status, Some(vec![String::new(); absent]));
-        assert!(why(&behind, 0).contains("catches up: it has applied 500 of at least 900"), "{}", why(&behind, 0));
+        let why =
+            |status: &Status, absent| without_quorum(status, Some(vec![String::new(); absent]));
+        assert!(
+            why(&behind, 0).contains("catches up: it has applied 500 of at least 900"),
+            "{}",
+            why(&behind, 0)
+        );
         assert!(why(&behind, 2).starts_with("no quorum"));
-        assert!(why(&Status { leader: None, ..behind }, 0).starts_with("no leader"));
+        assert!(
+            why(
+                &Status {
+                    leader: None,
+                    ..behind
+                },
+                0
+            )
+            .starts_with("no leader")
+        );
     }
 
     #[test]
     fn absent_founders_are_named() {
-        let absent = vec![String::from("node 2 at b:1: no answer"), String::from("node 3 at c:1: no answer")];
+        let absent = vec![
+            String::from("node 2 at b:1: no answer"),
+            String::from("node 3 at c:1: no answer"),
+        ];
         let why = founding(Some(absent));
         assert!(
-            why.contains("(node 2 at b:1: no answer; node 3 at c:1: no answer)") && why.contains("--peers"),
+            why.contains("(node 2 at b:1: no answer; node 3 at c:1: no answer)")
+                && why.contains("--peers"),
             "{why}"
         );
         assert!(founding(Some(Vec::new())).contains("is being founded"));

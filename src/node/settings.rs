@@ -155,7 +155,8 @@ impl Settings {
     /// processes, unless the operator has asked for more connections.
     pub fn fit(&mut self, files_max: usize) -> Vec<String> {
         let requested = self.api.requested_connections().unwrap_or(0);
-        self.api.fit(requested.clamp(files_max / 2, Self::api_files_max(files_max)))
+        self.api
+            .fit(requested.clamp(files_max / 2, Self::api_files_max(files_max)))
     }
 
     /// Files that the API can have at most. An eighth stays for the rest of the node, and more if
@@ -183,12 +184,23 @@ impl Settings {
                 .or_else(|| self.peers.get(&self.id))
                 .cloned()
                 .unwrap_or_else(|| peer.to_string()),
-            api: self.advertise_api.clone().unwrap_or_else(|| api.to_string()),
+            api: self
+                .advertise_api
+                .clone()
+                .unwrap_or_else(|| api.to_string()),
         };
         let mut founders: BTreeMap<u64, raft::Addresses> = self
             .peers
             .iter()
-            .map(|(id, peer)| (*id, raft::Addresses { peer: peer.clone(), api: String::new() }))
+            .map(|(id, peer)| {
+                (
+                    *id,
+                    raft::Addresses {
+                        peer: peer.clone(),
+                        api: String::new(),
+                    },
+                )
+            })
             .collect();
         if let Some(own) = founders.get_mut(&self.id) {
             *own = advertise.clone();
@@ -210,7 +222,12 @@ impl Settings {
                 entries_kept_after_snapshot: self.snapshot_every / 4,
                 ..raft::Limits::default()
             },
-            ..raft::Settings::new(self.id, self.cluster.clone(), self.data_dir.clone(), random::number())
+            ..raft::Settings::new(
+                self.id,
+                self.cluster.clone(),
+                self.data_dir.clone(),
+                random::number(),
+            )
         }
     }
 }

@@ -6,7 +6,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_directory::{Command, FORM_9, MessageRule, Outcome, RuleCommand, StoreChoice, scope};
+use switchboard_directory::{
+    Command, FORM_9, MessageRule, Outcome, RuleCommand, StoreChoice, scope,
+};
 use switchboard_raft::{Member, MemberRole, MemberState, Raft, Status};
 use switchboard_runtime::random;
 
@@ -31,7 +33,9 @@ enum Fitness {
 }
 
 fn fitness(member: &Member, committed: u64, awaits_vote: bool) -> Fitness {
-    let keeps_up = member.matched.is_some_and(|matched| matched + LAG_MAX >= committed);
+    let keeps_up = member
+        .matched
+        .is_some_and(|matched| matched + LAG_MAX >= committed);
     match (member.state, member.role) {
         (MemberState::Leader, _) => Fitness::Leader,
         _ if !keeps_up || member.short.is_some() => Fitness::Unfit,
@@ -52,22 +56,44 @@ pub(crate) struct StoreChooser {
 impl StoreChooser {
     /// Command that stores a rule, with all that a first rule needs.
     pub(crate) fn put(&self, rule: Arc<MessageRule>) -> RuleCommand {
-        let generation = u64::from_le_bytes(*random::secret().first_chunk().expect("a secret has 32 bytes"));
-        RuleCommand::Put { rule, generation, store: self.choose(None) }
+        let generation = u64::from_le_bytes(
+            *random::secret()
+                .first_chunk()
+                .expect("a secret has 32 bytes"),
+        );
+        RuleCommand::Put {
+            rule,
+            generation,
+            store: self.choose(None),
+        }
     }
 
     /// Store at the node of the `current` one while that is a member, or else at the fittest node.
     fn choose(&self, current: Option<StoreChoice>) -> StoreChoice {
         let nodes = self.fittest_first();
-        let stays = current.map(|current| current.node).filter(|node| nodes.contains(node));
-        let node = stays.or(nodes.first().copied()).unwrap_or_else(|| self.raft.status().id);
+        let stays = current
+            .map(|current| current.node)
+            .filter(|node| nodes.contains(node));
+        let node = stays
+            .or(nodes.first().copied())
+            .unwrap_or_else(|| self.raft.status().id);
         StoreChoice::new(node, self.is_external).after(current)
     }
 
     /// Ids of the members, ordered by their fitness for the store.
     pub(crate) fn fittest_first(&self) -> Vec<u64> {
-        let Status { mut members, committed, .. } = self.raft.status();
-        members.sort_by_cached_key(|member| fitness(member, committed.unwrap_or(0), self.raft.awaits_vote(member.id)));
+        let Status {
+            mut members,
+            committed,
+            ..
+        } = self.raft.status();
+        members.sort_by_cached_key(|member| {
+            fitness(
+                member,
+                committed.unwrap_or(0),
+                self.raft.awaits_vote(member.id),
+            )
+        });
         members.iter().map(|member| member.id).collect()
     }
 }
@@ -96,22 +122,44 @@ impl StoreUpkeep {
 
     /// Stores the preset rule as soon as all members can read it.
     async fn store_preset(&self) {
-        let Some(rule) = &self.preset_rule else { return };
-        let has_had_rules = self.state.rules().of_app(scope::app_of(&rule.name)).is_some();
+        let Some(rule) = &self.preset_rule else {
+            return;
+        };
+        let has_had_rules = self
+            .state
+            .rules()
+            .of_app(scope::app_of(&rule.name))
+            .is_some();
         if !has_had_rules && self.chooser.raft.cannot_read(FORM_9).is_empty() {
             self.propose(self.chooser.put(Arc::clone(rule))).await;
         }
     }
 
     async fn correct_store(&self) {
-        let Some(former) = self.state.rules().store() else { return };
+        let Some(former) = self.state.rules().store() else {
+            return;
+        };
         let store = self.chooser.choose(Some(former));
-        if store == former || !self.propose(RuleCommand::ChooseStore { store, former: Some(former) }).await {
+        if store == former
+            || !self
+                .propose(RuleCommand::ChooseStore {
+                    store,
+                    former: Some(former),
+                })
+                .await
+        {
             return;
         }
         if store.is_external != former.is_external {
-            let engine = if store.is_external { "redis" } else { "embedded" };
-            tracing::warn!(engine, "the message store follows --message-store of this leader; messages do not move");
+            let engine = if store.is_external {
+                "redis"
+            } else {
+                "embedded"
+            };
+            tracing::warn!(
+                engine,
+                "the message store follows --message-store of this leader; messages do not move"
+            );
         } else if !store.is_external {
             let (former, node) = (former.node, store.node);
             tracing::warn!(
@@ -140,7 +188,13 @@ mod tests {
     fn only_members_that_answer_and_keep_up_are_fitter_than_the_leader() {
         use {MemberRole::*, MemberState::*};
         for (role, state, matched, awaits_vote, expected) in [
-            (Learner, Following, Some(4000), false, Fitness::LastingLearner),
+            (
+                Learner,
+                Following,
+                Some(4000),
+                false,
+                Fitness::LastingLearner,
+            ),
             (Learner, Following, Some(5000), true, Fitness::Unfit),
             (Learner, Following, Some(3999), false, Fitness::Unfit),
             (Learner, Silent, Some(5000), false, Fitness::Unfit),
@@ -149,8 +203,18 @@ mod tests {
             (Voter, Silent, Some(5000), false, Fitness::Unfit),
             (Voter, Leader, None, false, Fitness::Leader),
         ] {
-            let addresses = Addresses { peer: String::new(), api: String::new() };
-            let member = Member { id: 1, addresses, role, state, short: None, matched };
+            let addresses = Addresses {
+                peer: String::new(),
+                api: String::new(),
+            };
+            let member = Member {
+                id: 1,
+                addresses,
+                role,
+                state,
+                short: None,
+                matched,
+            };
             assert_eq!(fitness(&member, 5000, awaits_vote), expected, "{member:?}");
         }
     }

@@ -100,7 +100,10 @@ impl Contact {
             answer,
             Ok(CopyState::Idle
                 | CopyState::Running { bytes: 1.., .. }
-                | CopyState::Failed { is_of_target: true, .. }
+                | CopyState::Failed {
+                    is_of_target: true,
+                    ..
+                }
                 | CopyState::HandedOver { .. })
         );
     }
@@ -126,7 +129,14 @@ impl StoreMover {
         proposals: Proposals,
         store: Arc<SelectedStore>,
     ) -> Self {
-        Self { chooser, view, proposals, store, job: watch::Sender::new(Job::None), turn: Mutex::default() }
+        Self {
+            chooser,
+            view,
+            proposals,
+            store,
+            job: watch::Sender::new(Job::None),
+            turn: Mutex::default(),
+        }
     }
 
     /// Embedded store, if it is not at this destination.
@@ -146,9 +156,13 @@ impl StoreMover {
         allowed: Loss,
         within: Duration,
     ) -> Result<(), MoveFailure> {
-        let Some(former) = self.misplaced(destination) else { return Ok(()) };
+        let Some(former) = self.misplaced(destination) else {
+            return Ok(());
+        };
         let failure = |job: &Job| match job {
-            Job::Failed(of, to, failure, at) if (*of, *to) == (former, destination) && at.elapsed() < FAILURE_LASTS => {
+            Job::Failed(of, to, failure, at)
+                if (*of, *to) == (former, destination) && at.elapsed() < FAILURE_LASTS =>
+            {
                 Some(failure.clone())
             }
             _ => None,
@@ -161,13 +175,18 @@ impl StoreMover {
             begins
         });
         let mut jobs = self.job.subscribe();
-        let _ = Deadline::after(within).limit(jobs.wait_for(|job| !matches!(job, Job::Running(..)))).await;
+        let _ = Deadline::after(within)
+            .limit(jobs.wait_for(|job| !matches!(job, Job::Running(..))))
+            .await;
         let mut failed = None;
         self.job.send_if_modified(|job| {
             failed = failure(job).inspect(|_| *job = Job::None);
             false
         });
-        let Some(mut failed) = failed.filter(|_| self.misplaced(destination) == Some(former)) else { return Ok(()) };
+        let Some(mut failed) = failed.filter(|_| self.misplaced(destination) == Some(former))
+        else {
+            return Ok(());
+        };
 
         // Another caller may have begun the move.
         failed.is_store_alive |= allowed == Loss::Never;
@@ -183,7 +202,9 @@ impl StoreMover {
             if let Job::Running(former, destination, allowed) = job {
                 let failed = |failure| Job::Failed(former, destination, failure, Instant::now());
                 self.job.send_replace(
-                    self.carry_out(former, destination, allowed).await.map_or_else(failed, |()| Job::None),
+                    self.carry_out(former, destination, allowed)
+                        .await
+                        .map_or_else(failed, |()| Job::None),
                 );
             } else if self.leads() && self.store.pause().is_some() {
                 self.record_handover().await;
@@ -199,13 +220,21 @@ impl StoreMover {
         self.chooser.raft.leadership().borrow().is_some()
     }
 
-    async fn carry_out(&self, former: StoreChoice, destination: Destination, allowed: Loss) -> Result<(), MoveFailure> {
+    async fn carry_out(
+        &self,
+        former: StoreChoice,
+        destination: Destination,
+        allowed: Loss,
+    ) -> Result<(), MoveFailure> {
         let heard = Instant::now();
         let is_alive = allowed == Loss::Never || is_alive(&*self.store).await;
         let mut contact = Contact { is_alive, heard };
 
         let moved = self.try_targets(former, destination, &mut contact).await;
-        moved.map_err(|why| MoveFailure { why, is_store_alive: contact.is_alive })
+        moved.map_err(|why| MoveFailure {
+            why,
+            is_store_alive: contact.is_alive,
+        })
     }
 
     async fn try_targets(
@@ -221,7 +250,9 @@ impl StoreMover {
                 Destination::AwayFrom(_) => self.chooser.fittest_first(),
             };
             targets.retain(|node| *node != former.node);
-            let Some(to) = targets.iter().cycle().nth(attempt) else { break };
+            let Some(to) = targets.iter().cycle().nth(attempt) else {
+                break;
+            };
             match self.hand_over(former, *to, contact).await? {
                 Some(failed) => failure = failed,
                 None => return Ok(()),
@@ -233,7 +264,12 @@ impl StoreMover {
 
     /// Directs one copy, until the store has another place or this node leads no more. Returns the
     /// failure of that copy, or as an error one that no further copy would avoid.
-    async fn hand_over(&self, former: StoreChoice, to: u64, contact: &mut Contact) -> Result<Option<String>, String> {
+    async fn hand_over(
+        &self,
+        former: StoreChoice,
+        to: u64,
+        contact: &mut Contact,
+    ) -> Result<Option<String>, String> {
         let id = random::number();
         let mut latest = CopyState::Idle;
         let mut progressed = Instant::now();
@@ -247,7 +283,10 @@ impl StoreMover {
                 continue;
             }
 
-            let answer = self.store.copy(CopyRequest::Begin { id, to: Some(to) }).await;
+            let answer = self
+                .store
+                .copy(CopyRequest::Begin { id, to: Some(to) })
+                .await;
             contact.note(&answer);
             match answer {
                 Ok(CopyState::Failed { why, .. }) => return Ok(Some(why)),
@@ -271,7 +310,10 @@ impl StoreMover {
             }
 
             if progressed.elapsed() >= STUCK_AFTER {
-                return Err(format!("node {} has copied nothing for {STUCK_AFTER:?}", former.node));
+                return Err(format!(
+                    "node {} has copied nothing for {STUCK_AFTER:?}",
+                    former.node
+                ));
             }
             sleep(ASK_EVERY).await;
         }
@@ -280,33 +322,61 @@ impl StoreMover {
 
     fn is_silent(&self, node: u64) -> bool {
         let members = self.chooser.raft.status().members;
-        members.iter().all(|member| member.id != node || member.state == MemberState::Silent)
+        members
+            .iter()
+            .all(|member| member.id != node || member.state == MemberState::Silent)
     }
 
     fn patience(&self, node: u64, contact: &Contact) -> Duration {
-        if !contact.is_alive && self.is_silent(node) { SILENT_FOR.0 } else { SILENT_FOR.1 }
+        if !contact.is_alive && self.is_silent(node) {
+            SILENT_FOR.0
+        } else {
+            SILENT_FOR.1
+        }
     }
 
     /// Running member that can't read the record of a move. A member that is down does not cost the
     /// messages: if it is of an earlier release, it asks for an upgrade when it returns.
     fn earlier_release(&self) -> Option<u64> {
         let is_adopted = self.view.state.read().form() >= FORM_10;
-        self.chooser.raft.cannot_read(FORM_10).into_iter().find(|node| !is_adopted && !self.is_silent(*node))
+        self.chooser
+            .raft
+            .cannot_read(FORM_10)
+            .into_iter()
+            .find(|node| !is_adopted && !self.is_silent(*node))
     }
 
     /// Records the move that the node with the store has decided. The next look tries again.
     async fn record_handover(&self) {
         let _turn = self.turn.lock().await;
         let confirmed = self.view.linearize().await.ok().filter(|()| self.leads());
-        let Some(former) = confirmed.and_then(|()| self.view.store_choice()) else { return };
+        let Some(former) = confirmed.and_then(|()| self.view.store_choice()) else {
+            return;
+        };
         let node = match self.store.copy(CopyRequest::Report).await {
             Ok(CopyState::HandedOver { to, generation }) if generation == former.generation => to,
             _ => return,
         };
-        if self.chooser.raft.status().members.iter().all(|member| member.id != node) {
+        if self
+            .chooser
+            .raft
+            .status()
+            .members
+            .iter()
+            .all(|member| member.id != node)
+        {
             let _ = self.store.copy(CopyRequest::TakeBack { from: node }).await;
-        } else if self.proposals.propose(Command::Rule(RuleCommand::MoveStore { former, node })).await.is_ok() {
-            tracing::info!(former = former.node, node, "the message store has moved with its messages");
+        } else if self
+            .proposals
+            .propose(Command::Rule(RuleCommand::MoveStore { former, node }))
+            .await
+            .is_ok()
+        {
+            tracing::info!(
+                former = former.node,
+                node,
+                "the message store has moved with its messages"
+            );
             sleep(SETTLES_WITHIN).await;
         }
     }

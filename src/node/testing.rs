@@ -34,12 +34,18 @@ pub struct LoneFilter(Interest);
 
 impl LoneNode {
     pub fn new(retain_events: usize) -> Self {
-        Self::with(Retention { events: retain_events, bytes: usize::MAX })
+        Self::with(Retention {
+            events: retain_events,
+            bytes: usize::MAX,
+        })
     }
 
     /// Replaces the node by a new one that also limits retained changes to `bytes`.
     pub fn retaining_bytes(self, bytes: usize) -> Self {
-        Self::with(Retention { bytes, ..self.hub.retention() })
+        Self::with(Retention {
+            bytes,
+            ..self.hub.retention()
+        })
     }
 
     fn with(retention: Retention) -> Self {
@@ -51,12 +57,21 @@ impl LoneNode {
             process: "test".into(),
         };
         feeds.confirmed.note(Instant::now());
-        Self { directory: Directory::new(), hub, feeds: Arc::new(feeds) }
+        Self {
+            directory: Directory::new(),
+            hub,
+            feeds: Arc::new(feeds),
+        }
     }
 
     pub fn apply(&mut self, revision: Revision, entry: &Entry) -> Applied {
         let applied = self.directory.apply(revision, entry);
-        self.hub.publish(revision, entry.at_ms, applied.events.clone(), applied.ends.clone());
+        self.hub.publish(
+            revision,
+            entry.at_ms,
+            applied.events.clone(),
+            applied.ends.clone(),
+        );
         applied
     }
 
@@ -124,41 +139,79 @@ impl LoneNode {
     /// Watch frames with the changes after `cursor`, for at most `limit` retained revisions, and a
     /// progress frame if no later one has changes. The error is the floor: changes up to that
     /// revision are no longer retained.
-    pub fn frames(&self, filter: &LoneFilter, cursor: Revision, limit: usize) -> Result<Vec<WatchFrame>, Revision> {
+    pub fn frames(
+        &self,
+        filter: &LoneFilter,
+        cursor: Revision,
+        limit: usize,
+    ) -> Result<Vec<WatchFrame>, Revision> {
         let applied = self.directory.revision();
         if cursor >= applied {
             return Ok(Vec::new());
         }
         let (frames, until): (Vec<_>, _) = match filter.0.take(cursor, applied) {
-            Ok(routed) => (routed.into_iter().map(|change| change.into_frame()).collect(), Some(applied)),
+            Ok(routed) => (
+                routed
+                    .into_iter()
+                    .map(|change| change.into_frame())
+                    .collect(),
+                Some(applied),
+            ),
             Err(until) => {
-                let mut changes = self.hub.after(cursor, limit).map_err(|compacted| compacted.floor)?;
+                let mut changes = self
+                    .hub
+                    .after(cursor, limit)
+                    .map_err(|compacted| compacted.floor)?;
                 changes.retain(|change| change.revision <= until);
-                (changes.iter().map(|change| change.frame()).collect(), changes.is_empty().then_some(until))
+                (
+                    changes.iter().map(|change| change.frame()).collect(),
+                    changes.is_empty().then_some(until),
+                )
             }
         };
         let frames = frames.iter().map(|frame| match frame.decoded() {
             WatchMessage::Directory(frame) => frame,
             other => unreachable!("a change is no {other:?}"),
         });
-        Ok(frames.chain(until.map(|revision| WatchFrame::Progress { revision, stamp: None })).collect())
+        Ok(frames
+            .chain(until.map(|revision| WatchFrame::Progress {
+                revision,
+                stamp: None,
+            }))
+            .collect())
     }
 
     /// Frames of a snapshot, as a watch sends them.
     pub fn snapshot(&self, with_connections: bool, with_topics: bool) -> Vec<WatchFrame> {
-        let mut frames = vec![snapshot::sessions(&self.directory, &crate::log::url_cipher::UrlCipher::default())];
-        frames.extend(with_topics.then(|| snapshot::all_topics(&self.directory, true)).into_iter().flatten());
+        let mut frames = vec![snapshot::sessions(
+            &self.directory,
+            &crate::log::url_cipher::UrlCipher::default(),
+        )];
+        frames.extend(
+            with_topics
+                .then(|| snapshot::all_topics(&self.directory, true))
+                .into_iter()
+                .flatten(),
+        );
         let mut after = None;
-        while with_connections && let Some((last, chunk)) = snapshot::chunk(&self.directory, after) {
+        while with_connections && let Some((last, chunk)) = snapshot::chunk(&self.directory, after)
+        {
             frames.push(chunk);
             after = Some(last);
         }
-        frames.push(WatchFrame::SnapshotEnd { revision: self.directory.revision() });
+        frames.push(WatchFrame::SnapshotEnd {
+            revision: self.directory.revision(),
+        });
         frames
     }
 
     /// Carries out a request of a watcher, with pages of `page` connections or topics.
-    pub fn take(&self, LoneFilter(interest): &mut LoneFilter, request: WatchRequest, page: usize) -> Vec<WatchAnswer> {
+    pub fn take(
+        &self,
+        LoneFilter(interest): &mut LoneFilter,
+        request: WatchRequest,
+        page: usize,
+    ) -> Vec<WatchAnswer> {
         match request {
             WatchRequest::Stamp(_)
             | WatchRequest::IdleStamp(_)
@@ -169,11 +222,18 @@ impl LoneNode {
                 return vec![snapshot::topic_page(&self.directory, after.as_ref(), page)];
             }
             WatchRequest::FindTopics { topics, keep } => {
-                return lookups::topics(&self.directory, &Reachability::default(), &topics, keep.then_some(interest));
+                return lookups::topics(
+                    &self.directory,
+                    &Reachability::default(),
+                    &topics,
+                    keep.then_some(interest),
+                );
             }
             WatchRequest::Find { whom, keep } => {
                 let departed = FormerConnections::default();
-                return vec![lookups::answer(&self.directory, &departed, whom, keep.then_some(interest)).0];
+                return vec![
+                    lookups::answer(&self.directory, &departed, whom, keep.then_some(interest)).0,
+                ];
             }
             WatchRequest::Keep(users) => interest.keep(&users),
             WatchRequest::Forget(users) => interest.forget(&users),

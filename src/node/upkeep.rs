@@ -97,7 +97,11 @@ impl Upkeep {
             self.first_key = None;
             return;
         }
-        let cannot_read = if form < FORM_5 { self.raft.cannot_read(FORM_5) } else { Vec::new() };
+        let cannot_read = if form < FORM_5 {
+            self.raft.cannot_read(FORM_5)
+        } else {
+            Vec::new()
+        };
         if !cannot_read.is_empty() {
             if *report_due <= Instant::now() {
                 *report_due = Instant::now() + REPORT_EVERY;
@@ -119,7 +123,9 @@ impl Upkeep {
                 self.first_key = None;
             }
             Ok((_, other)) => unreachable!("a first key has the outcome of a key, not {other:?}"),
-            Err(error) => tracing::debug!(%error, "the first key could not be stored; it is tried again"),
+            Err(error) => {
+                tracing::debug!(%error, "the first key could not be stored; it is tried again")
+            }
         }
     }
 
@@ -128,7 +134,11 @@ impl Upkeep {
         while self.leads() {
             let over = over(&self.state.read(), clock::wall_ms());
             let count = over.len();
-            let ended = join_all(over.into_iter().map(|command| end(&self.proposals, command))).await;
+            let ended = join_all(
+                over.into_iter()
+                    .map(|command| end(&self.proposals, command)),
+            )
+            .await;
             // The next turn retries commands that were refused or whose outcome is unknown.
             if count < AT_ONCE_MAX || !ended.into_iter().all(|done| done) {
                 break;
@@ -140,17 +150,30 @@ impl Upkeep {
     /// the last complete search.
     async fn end_remains(&self, swept: &mut Option<(Apps, Instant)>) {
         let apps = self.state.read().apps().clone();
-        if swept.as_ref().is_some_and(|(known, at)| apps.changes_since(known).is_empty() && at.elapsed() < SWEEP_EVERY)
-        {
+        if swept.as_ref().is_some_and(|(known, at)| {
+            apps.changes_since(known).is_empty() && at.elapsed() < SWEEP_EVERY
+        }) {
             return;
         }
         while self.leads() {
-            let commands: Vec<_> = self.state.frozen().removal_of_remains().take(AT_ONCE_MAX).collect();
+            let commands: Vec<_> = self
+                .state
+                .frozen()
+                .removal_of_remains()
+                .take(AT_ONCE_MAX)
+                .collect();
             if commands.is_empty() {
                 *swept = Some((apps, Instant::now()));
                 return;
             }
-            if join_all(commands.into_iter().map(|command| end(&self.proposals, command))).await.contains(&false) {
+            if join_all(
+                commands
+                    .into_iter()
+                    .map(|command| end(&self.proposals, command)),
+            )
+            .await
+            .contains(&false)
+            {
                 return;
             }
         }
@@ -164,7 +187,14 @@ impl Upkeep {
         // A copy, because the first search in an old state may take long.
         let surplus = self.state.frozen().surplus_gateways();
         for names in surplus.chunks(NAMES_AT_ONCE_MAX) {
-            if !end(&self.proposals, Command::ForgetGateways { names: names.to_vec() }).await {
+            if !end(
+                &self.proposals,
+                Command::ForgetGateways {
+                    names: names.to_vec(),
+                },
+            )
+            .await
+            {
                 break;
             }
         }
@@ -185,17 +215,29 @@ impl Upkeep {
 
 /// Commands that end expired bans and then expired revocations, the earliest first.
 fn over(directory: &Directory, now_ms: u64) -> Vec<Command> {
-    let bans = directory.bans_by_end().take_while(|banned| banned.ban.until_ms.is_some_and(|until| until <= now_ms));
-    let bans = bans.map(|banned| Command::Unban { user: Arc::clone(banned.user), made: Some(banned.made) });
-    let revocations = directory.revocations_by_end().take_while(|(.., until_ms)| *until_ms <= now_ms);
-    let revocations = revocations.map(|(user, made, _)| Command::ForgetRevocation { user: Arc::clone(user), made });
+    let bans = directory
+        .bans_by_end()
+        .take_while(|banned| banned.ban.until_ms.is_some_and(|until| until <= now_ms));
+    let bans = bans.map(|banned| Command::Unban {
+        user: Arc::clone(banned.user),
+        made: Some(banned.made),
+    });
+    let revocations = directory
+        .revocations_by_end()
+        .take_while(|(.., until_ms)| *until_ms <= now_ms);
+    let revocations = revocations.map(|(user, made, _)| Command::ForgetRevocation {
+        user: Arc::clone(user),
+        made,
+    });
     bans.chain(revocations).take(AT_ONCE_MAX).collect()
 }
 
 /// Revision before which audit records are old enough to be removed, if there are any.
 fn audit_over(directory: &Directory, until_ms: u64) -> Option<Revision> {
     let oldest = directory.audit_before(None).rev().take(AUDIT_AT_ONCE_MAX);
-    let ((revision, _), _) = oldest.take_while(|(_, record)| record.at_ms < until_ms).last()?;
+    let ((revision, _), _) = oldest
+        .take_while(|(_, record)| record.at_ms < until_ms)
+        .last()?;
     Some(revision + 1)
 }
 
@@ -250,9 +292,17 @@ mod tests {
         let mut over = Vec::new();
         while let Some(before) = audit_over(&directory, 2001) {
             over.push(before);
-            directory
-                .apply(directory.revision() + 1, &Entry { at_ms: 0, commands: vec![Command::ForgetAudit { before }] });
+            directory.apply(
+                directory.revision() + 1,
+                &Entry {
+                    at_ms: 0,
+                    commands: vec![Command::ForgetAudit { before }],
+                },
+            );
         }
-        assert_eq!((over, directory.audit_before(None).count()), (vec![2, 3], 1));
+        assert_eq!(
+            (over, directory.audit_before(None).count()),
+            (vec![2, 3], 1)
+        );
     }
 }

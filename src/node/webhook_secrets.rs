@@ -52,7 +52,10 @@ impl WebhookSecrets {
     pub(crate) fn sealed(&self, secret: &Secret) -> Option<Secret> {
         let (cluster, text) = (self.0.as_ref()?, secret.reveal());
         let keys = if is_sealed(text) {
-            cluster.open(PURPOSE, text).filter(|opened| !opened.is_current)?.text
+            cluster
+                .open(PURPOSE, text)
+                .filter(|opened| !opened.is_current)?
+                .text
         } else {
             SigningKeys::of(text).ok()?.to_text()
         };
@@ -65,8 +68,14 @@ impl WebhookSecrets {
         if !is_sealed(text) {
             return Signer::new(text).map_err(|_| UnusableSecret::Invalid);
         }
-        let opened = self.0.as_ref().and_then(|cluster| cluster.open(PURPOSE, text)).ok_or(UnusableSecret::Foreign)?;
-        SigningKeys::from_text(&opened.text).map(|keys| Signer::with(&keys)).ok_or(UnusableSecret::Invalid)
+        let opened = self
+            .0
+            .as_ref()
+            .and_then(|cluster| cluster.open(PURPOSE, text))
+            .ok_or(UnusableSecret::Foreign)?;
+        SigningKeys::from_text(&opened.text)
+            .map(|keys| Signer::with(&keys))
+            .ok_or(UnusableSecret::Invalid)
     }
 
     /// Cipher for the URLs of webhooks.
@@ -76,21 +85,42 @@ impl WebhookSecrets {
 
     /// Commands that encrypt the secrets of webhooks from the time before the cluster secret.
     fn missing(&self, directory: &Directory) -> Vec<Command> {
-        let replace = |(id, secret): (_, &Secret)| Some(Command::SealWebhook { id, secret: self.sealed(secret)? });
-        directory.webhooks().map(|(id, known)| (id, &known.webhook.secret)).filter_map(replace).collect()
+        let replace = |(id, secret): (_, &Secret)| {
+            Some(Command::SealWebhook {
+                id,
+                secret: self.sealed(secret)?,
+            })
+        };
+        directory
+            .webhooks()
+            .map(|(id, known)| (id, &known.webhook.secret))
+            .filter_map(replace)
+            .collect()
     }
 
     /// Encrypts all secrets and URLs with the cluster secret that is in use, while this node leads.
     /// Waits until no member runs an earlier release, which could not use them as the next leader.
     pub(crate) async fn keep_sealed(self, adoption: Adoption, leases: Leases) {
-        let Adoption { raft, state, proposals } = &adoption;
+        let Adoption {
+            raft,
+            state,
+            proposals,
+        } = &adoption;
         loop {
             clock::tick(EVERY).await;
-            if !self.can_seal() || leases.table().leadership.is_none() || !raft.cannot_read(FORM_5).is_empty() {
+            if !self.can_seal()
+                || leases.table().leadership.is_none()
+                || !raft.cannot_read(FORM_5).is_empty()
+            {
                 continue;
             }
             let mut commands = self.missing(&state.read());
-            let seal = |(of, url): (_, &Arc<str>)| Some(Command::SealUrl { of, url: state.urls().sealed(url)? });
+            let seal = |(of, url): (_, &Arc<str>)| {
+                Some(Command::SealUrl {
+                    of,
+                    url: state.urls().sealed(url)?,
+                })
+            };
             let urls: Vec<Command> = state.read().urls().filter_map(seal).collect();
             if !urls.is_empty() && adoption.form_8().await {
                 commands.extend(urls);
@@ -119,7 +149,9 @@ mod tests {
 
     fn with(file: &Path, text: &str) -> WebhookSecrets {
         std::fs::write(file, text).unwrap();
-        WebhookSecrets::new(Some(Arc::new(ClusterSecrets::read(&[file.to_owned()]).unwrap())))
+        WebhookSecrets::new(Some(Arc::new(
+            ClusterSecrets::read(&[file.to_owned()]).unwrap(),
+        )))
     }
 
     fn signature(signer: &Signer) -> String {
@@ -131,15 +163,33 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let secrets = with(file.path(), FIRST);
         let encoded = format!("whsec_{}", "TWF5".repeat(62));
-        for plain in ["s", "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", &encoded, &"k".repeat(64), &"ä".repeat(128)] {
+        for plain in [
+            "s",
+            "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw",
+            &encoded,
+            &"k".repeat(64),
+            &"ä".repeat(128),
+        ] {
             let secret = Secret::new(plain);
             let sealed = secrets.sealed(&secret).unwrap();
             let text = sealed.reveal();
-            assert!(text.len() <= WEBHOOK_SECRET_BYTES_MAX, "{plain}: an earlier release refuses {}", text.len());
-            assert!(is_sealed(text) && (plain.len() == 1 || !text.contains(plain)), "{text}");
-            let signers = [&secret, &sealed].map(|secret| signature(&secrets.signer(secret).unwrap()));
+            assert!(
+                text.len() <= WEBHOOK_SECRET_BYTES_MAX,
+                "{plain}: an earlier release refuses {}",
+                text.len()
+            );
+            assert!(
+                is_sealed(text) && (plain.len() == 1 || !text.contains(plain)),
+                "{text}"
+            );
+            let signers =
+                [&secret, &sealed].map(|secret| signature(&secrets.signer(secret).unwrap()));
             assert_eq!(signers[0], signers[1], "{plain}");
-            assert_eq!(signers[0], signature(&Signer::new(plain).unwrap()), "{plain}");
+            assert_eq!(
+                signers[0],
+                signature(&Signer::new(plain).unwrap()),
+                "{plain}"
+            );
             assert_eq!(secrets.sealed(&sealed), None, "{plain}: it is done");
         }
         assert_eq!(WebhookSecrets::default().sealed(&Secret::new("s")), None);
@@ -157,7 +207,9 @@ mod tests {
             user: None,
             prefix: None,
         };
-        let old = with(file.path(), FIRST).sealed(&Secret::new("old")).unwrap();
+        let old = with(file.path(), FIRST)
+            .sealed(&Secret::new("old"))
+            .unwrap();
         for (revision, secret) in (1..).zip([Secret::new("plain"), old.clone()]) {
             let commands = vec![Command::PutWebhook(webhook(revision, secret))];
             directory.apply(revision, &Entry { at_ms: 1, commands });
@@ -169,7 +221,9 @@ mod tests {
         assert!(both.missing(&directory).is_empty());
 
         let new = with(file.path(), SECOND);
-        let signed = directory.webhooks().map(|(_, known)| signature(&new.signer(&known.webhook.secret).unwrap()));
+        let signed = directory
+            .webhooks()
+            .map(|(_, known)| signature(&new.signer(&known.webhook.secret).unwrap()));
         let expected = ["plain", "old"].map(|secret| signature(&Signer::new(secret).unwrap()));
         assert_eq!(signed.collect::<Vec<_>>(), expected);
         for without in [&new, &WebhookSecrets::default()] {

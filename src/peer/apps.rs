@@ -23,7 +23,15 @@ pub struct AppReplica {
 
 impl AppReplica {
     /// Applies a frame of a watch.
-    pub(crate) fn learn(&self, AppChanges { anew, more, revision, changes }: AppChanges) {
+    pub(crate) fn learn(
+        &self,
+        AppChanges {
+            anew,
+            more,
+            revision,
+            changes,
+        }: AppChanges,
+    ) {
         let (apps, shown_revision) = &mut *self.incoming.lock();
         if anew {
             *apps = Apps::default();
@@ -45,7 +53,10 @@ impl AppReplica {
         let mut starts = self.starts.write();
         for change in apps.changes_since(&shown) {
             match change {
-                AppChange::Put(app) if shown.get(&app.id).is_some_and(|former| app.continues(former)) => {}
+                AppChange::Put(app)
+                    if shown
+                        .get(&app.id)
+                        .is_some_and(|former| app.continues(former)) => {}
                 AppChange::Put(app) => drop(starts.insert(Arc::clone(&app.id), app.version)),
                 AppChange::Removed(id) => drop(starts.remove(&id)),
             }
@@ -55,7 +66,10 @@ impl AppReplica {
     /// Whether an app began after this revision. A view of that age shows an earlier app with its
     /// id, or none.
     pub fn began_after(&self, id: &str, revision: Revision) -> bool {
-        self.starts.read().get(id).is_some_and(|start| *start > revision)
+        self.starts
+            .read()
+            .get(id)
+            .is_some_and(|start| *start > revision)
     }
 
     /// Whether the cluster has or had an app.
@@ -84,8 +98,16 @@ mod tests {
     fn apps_are_replaced_once_all_of_them_have_arrived() {
         let replica = AppReplica::default();
         let learn = |anew, more, revision, ids: &[&str]| {
-            let changes = ids.iter().map(|id| AppChange::Put(App::new(id, id, "s", 0).into())).collect();
-            replica.learn(AppChanges { anew, more, revision, changes });
+            let changes = ids
+                .iter()
+                .map(|id| AppChange::Put(App::new(id, id, "s", 0).into()))
+                .collect();
+            replica.learn(AppChanges {
+                anew,
+                more,
+                revision,
+                changes,
+            });
             replica.current().len()
         };
         assert_eq!(learn(true, true, 9, &["a"]), 0);
@@ -93,7 +115,11 @@ mod tests {
         assert_eq!(learn(true, true, 12, &["a"]), 2);
         assert_eq!(learn(false, false, 12, &["b", "c"]), 3);
         assert!(replica.is_in_use());
-        assert_eq!(learn(true, false, 0, &[]), 0, "a backup from before the first app was restored");
+        assert_eq!(
+            learn(true, false, 0, &[]),
+            0,
+            "a backup from before the first app was restored"
+        );
         assert!(!replica.is_in_use());
     }
 }

@@ -32,12 +32,21 @@ impl FollowedCluster {
     /// above every revision that the old one can have reached. Its nodes do not know the old
     /// sessions, and their watches can't continue from old revisions. So sessions are opened anew
     /// and watches start with a snapshot, without further steps here.
-    pub(super) fn meet(&mut self, node: &str, met: Option<ClusterMark>) -> Result<(), ReplacedCluster> {
+    pub(super) fn meet(
+        &mut self,
+        node: &str,
+        met: Option<ClusterMark>,
+    ) -> Result<(), ReplacedCluster> {
         let Some(met) = met else { return Ok(()) };
         match &mut self.followed {
-            Some(followed) if followed.id == met.id => followed.revision = followed.revision.max(met.revision),
+            Some(followed) if followed.id == met.id => {
+                followed.revision = followed.revision.max(met.revision)
+            }
             Some(followed) if met.revision <= followed.revision => {
-                let replaced = ReplacedCluster { id: met.id, followed: followed.id };
+                let replaced = ReplacedCluster {
+                    id: met.id,
+                    followed: followed.id,
+                };
                 if self.refused.replace(met.id) != Some(met.id) {
                     tracing::error!(
                         node,
@@ -80,10 +89,17 @@ mod tests {
         assert_eq!(clusters.meet("a", None), Ok(()));
         assert_eq!(clusters.followed(), None);
         assert_eq!(clusters.meet("a", mark(1, 500)), Ok(()));
-        assert_eq!(clusters.meet("b", mark(1, 300)), Ok(()), "a node that is behind");
+        assert_eq!(
+            clusters.meet("b", mark(1, 300)),
+            Ok(()),
+            "a node that is behind"
+        );
         let base = (1 << 40) + 400;
         assert_eq!(clusters.meet("a", mark(2, base)), Ok(()), "it was restored");
-        assert_eq!(clusters.meet("b", mark(1, 600)), Err(ReplacedCluster { id: 1, followed: 2 }));
+        assert_eq!(
+            clusters.meet("b", mark(1, 600)),
+            Err(ReplacedCluster { id: 1, followed: 2 })
+        );
         assert_eq!(clusters.meet("c", None), Ok(()));
         assert_eq!(clusters.followed(), Some(2));
         assert_eq!(

@@ -105,8 +105,12 @@ impl Directory {
         let turn = usize::try_from(random::below(settings.nodes.len() as u64)).unwrap_or(0);
         let routes = Routes::new(&settings.cluster, &settings.name).with_tls(tls);
         routes.learn(settings.nodes.clone());
-        let known =
-            NodePool { nodes: settings.nodes.clone(), leader: None, turn, clusters: FollowedCluster::default() };
+        let known = NodePool {
+            nodes: settings.nodes.clone(),
+            leader: None,
+            turn,
+            clusters: FollowedCluster::default(),
+        };
         Self {
             settings: Arc::new(settings),
             purpose: Purpose::Control,
@@ -165,17 +169,28 @@ impl Directory {
     /// `answer_timeout` while a request waits.
     #[must_use]
     pub fn for_leases(&self, answer_timeout: Duration) -> Self {
-        Self { purpose: Purpose::Leases, ..self.separate(answer_timeout) }
+        Self {
+            purpose: Purpose::Leases,
+            ..self.separate(answer_timeout)
+        }
     }
 
     /// The same directory over a separate control link.
     fn separate(&self, answer_timeout: Duration) -> Self {
-        Self { control: Arc::default(), answer_timeout, ..self.clone() }
+        Self {
+            control: Arc::default(),
+            answer_timeout,
+            ..self.clone()
+        }
     }
 
     /// Sends a request until it is answered or `within` has passed. Repeats only requests that take
     /// effect once, however often they arrive.
-    pub async fn ask(&self, request: impl Into<DirectoryRequest>, within: Duration) -> Result<Answer, Failure> {
+    pub async fn ask(
+        &self,
+        request: impl Into<DirectoryRequest>,
+        within: Duration,
+    ) -> Result<Answer, Failure> {
         let body = request.into();
         let deadline = Deadline::after(within);
         let mut may_have_applied = false;
@@ -183,7 +198,9 @@ impl Directory {
         loop {
             let failure = match self.attempt(body.clone(), deadline).await {
                 // An earlier copy may have removed the key, at a revision that is not known.
-                Ok(answer) if may_have_applied && is_unknown_key(&body, &answer) => return Err(Failure::Unknown),
+                Ok(answer) if may_have_applied && is_unknown_key(&body, &answer) => {
+                    return Err(Failure::Unknown);
+                }
                 Ok(answer) => return Ok(of_all_copies(answer, may_have_applied)),
                 Err(failure) => failure,
             };
@@ -205,7 +222,11 @@ impl Directory {
             };
             if deadline.left() <= pause {
                 // An earlier copy may still take effect, whatever the last answer said.
-                return Err(if may_have_applied { Failure::Unknown } else { failure });
+                return Err(if may_have_applied {
+                    Failure::Unknown
+                } else {
+                    failure
+                });
             }
             tokio::time::sleep(pause).await;
         }
@@ -224,21 +245,37 @@ impl Directory {
     /// Changes the membership of the cluster. This takes longer than other requests, so it has a
     /// separate link.
     pub async fn change(&self, change: GroupChange) -> Result<Answer, Failure> {
-        self.separate(CHANGE_ANSWER_TIMEOUT).ask(DirectoryRequest::Change(change), CHANGE_TIMEOUT).await
+        self.separate(CHANGE_ANSWER_TIMEOUT)
+            .ask(DirectoryRequest::Change(change), CHANGE_TIMEOUT)
+            .await
     }
 
     /// Sends a request once, to the known leader if there is one. Requests leave in the order in
     /// which these calls are first polled, unless no leader has answered for a while.
     pub async fn ask_once(&self, body: impl Into<DirectoryRequest>) -> Result<Answer, Failure> {
-        self.attempt(body.into(), Deadline::after(Duration::MAX)).await
+        self.attempt(body.into(), Deadline::after(Duration::MAX))
+            .await
     }
 
-    async fn attempt(&self, request: DirectoryRequest, deadline: Deadline) -> Result<Answer, Failure> {
-        let attempt = deadline.limit(self.attempts.begin(self.lane(&request))).await.map_err(|_| NOT_SENT)?;
+    async fn attempt(
+        &self,
+        request: DirectoryRequest,
+        deadline: Deadline,
+    ) -> Result<Answer, Failure> {
+        let attempt = deadline
+            .limit(self.attempts.begin(self.lane(&request)))
+            .await
+            .map_err(|_| NOT_SENT)?;
         let attempt = attempt.map_err(|HeldBack(failure)| failure.unwrap_or(NOT_SENT))?;
         let mut may_be_sent = false;
-        let result = deadline.limit(self.exchange(request, &mut may_be_sent)).await;
-        let result = result.unwrap_or(Err(if may_be_sent { Failure::Unknown } else { NOT_SENT }));
+        let result = deadline
+            .limit(self.exchange(request, &mut may_be_sent))
+            .await;
+        let result = result.unwrap_or(Err(if may_be_sent {
+            Failure::Unknown
+        } else {
+            NOT_SENT
+        }));
         attempt.end(match &result {
             Err(failure @ (Failure::NotLeader { .. } | Failure::NoQuorum)) => Some(failure.clone()),
             Err(Failure::Unknown | Failure::ShutOut { .. }) => Some(NOT_SENT),
@@ -257,14 +294,22 @@ impl Directory {
         }
     }
 
-    async fn exchange(&self, request: DirectoryRequest, may_be_sent: &mut bool) -> Result<Answer, Failure> {
+    async fn exchange(
+        &self,
+        request: DirectoryRequest,
+        may_be_sent: &mut bool,
+    ) -> Result<Answer, Failure> {
         let (control, term, sent) = {
             let mut slot = self.control.lock().await;
             let (control, term) = self.open(&mut slot).await?;
             if control.version() < request.since() {
-                let why =
-                    format!("the directory node at {} runs an earlier release, which can't do this", control.address());
-                return Err(Failure::Refused { why: format!("{why}; upgrade all directory nodes first") });
+                let why = format!(
+                    "the directory node at {} runs an earlier release, which can't do this",
+                    control.address()
+                );
+                return Err(Failure::Refused {
+                    why: format!("{why}; upgrade all directory nodes first"),
+                });
             }
             *may_be_sent = true;
             let request = request.sent(control.version());
@@ -276,7 +321,9 @@ impl Directory {
             () = self.elected.instead_of(control.address(), term) => Err(BrokenLink),
         };
         let result = match answered {
-            Ok(Reply { response, term }) => response.result.map_err(|failure| self.elected.judge(failure, term)),
+            Ok(Reply { response, term }) => response
+                .result
+                .map_err(|failure| self.elected.judge(failure, term)),
             Err(BrokenLink) => {
                 if !control.is_open() {
                     self.trouble.note(control.address(), Cause::Silent);
@@ -285,17 +332,31 @@ impl Directory {
             }
         };
         match &result {
-            Ok(Answer::Cluster(cluster)) => self.learn(cluster.members.iter().map(|m| m.peer.clone()).collect()),
+            Ok(Answer::Cluster(cluster)) => {
+                self.learn(cluster.members.iter().map(|m| m.peer.clone()).collect())
+            }
             // The node has become the leader a moment ago.
-            Err(Failure::NotLeader { leader: Some((id, _)) }) if PeerName::node(*id).to_string() == control.name() => {}
+            Err(Failure::NotLeader {
+                leader: Some((id, _)),
+            }) if PeerName::node(*id).to_string() == control.name() => {}
             // The leader's name is stale, and has led to another node.
-            Err(Failure::NotLeader { leader: Some((id, address)) }) if address == control.address() => {
-                let why = format!("{} answers in the place of node {id}; correct the name", control.name());
+            Err(Failure::NotLeader {
+                leader: Some((id, address)),
+            }) if address == control.address() => {
+                let why = format!(
+                    "{} answers in the place of node {id}; correct the name",
+                    control.name()
+                );
                 self.trouble.note(address, Cause::Other(why));
                 self.turn_away(&control, None).await;
             }
-            Err(Failure::NotLeader { leader }) => self.turn_away(&control, leader.as_ref().map(|l| l.1.clone())).await,
-            Err(Failure::NoQuorum | Failure::Unknown | Failure::ShutOut { .. }) => self.turn_away(&control, None).await,
+            Err(Failure::NotLeader { leader }) => {
+                self.turn_away(&control, leader.as_ref().map(|l| l.1.clone()))
+                    .await
+            }
+            Err(Failure::NoQuorum | Failure::Unknown | Failure::ShutOut { .. }) => {
+                self.turn_away(&control, None).await
+            }
             _ => {}
         }
         result
@@ -312,8 +373,14 @@ impl Directory {
         }
         *slot = None;
         let term = self.elected.term();
-        let kept = slot.insert(ControlStream { line: self.connect().await?, term });
-        kept.line.calls().map(|control| (Arc::clone(control), term)).ok_or(NOT_SENT)
+        let kept = slot.insert(ControlStream {
+            line: self.connect().await?,
+            term,
+        });
+        kept.line
+            .calls()
+            .map(|control| (Arc::clone(control), term))
+            .ok_or(NOT_SENT)
     }
 
     /// Opens a watch at the next node, so that each call uses another one.
@@ -327,16 +394,26 @@ impl Directory {
     /// Like [`Self::watch`]. With `asks_for_topics`, a node of this release sends topics on
     /// request.
     #[doc(hidden)]
-    pub async fn open_watch(&self, from: WatchFrom, asks_for_topics: bool) -> std::io::Result<WatchStream> {
+    pub async fn open_watch(
+        &self,
+        from: WatchFrom,
+        asks_for_topics: bool,
+    ) -> std::io::Result<WatchStream> {
         let node = self.next_node();
         let hello = self.hello(Purpose::Watch(from));
         // Any node is suitable, so this one is skipped if there is no direct connection to it.
-        let opened =
-            WatchStream::open(node.clone(), (&hello, asks_for_topics), Deadline::after(CONNECT_TIMEOUT), self.clone())
-                .await;
+        let opened = WatchStream::open(
+            node.clone(),
+            (&hello, asks_for_topics),
+            Deadline::after(CONNECT_TIMEOUT),
+            self.clone(),
+        )
+        .await;
         let watch = opened.inspect_err(|error| self.trouble.note(&node, error.into()))?;
         let met = self.meet(watch.node(), watch.cluster());
-        met.inspect(|()| self.trouble.reached(&node)).map(|()| watch).map_err(std::io::Error::other)
+        met.inspect(|()| self.trouble.reached(&node))
+            .map(|()| watch)
+            .map_err(std::io::Error::other)
     }
 
     /// Checks the cluster of a node. The terms of a restored cluster begin again.
@@ -384,7 +461,11 @@ impl Directory {
             let mut known = self.known();
             known.leader = leader.filter(|address| address != control.address());
             // Continues the rotation after this node, so that it is tried last.
-            known.turn = known.nodes.iter().position(|node| node == control.address()).unwrap_or(known.turn);
+            known.turn = known
+                .nodes
+                .iter()
+                .position(|node| node == control.address())
+                .unwrap_or(known.turn);
             *slot = None;
         }
     }
@@ -394,8 +475,16 @@ impl Directory {
         let mut known = self.known();
         let count = known.nodes.len().max(1);
         let turns = (1..=count).map(|step| (known.turn + step) % count);
-        let works = |turn: &usize| known.nodes.get(*turn).is_some_and(|node| !self.trouble.failed_lately(node));
-        known.turn = turns.clone().find(works).unwrap_or((known.turn + 1) % count);
+        let works = |turn: &usize| {
+            known
+                .nodes
+                .get(*turn)
+                .is_some_and(|node| !self.trouble.failed_lately(node))
+        };
+        known.turn = turns
+            .clone()
+            .find(works)
+            .unwrap_or((known.turn + 1) % count);
         known.nodes.get(known.turn).cloned().unwrap_or_default()
     }
 
@@ -406,8 +495,14 @@ impl Directory {
         if members.is_empty() {
             return;
         }
-        members
-            .extend(self.settings.nodes.iter().filter(|given| !members.contains(given)).cloned().collect::<Vec<_>>());
+        members.extend(
+            self.settings
+                .nodes
+                .iter()
+                .filter(|given| !members.contains(given))
+                .cloned()
+                .collect::<Vec<_>>(),
+        );
         self.routes.learn(members.clone());
         self.known().nodes = members;
     }
@@ -422,7 +517,9 @@ impl Directory {
     }
 
     fn known(&self) -> std::sync::MutexGuard<'_, NodePool> {
-        self.known.lock().expect("no code panics while holding this lock")
+        self.known
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
@@ -431,8 +528,13 @@ impl Directory {
 /// what it asked for in both cases.
 fn of_all_copies(answer: Answer, may_have_applied: bool) -> Answer {
     match answer {
-        Answer::Unbanned { existed, revision } => Answer::Unbanned { existed: existed || may_have_applied, revision },
-        Answer::WebhookRemoved(existed, revision) => Answer::WebhookRemoved(existed || may_have_applied, revision),
+        Answer::Unbanned { existed, revision } => Answer::Unbanned {
+            existed: existed || may_have_applied,
+            revision,
+        },
+        Answer::WebhookRemoved(existed, revision) => {
+            Answer::WebhookRemoved(existed || may_have_applied, revision)
+        }
         other => other,
     }
 }
@@ -469,11 +571,27 @@ mod tests {
         let (read, mut writer) = stream.into_split();
         let mut reader = FrameReader::new(read, FRAME_BYTES_MAX);
         reader.expect::<Hello>().await.unwrap();
-        let answer = HelloAnswer::Accepted { name: "node 1".to_owned(), nonce: "n".into(), version, cluster: None };
+        let answer = HelloAnswer::Accepted {
+            name: "node 1".to_owned(),
+            nonce: "n".into(),
+            version,
+            cluster: None,
+        };
         framed::write(&mut writer, &answer).await.unwrap();
         let RequestFrame { id, request } = reader.expect().await.unwrap();
-        let response = Response { id, result: Ok(Answer::Changed(Ok(7))) };
-        framed::write(&mut writer, &Reply { response, term: None }).await.unwrap();
+        let response = Response {
+            id,
+            result: Ok(Answer::Changed(Ok(7))),
+        };
+        framed::write(
+            &mut writer,
+            &Reply {
+                response,
+                term: None,
+            },
+        )
+        .await
+        .unwrap();
         request
     }
 
@@ -481,30 +599,75 @@ mod tests {
     async fn a_node_of_an_earlier_release_gets_no_request_that_it_does_not_know() {
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
         let nodes = vec![listener.address().to_string()];
-        let directory = Directory::new(Settings { cluster: "test".to_owned(), name: "a test".to_owned(), nodes });
+        let directory = Directory::new(Settings {
+            cluster: "test".to_owned(),
+            name: "a test".to_owned(),
+            nodes,
+        });
         let node = tokio::spawn(node(listener, KEYS - 1));
-        let refused = directory.ask(DirectoryRequest::RemoveKey { name: "shop".into() }, ANSWER_TIMEOUT).await;
-        assert!(matches!(&refused, Err(Failure::Refused { why }) if why.contains("earlier release")), "{refused:?}");
-        let revocation = Revocation { issued_before_ms: 1, until_ms: 2 };
-        let revoke = DirectoryRequest::RevokeTokens { user: "ann".into(), revocation };
-        assert_eq!(directory.ask(revoke.clone(), ANSWER_TIMEOUT).await, Ok(Answer::Changed(Ok(7))));
+        let refused = directory
+            .ask(
+                DirectoryRequest::RemoveKey {
+                    name: "shop".into(),
+                },
+                ANSWER_TIMEOUT,
+            )
+            .await;
+        assert!(
+            matches!(&refused, Err(Failure::Refused { why }) if why.contains("earlier release")),
+            "{refused:?}"
+        );
+        let revocation = Revocation {
+            issued_before_ms: 1,
+            until_ms: 2,
+        };
+        let revoke = DirectoryRequest::RevokeTokens {
+            user: "ann".into(),
+            revocation,
+        };
+        assert_eq!(
+            directory.ask(revoke.clone(), ANSWER_TIMEOUT).await,
+            Ok(Answer::Changed(Ok(7)))
+        );
         assert_eq!(node.await.unwrap(), revoke);
     }
 
     #[tokio::test]
     async fn the_first_leader_of_a_restored_cluster_is_news() {
-        let directory = Directory::new(Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() });
+        let directory = Directory::new(Settings {
+            cluster: "test".into(),
+            name: "a test".into(),
+            nodes: Vec::new(),
+        });
         for (id, term) in [(1, 300), (2, 1)] {
-            directory.meet("a", Some(ClusterMark { id, revision: id << 40 })).unwrap();
-            directory.learn_leader(Leader { term, peer: "a".into() });
+            directory
+                .meet(
+                    "a",
+                    Some(ClusterMark {
+                        id,
+                        revision: id << 40,
+                    }),
+                )
+                .unwrap();
+            directory.learn_leader(Leader {
+                term,
+                peer: "a".into(),
+            });
             assert_eq!(directory.elected.term(), term);
         }
     }
 
     #[test]
     fn only_a_key_that_an_earlier_copy_may_have_removed_leaves_the_outcome_open() {
-        let refused = |kind| Answer::Changed(Err(ChangeRefused { kind, why: "no".to_owned() }));
-        let remove = DirectoryRequest::RemoveKey { name: "shop".into() };
+        let refused = |kind| {
+            Answer::Changed(Err(ChangeRefused {
+                kind,
+                why: "no".to_owned(),
+            }))
+        };
+        let remove = DirectoryRequest::RemoveKey {
+            name: "shop".into(),
+        };
         assert!(is_unknown_key(&remove, &refused(ChangeRefusal::NoMember)));
         assert!(!is_unknown_key(&remove, &refused(ChangeRefusal::Conflict)));
         let change = DirectoryRequest::Change(GroupChange::Remove { id: 1 });
@@ -513,7 +676,10 @@ mod tests {
 
     #[test]
     fn a_ban_that_an_earlier_copy_may_have_lifted_counts_as_lifted() {
-        let answer = |existed| Answer::Unbanned { existed, revision: 7 };
+        let answer = |existed| Answer::Unbanned {
+            existed,
+            revision: 7,
+        };
         assert_eq!(of_all_copies(answer(false), true), answer(true));
         assert_eq!(of_all_copies(answer(true), true), answer(true));
         assert_eq!(of_all_copies(answer(false), false), answer(false));

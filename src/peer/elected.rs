@@ -47,14 +47,21 @@ impl LeaderTracker {
 
     /// Whether a node other than the one at `address` was elected after `term`.
     pub(super) fn is_another(&self, address: &str, term: u64) -> bool {
-        self.0.borrow().as_ref().is_some_and(|leader| leader.term > term && leader.peer != address)
+        self.0
+            .borrow()
+            .as_ref()
+            .is_some_and(|leader| leader.term > term && leader.peer != address)
     }
 
     /// Resolves when another node was elected after `term`, and the node at `address` had time for
     /// its last answers.
     pub(super) async fn instead_of(&self, address: &str, term: u64) {
         let mut told = self.0.subscribe();
-        let another = |leader: &Option<Leader>| leader.as_ref().is_some_and(|l| l.term > term && l.peer != address);
+        let another = |leader: &Option<Leader>| {
+            leader
+                .as_ref()
+                .is_some_and(|l| l.term > term && l.peer != address)
+        };
         if told.wait_for(another).await.is_err() {
             std::future::pending::<()>().await;
         }
@@ -64,9 +71,14 @@ impl LeaderTracker {
     /// Translates a refusal for the caller. Refusals that only a leader can give do not count if
     /// another node leads in a later term.
     pub(super) fn judge(&self, failure: Failure, term: Option<Term>) -> Failure {
-        let is_a_leaders = matches!(failure, Failure::NoSpace { .. } | Failure::Overloaded | Failure::Ignored { .. });
+        let is_a_leaders = matches!(
+            failure,
+            Failure::NoSpace { .. } | Failure::Overloaded | Failure::Ignored { .. }
+        );
         match term {
-            Some(Term(term)) if is_a_leaders && term < self.term() => Failure::NotLeader { leader: None },
+            Some(Term(term)) if is_a_leaders && term < self.term() => {
+                Failure::NotLeader { leader: None }
+            }
             _ => failure,
         }
     }
@@ -77,15 +89,25 @@ mod tests {
     use super::*;
 
     fn leader(term: u64, peer: &str) -> Leader {
-        Leader { term, peer: peer.to_owned() }
+        Leader {
+            term,
+            peer: peer.to_owned(),
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn who_waits_for_a_deposed_leader_learns_of_its_successor() {
         let elected = LeaderTracker::default();
         assert!(elected.learn(leader(3, "a")));
-        assert!(!elected.learn(leader(2, "b")), "a node that is behind has nothing new to tell");
-        assert!(!elected.is_another("a", 0) && !elected.is_another("b", 3) && elected.is_another("b", 2));
+        assert!(
+            !elected.learn(leader(2, "b")),
+            "a node that is behind has nothing new to tell"
+        );
+        assert!(
+            !elected.is_another("a", 0)
+                && !elected.is_another("b", 3)
+                && elected.is_another("b", 2)
+        );
         let waiting = elected.instead_of("a", 3);
         tokio::pin!(waiting);
         assert!(futures_util::poll!(&mut waiting).is_pending());
@@ -100,15 +122,37 @@ mod tests {
     #[test]
     fn a_refusal_by_a_deposed_leader_moves_the_caller_on() {
         let elected = LeaderTracker::default();
-        let no_space = Failure::NoSpace { node: 1, dir: String::new(), free_bytes: 0, reserve_bytes: 1 };
+        let no_space = Failure::NoSpace {
+            node: 1,
+            dir: String::new(),
+            free_bytes: 0,
+            reserve_bytes: 1,
+        };
         assert_eq!(elected.judge(no_space.clone(), Some(Term(1))), no_space);
         elected.learn(leader(3, "b"));
-        for refusal in [no_space.clone(), Failure::Overloaded, Failure::Ignored { since: 4 }] {
-            assert_eq!(elected.judge(refusal.clone(), Some(Term(2))), Failure::NotLeader { leader: None });
+        for refusal in [
+            no_space.clone(),
+            Failure::Overloaded,
+            Failure::Ignored { since: 4 },
+        ] {
+            assert_eq!(
+                elected.judge(refusal.clone(), Some(Term(2))),
+                Failure::NotLeader { leader: None }
+            );
             assert_eq!(elected.judge(refusal.clone(), Some(Term(3))), refusal);
-            assert_eq!(elected.judge(refusal.clone(), None), refusal, "an older release does not tell its term");
+            assert_eq!(
+                elected.judge(refusal.clone(), None),
+                refusal,
+                "an older release does not tell its term"
+            );
         }
-        let limit = Failure::Refused { why: "too long".to_owned() };
-        assert_eq!(elected.judge(limit.clone(), Some(Term(2))), limit, "that holds whoever leads");
+        let limit = Failure::Refused {
+            why: "too long".to_owned(),
+        };
+        assert_eq!(
+            elected.judge(limit.clone(), Some(Term(2))),
+            limit,
+            "that holds whoever leads"
+        );
     }
 }

@@ -21,7 +21,14 @@ struct KnownKeys {
 
 impl KeyRing {
     /// Applies changes from a watch, or replaces all keys.
-    pub fn learn(&self, KeyChanges { anew, more, changes }: KeyChanges) {
+    pub fn learn(
+        &self,
+        KeyChanges {
+            anew,
+            more,
+            changes,
+        }: KeyChanges,
+    ) {
         let mut known = self.0.write();
         let KnownKeys { keys, incomplete } = &mut *known;
         if anew {
@@ -94,18 +101,31 @@ mod tests {
     }
 
     fn learn(ring: &KeyRing, anew: bool, more: bool, names: &[&str]) {
-        ring.learn(KeyChanges { anew, more, changes: names.iter().map(|name| KeyChange::Put(key(name))).collect() });
+        ring.learn(KeyChanges {
+            anew,
+            more,
+            changes: names.iter().map(|name| KeyChange::Put(key(name))).collect(),
+        });
     }
 
     fn names(ring: &KeyRing) -> Option<String> {
-        let names = |keys: Vec<Arc<ApiKey>>| keys.iter().map(|key| &*key.name).collect::<Vec<_>>().join(" ");
+        let names = |keys: Vec<Arc<ApiKey>>| {
+            keys.iter()
+                .map(|key| &*key.name)
+                .collect::<Vec<_>>()
+                .join(" ")
+        };
         ring.keys().ok().map(names)
     }
 
     #[test]
     fn keys_are_known_once_all_of_them_have_arrived() {
         let ring = KeyRing::default();
-        assert!(ring.key(&KeyHash::of("a")).unwrap_err().contains("not reached a directory node"));
+        assert!(
+            ring.key(&KeyHash::of("a"))
+                .unwrap_err()
+                .contains("not reached a directory node")
+        );
         learn(&ring, true, true, &["a", "b"]);
         assert_eq!(names(&ring), None);
         learn(&ring, false, false, &["c"]);
@@ -124,8 +144,16 @@ mod tests {
     fn changes_take_effect_in_order() {
         let ring = KeyRing::default();
         learn(&ring, true, false, &["a"]);
-        let changes = vec![KeyChange::Removed("a".into()), KeyChange::Put(key("b")), KeyChange::Removed("b".into())];
-        ring.learn(KeyChanges { anew: false, more: false, changes });
+        let changes = vec![
+            KeyChange::Removed("a".into()),
+            KeyChange::Put(key("b")),
+            KeyChange::Removed("b".into()),
+        ];
+        ring.learn(KeyChanges {
+            anew: false,
+            more: false,
+            changes,
+        });
         assert_eq!(names(&ring).as_deref(), Some(""));
     }
 

@@ -44,7 +44,11 @@ pub fn stall_grace(lease: Duration) -> Duration {
 /// A sentence that names the change to make.
 pub fn check(lease: Duration, election_max: Duration) -> Result<(), String> {
     if !LEASES.contains(&lease) {
-        return Err(format!("a lease is {:?} to {:?}, not {lease:?}", LEASES.start(), LEASES.end()));
+        return Err(format!(
+            "a lease is {:?} to {:?}, not {lease:?}",
+            LEASES.start(),
+            LEASES.end()
+        ));
     }
     let left = serve(lease).saturating_sub(renew_every(lease).mul_f64(1.0 + JITTER));
     let needed = election_max * 2 + FAIL_OVER_MARGIN;
@@ -67,7 +71,10 @@ pub fn check_election(election_max: Duration) -> Result<(), String> {
     if check(longest, election_max).is_ok() {
         return Ok(());
     }
-    let election = (longest.mul_f64(left_share()).saturating_sub(FAIL_OVER_MARGIN)) / 2;
+    let election = (longest
+        .mul_f64(left_share())
+        .saturating_sub(FAIL_OVER_MARGIN))
+        / 2;
     Err(format!(
         "elections of up to {election_max:?} are longer than any lease outlasts, which is {longest:?} at most; use at most {:?}",
         Duration::from_secs(election.as_secs())
@@ -91,15 +98,24 @@ mod tests {
     #[test]
     fn a_gateway_serves_four_fifths_of_its_lease_and_renews_five_times_meanwhile() {
         let lease = Duration::from_secs(3);
-        assert_eq!((serve(lease), renew_every(lease)), (Duration::from_millis(2400), Duration::from_millis(600)));
+        assert_eq!(
+            (serve(lease), renew_every(lease)),
+            (Duration::from_millis(2400), Duration::from_millis(600))
+        );
     }
 
     #[test]
     fn the_defaults_survive_a_fail_over_and_slower_elections_need_longer_leases() {
-        assert_eq!(check(Duration::from_secs(3), Duration::from_millis(600)), Ok(()));
+        assert_eq!(
+            check(Duration::from_secs(3), Duration::from_millis(600)),
+            Ok(())
+        );
         let why = check(Duration::from_secs(3), Duration::from_secs(2)).unwrap_err();
         assert!(why.contains("at least 8s"), "{why}");
-        assert_eq!(check(Duration::from_secs(8), Duration::from_secs(2)), Ok(()));
+        assert_eq!(
+            check(Duration::from_secs(8), Duration::from_secs(2)),
+            Ok(())
+        );
         assert!(check(Duration::from_secs(2), Duration::from_millis(100)).is_err());
         assert!(check(Duration::from_secs(61), Duration::from_millis(100)).is_err());
     }

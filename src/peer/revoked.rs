@@ -28,7 +28,10 @@ struct KnownRevocations {
 impl RevokedTokens {
     /// Applies changes, or a part of the list of all revocations.
     pub fn learn(&self, Revocations { anew, users }: Revocations) {
-        let mut known = self.known.write().expect("no code panics while holding this lock");
+        let mut known = self
+            .known
+            .write()
+            .expect("no code panics while holding this lock");
         let KnownRevocations { current, former } = &mut *known;
         if anew {
             // The former ones are few or none, unless a watch broke early in its list.
@@ -36,8 +39,17 @@ impl RevokedTokens {
             former.extend(current.drain());
         }
         let mut fresh = Vec::new();
-        for (user, Revocation { issued_before_ms, .. }) in users {
-            let before = current.remove(&user).or_else(|| former.remove(&user)).unwrap_or(0);
+        for (
+            user,
+            Revocation {
+                issued_before_ms, ..
+            },
+        ) in users
+        {
+            let before = current
+                .remove(&user)
+                .or_else(|| former.remove(&user))
+                .unwrap_or(0);
             if issued_before_ms > 0 {
                 current.insert(Arc::clone(&user), issued_before_ms);
             }
@@ -47,28 +59,49 @@ impl RevokedTokens {
         }
         drop(known);
         if !fresh.is_empty() {
-            self.fresh.lock().expect("no code panics while holding this lock").extend(fresh);
+            self.fresh
+                .lock()
+                .expect("no code panics while holding this lock")
+                .extend(fresh);
             self.learned.notify_one();
         }
     }
 
     /// Ends the list of all revocations, and forgets those that it did not have.
     pub(crate) fn end_list(&self) {
-        let former = std::mem::take(&mut self.known.write().expect("no code panics while holding this lock").former);
+        let former = std::mem::take(
+            &mut self
+                .known
+                .write()
+                .expect("no code panics while holding this lock")
+                .former,
+        );
         // Freeing may take long, so the lock is released first.
         drop(former);
     }
 
     /// Time before which the revoked tokens of a user were issued, in ms since 1970.
     pub fn issued_before_ms(&self, user: &str) -> Option<u64> {
-        let known = self.known.read().expect("no code panics while holding this lock");
-        known.current.get(user).or_else(|| known.former.get(user)).copied()
+        let known = self
+            .known
+            .read()
+            .expect("no code panics while holding this lock");
+        known
+            .current
+            .get(user)
+            .or_else(|| known.former.get(user))
+            .copied()
     }
 
     /// Waits until more tokens of some users are revoked, and returns these users.
     pub async fn news(&self) -> Vec<Arc<str>> {
         loop {
-            let fresh = std::mem::take(&mut *self.fresh.lock().expect("no code panics while holding this lock"));
+            let fresh = std::mem::take(
+                &mut *self
+                    .fresh
+                    .lock()
+                    .expect("no code panics while holding this lock"),
+            );
             if !fresh.is_empty() {
                 return fresh;
             }
@@ -82,8 +115,17 @@ mod tests {
     use super::*;
 
     fn revocations(anew: bool, users: &[(&str, u64)]) -> Revocations {
-        let revocation = |issued_before_ms| Revocation { issued_before_ms, until_ms: u64::MAX };
-        Revocations { anew, users: users.iter().map(|(user, at)| ((*user).into(), revocation(*at))).collect() }
+        let revocation = |issued_before_ms| Revocation {
+            issued_before_ms,
+            until_ms: u64::MAX,
+        };
+        Revocations {
+            anew,
+            users: users
+                .iter()
+                .map(|(user, at)| ((*user).into(), revocation(*at)))
+                .collect(),
+        }
     }
 
     #[tokio::test]
@@ -111,6 +153,9 @@ mod tests {
         revoked.learn(revocations(false, &[("bob", 5)]));
         revoked.end_list();
         revoked.learn(revocations(false, &[("ann", 0)]));
-        assert_eq!(["ann", "bob"].map(|user| revoked.issued_before_ms(user)), [None, Some(5)]);
+        assert_eq!(
+            ["ann", "bob"].map(|user| revoked.issued_before_ms(user)),
+            [None, Some(5)]
+        );
     }
 }

@@ -18,7 +18,14 @@ pub struct RuleReplica {
 
 impl RuleReplica {
     /// Applies a frame of a watch.
-    pub(crate) fn learn(&self, RuleChanges { anew, more, changes }: RuleChanges) {
+    pub(crate) fn learn(
+        &self,
+        RuleChanges {
+            anew,
+            more,
+            changes,
+        }: RuleChanges,
+    ) {
         let mut rules = self.incoming.lock();
         if anew {
             *rules = MessageRules::default();
@@ -46,11 +53,33 @@ mod tests {
     fn rules_are_replaced_once_all_of_them_have_arrived() {
         let replica = RuleReplica::default();
         let learn = |anew, more, app: &str| {
-            let of_app = AppRules { app: app.into(), generation: 1, rules: Vec::new() };
-            replica.learn(RuleChanges { anew, more, changes: vec![RuleChange::Put(Arc::new(of_app))] });
-            replica.current().apps().map(|of_app| &*of_app.app).collect::<String>()
+            let of_app = AppRules {
+                app: app.into(),
+                generation: 1,
+                rules: Vec::new(),
+            };
+            replica.learn(RuleChanges {
+                anew,
+                more,
+                changes: vec![RuleChange::Put(Arc::new(of_app))],
+            });
+            replica
+                .current()
+                .apps()
+                .map(|of_app| &*of_app.app)
+                .collect::<String>()
         };
-        assert_eq!([learn(true, true, "a"), learn(false, false, "b"), learn(false, false, "c")], ["", "ab", "abc"]);
-        assert_eq!([learn(true, true, "b"), learn(false, false, "d")], ["abc", "bd"]);
+        assert_eq!(
+            [
+                learn(true, true, "a"),
+                learn(false, false, "b"),
+                learn(false, false, "c")
+            ],
+            ["", "ab", "abc"]
+        );
+        assert_eq!(
+            [learn(true, true, "b"), learn(false, false, "d")],
+            ["abc", "bd"]
+        );
     }
 }

@@ -24,7 +24,9 @@ pub enum Cause {
     #[error("no answer")]
     Silent,
     /// The process at the address speaks another protocol.
-    #[error("another protocol is spoken there, as on the port of an HTTP API; the address of --listen-peer is wanted")]
+    #[error(
+        "another protocol is spoken there, as on the port of an HTTP API; the address of --listen-peer is wanted"
+    )]
     OtherProtocol,
     /// The directory node refuses this process, in its own words.
     #[error("it refuses this process: {0}")]
@@ -45,7 +47,9 @@ impl From<&io::Error> for Cause {
             io::ErrorKind::TimedOut => Self::Silent,
             io::ErrorKind::InvalidData => Self::OtherProtocol,
             // A refusal by the system has a number.
-            io::ErrorKind::PermissionDenied if error.raw_os_error().is_none() => Self::Declined(error.to_string()),
+            io::ErrorKind::PermissionDenied if error.raw_os_error().is_none() => {
+                Self::Declined(error.to_string())
+            }
             _ => Self::Other(error.to_string()),
         }
     }
@@ -76,7 +80,9 @@ impl Trouble {
     /// Whether the address failed a moment ago, so that another one should be tried first.
     pub(super) fn failed_lately(&self, address: &str) -> bool {
         let latest = self.latest();
-        latest.get(address).is_some_and(|outcome| outcome.failure.is_some() && outcome.at.elapsed() < AVOIDED_FOR)
+        latest
+            .get(address)
+            .is_some_and(|outcome| outcome.failure.is_some() && outcome.at.elapsed() < AVOIDED_FOR)
     }
 
     /// Whether addresses were tried lately and none of them answered.
@@ -105,11 +111,20 @@ impl Trouble {
     }
 
     fn record(&self, address: &str, failure: Option<Cause>) {
-        self.latest().insert(address.to_owned(), ConnectOutcome { at: Instant::now(), failure });
+        self.latest().insert(
+            address.to_owned(),
+            ConnectOutcome {
+                at: Instant::now(),
+                failure,
+            },
+        );
     }
 
     fn latest(&self) -> MutexGuard<'_, BTreeMap<String, ConnectOutcome>> {
-        let mut latest = self.0.lock().expect("no code panics while holding this lock");
+        let mut latest = self
+            .0
+            .lock()
+            .expect("no code panics while holding this lock");
         latest.retain(|_, outcome| outcome.at.elapsed() < FORGOTTEN_AFTER);
         latest
     }
@@ -122,18 +137,37 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn each_address_is_named_with_its_latest_failure() {
         let trouble = Trouble::default();
-        assert_eq!((trouble.sentence(), trouble.is_everywhere()), (None, false), "nothing was tried");
+        assert_eq!(
+            (trouble.sentence(), trouble.is_everywhere()),
+            (None, false),
+            "nothing was tried"
+        );
         trouble.note("a:1", Cause::Silent);
         trouble.note("a:1", Cause::Refused);
-        trouble.note("b:1", Cause::Declined(String::from("this is node 1 of cluster \"x\"")));
+        trouble.note(
+            "b:1",
+            Cause::Declined(String::from("this is node 1 of cluster \"x\"")),
+        );
         let sentence = trouble.sentence().unwrap();
-        assert!(trouble.is_everywhere() && sentence.starts_with("no directory node can be reached"), "{sentence}");
-        assert!(sentence.contains("a:1 (connection refused)") && !sentence.contains("no answer"), "{sentence}");
-        assert!(sentence.contains("b:1 (it refuses this process: this is node 1"), "{sentence}");
+        assert!(
+            trouble.is_everywhere() && sentence.starts_with("no directory node can be reached"),
+            "{sentence}"
+        );
+        assert!(
+            sentence.contains("a:1 (connection refused)") && !sentence.contains("no answer"),
+            "{sentence}"
+        );
+        assert!(
+            sentence.contains("b:1 (it refuses this process: this is node 1"),
+            "{sentence}"
+        );
 
         trouble.reached("b:1");
         let sentence = trouble.sentence().unwrap();
-        assert!(!trouble.is_everywhere() && sentence.contains("b:1 can be reached, but not a:1 ("), "{sentence}");
+        assert!(
+            !trouble.is_everywhere() && sentence.contains("b:1 can be reached, but not a:1 ("),
+            "{sentence}"
+        );
         assert!(trouble.failed_lately("a:1") && !trouble.failed_lately("b:1"));
         tokio::time::advance(AVOIDED_FOR).await;
         assert!(!trouble.failed_lately("a:1"), "it has its turn again");
@@ -155,9 +189,18 @@ mod tests {
     fn errors_of_a_connection_have_a_cause_that_people_can_act_on() {
         let error = |kind, text: &str| Cause::from(&io::Error::new(kind, text));
         assert_eq!(error(io::ErrorKind::ConnectionRefused, ""), Cause::Refused);
-        assert_eq!(error(io::ErrorKind::TimedOut, "the other side is silent"), Cause::Silent);
-        assert_eq!(error(io::ErrorKind::InvalidData, "a frame of 1213486160 bytes"), Cause::OtherProtocol);
-        assert_eq!(error(io::ErrorKind::PermissionDenied, "no"), Cause::Declined(String::from("no")));
+        assert_eq!(
+            error(io::ErrorKind::TimedOut, "the other side is silent"),
+            Cause::Silent
+        );
+        assert_eq!(
+            error(io::ErrorKind::InvalidData, "a frame of 1213486160 bytes"),
+            Cause::OtherProtocol
+        );
+        assert_eq!(
+            error(io::ErrorKind::PermissionDenied, "no"),
+            Cause::Declined(String::from("no"))
+        );
         // Error of a firewall.
         let denied = Cause::from(&io::Error::from_raw_os_error(13));
         assert!(matches!(denied, Cause::Other(text) if text.contains("ermission denied")));

@@ -73,7 +73,10 @@ impl Stamper {
     /// earlier release gets only stamps.
     pub fn try_request(&self, request: &WatchRequest) -> bool {
         match (&self.0, request) {
-            (Queue::Requests(to), _) => to.try_reserve().map(|room| room.send(framed::encode(request))).is_ok(),
+            (Queue::Requests(to), _) => to
+                .try_reserve()
+                .map(|room| room.send(framed::encode(request)))
+                .is_ok(),
             (Queue::Stamps(to), WatchRequest::Stamp(stamp) | WatchRequest::IdleStamp(stamp)) => {
                 to.try_send(framed::encode(&Stamp(*stamp))).is_ok()
             }
@@ -95,7 +98,10 @@ impl Stamper {
 }
 
 /// Starts the writer of a watch.
-fn start_writer<T: Frame + 'static>(to: WriteHalf, tasks: &mut JoinSet<()>) -> mpsc::Sender<Encoded<T>> {
+fn start_writer<T: Frame + 'static>(
+    to: WriteHalf,
+    tasks: &mut JoinSet<()>,
+) -> mpsc::Sender<Encoded<T>> {
     let (queue, mut waiting) = mpsc::channel(REQUESTS_MAX);
     tasks.spawn(async move {
         // The reader notices a broken stream, too.
@@ -111,7 +117,11 @@ impl WatchStream {
         deadline: Deadline,
         directory: Directory,
     ) -> io::Result<Self> {
-        let mut dialed = directory.routes().without_relays().dial(&node, hello, deadline).await?;
+        let mut dialed = directory
+            .routes()
+            .without_relays()
+            .dial(&node, hello, deadline)
+            .await?;
         // Nodes of every release send at least one frame every half second.
         dialed.reader.set_silence_max(LIVELY_SILENCE_MAX);
         let (version, cluster) = (dialed.version, dialed.cluster);
@@ -120,7 +130,9 @@ impl WatchStream {
             && version < CONFIRMED_WATCHES
             && cluster.is_none_or(|cluster| cluster.revision < seen)
         {
-            return Err(io::Error::other("it has not caught up with this process yet"));
+            return Err(io::Error::other(
+                "it has not caught up with this process yet",
+            ));
         }
         if version < KEYS {
             directory.keys().learn_of_earlier_release();
@@ -134,7 +146,16 @@ impl WatchStream {
             requests.try_request(&WatchRequest::Begin { asks_for_topics });
         }
         let reader = dialed.reader;
-        Ok(Self { reader, version, requests, node, cluster, directory, lists_revocations: false, _writer: tasks })
+        Ok(Self {
+            reader,
+            version,
+            requests,
+            node,
+            cluster,
+            directory,
+            lists_revocations: false,
+            _writer: tasks,
+        })
     }
 
     /// Waits for the next frame. Cancel-safe.
@@ -157,9 +178,14 @@ impl WatchStream {
         loop {
             let read = match self.version {
                 CONFIRMED_WATCHES.. => self.reader.expect().await,
-                _ => self.reader.expect().await.map(|EarlierWatchMessage(message)| message),
+                _ => self
+                    .reader
+                    .expect()
+                    .await
+                    .map(|EarlierWatchMessage(message)| message),
             };
-            let message = read.inspect_err(|error| self.directory.trouble().note(&self.node, error.into()))?;
+            let message =
+                read.inspect_err(|error| self.directory.trouble().note(&self.node, error.into()))?;
             if let Some(frame) = self.take(message) {
                 return Ok(frame);
             }
@@ -174,9 +200,14 @@ impl WatchStream {
         loop {
             let message = match self.version {
                 CONFIRMED_WATCHES.. => self.reader.buffered()?,
-                _ => self.reader.buffered()?.map(|EarlierWatchMessage(message)| message),
+                _ => self
+                    .reader
+                    .buffered()?
+                    .map(|EarlierWatchMessage(message)| message),
             };
-            let Some(message) = message else { return Ok(None) };
+            let Some(message) = message else {
+                return Ok(None);
+            };
             if let Some(frame) = self.take(message) {
                 return Ok(Some(frame));
             }
@@ -245,9 +276,17 @@ mod tests {
     async fn deaf_node(listener: TcpListener) {
         let mut stream = listener.accept().await.unwrap().0;
         stream.read_exact(&mut [0; PREAMBLE.len()]).await.unwrap();
-        FrameReader::new(&mut stream, FRAME_BYTES_MAX).expect::<Hello>().await.unwrap();
+        FrameReader::new(&mut stream, FRAME_BYTES_MAX)
+            .expect::<Hello>()
+            .await
+            .unwrap();
         let (name, version) = ("node 1".to_owned(), CONFIRMED_WATCHES);
-        let answer = HelloAnswer::Accepted { name, nonce: "n".into(), version, cluster: None };
+        let answer = HelloAnswer::Accepted {
+            name,
+            nonce: "n".into(),
+            version,
+            cluster: None,
+        };
         framed::write(&mut stream, &answer).await.unwrap();
         let (_open, mut nothing) = mpsc::channel::<Encoded<WatchMessage>>(1);
         let _ = framed::write_all(stream, &mut nothing, WRITE_STALL).await;
@@ -262,15 +301,27 @@ mod tests {
         let nodes = vec![socket.local_addr().unwrap().to_string()];
         let mut tasks = JoinSet::new();
         tasks.spawn(deaf_node(socket.listen(1).unwrap()));
-        let directory = Directory::new(Settings { cluster: "test".to_owned(), name: "a test".to_owned(), nodes });
-        let mut watch = directory.open_watch(WatchFrom::Sessions, true).await.unwrap();
+        let directory = Directory::new(Settings {
+            cluster: "test".to_owned(),
+            name: "a test".to_owned(),
+            nodes,
+        });
+        let mut watch = directory
+            .open_watch(WatchFrom::Sessions, true)
+            .await
+            .unwrap();
         let stamper = watch.stamper();
         for _ in 0..2000 {
             stamper.room().await.unwrap();
             assert!(stamper.try_send(Stamp(u64::MAX)));
         }
-        let ended = Deadline::after(Duration::from_secs(20)).limit(watch.next()).await;
+        let ended = Deadline::after(Duration::from_secs(20))
+            .limit(watch.next())
+            .await;
         let error = ended.expect("the watch ends").unwrap_err();
-        assert!(!error.to_string().contains("silent"), "the heartbeats did not arrive: {error}");
+        assert!(
+            !error.to_string().contains("silent"),
+            "the heartbeats did not arrive: {error}"
+        );
     }
 }

@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 use switchboard_directory::{Epoch, Revision, Session, scope};
 use switchboard_wire::delivery::{
-    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message, RESULTS_MAX,
-    Recipients,
+    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message,
+    RESULTS_MAX, Recipients,
 };
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
@@ -43,48 +43,95 @@ struct Progress(Vec<(Gateway, DeliveryResult)>);
 
 impl<V: View, L: Local> Router<V, L> {
     /// Sends broadcasts in order, with one result for each request.
-    pub(super) async fn broadcast(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
+    pub(super) async fn broadcast(
+        &self,
+        requests: &[PushRequest],
+        terms: Terms<'_>,
+    ) -> Batch<PushResult> {
         let before = self.resolve_gateways(requests).await;
         let mut known: Vec<Progress> = requests.iter().map(|_| Progress::default()).collect();
-        self.broadcast_to(requests, before.iter().map(|at| at.value.clone()), &mut known, terms).await;
+        self.broadcast_to(
+            requests,
+            before.iter().map(|at| at.value.clone()),
+            &mut known,
+            terms,
+        )
+        .await;
         if known.iter().all(Progress::is_settled) {
             let answers = requests.iter().zip(known).zip(before);
-            return answers.map(|((request, known), at)| known.conclude(request, at.revision, Ok(()))).collect();
+            return answers
+                .map(|((request, known), at)| known.conclude(request, at.revision, Ok(())))
+                .collect();
         }
-        self.count_reresolve(if known.iter().any(|known| known.0.is_empty()) { "miss" } else { "unreachable" });
+        self.count_reresolve(if known.iter().any(|known| known.0.is_empty()) {
+            "miss"
+        } else {
+            "unreachable"
+        });
         let confirmed = self.view.refresh(LINEARIZE_MAX).await;
         let after = self.resolve_gateways(requests).await;
         if confirmed.is_ok() {
-            let live = self.view.sessions().value.into_iter().map(|(epoch, ..)| epoch).collect();
+            let live = self
+                .view
+                .sessions()
+                .value
+                .into_iter()
+                .map(|(epoch, ..)| epoch)
+                .collect();
             let attempts = known.iter_mut().zip(before.iter().zip(&after));
-            let again: Vec<_> =
-                attempts.map(|(known, (first, now))| known.retries(first.revision, &now.value, &live)).collect();
-            self.broadcast_to(requests, again.into_iter(), &mut known, terms).await;
+            let again: Vec<_> = attempts
+                .map(|(known, (first, now))| known.retries(first.revision, &now.value, &live))
+                .collect();
+            self.broadcast_to(requests, again.into_iter(), &mut known, terms)
+                .await;
         }
         let answers = requests.iter().zip(known).zip(after);
-        answers.map(|((request, known), at)| known.conclude(request, at.revision, confirmed)).collect()
+        answers
+            .map(|((request, known), at)| known.conclude(request, at.revision, confirmed))
+            .collect()
     }
 
     /// Whether a broadcast might leave out a topic of its list, or one to everybody a custom
     /// gateway without connections. The first subscriber of a topic and the first connection of a
     /// user are confirmed at once, so only a linearizable read allows that.
     pub(super) fn skips_a_receiver(&self, requests: &[PushRequest]) -> bool {
-        let mut listed = requests.iter().flat_map(|request| request.target.listed_topics());
-        if listed.any(|topic| self.view.subscribed(topic).is_none_or(|at| at.value.is_empty())) {
+        let mut listed = requests
+            .iter()
+            .flat_map(|request| request.target.listed_topics());
+        if listed.any(|topic| {
+            self.view
+                .subscribed(topic)
+                .is_none_or(|at| at.value.is_empty())
+        }) {
             return true;
         }
-        requests.iter().filter(|request| request.target == Target::All).any(|request| {
-            let is_skipped = |session: &Session| session.addresses.peer.is_none() && session.serves(app_of(request));
-            self.view.sessions().value.iter().any(|(_, session, count)| *count == 0 && is_skipped(session))
-        })
+        requests
+            .iter()
+            .filter(|request| request.target == Target::All)
+            .any(|request| {
+                let is_skipped = |session: &Session| {
+                    session.addresses.peer.is_none() && session.serves(app_of(request))
+                };
+                self.view
+                    .sessions()
+                    .value
+                    .iter()
+                    .any(|(_, session, count)| *count == 0 && is_skipped(session))
+            })
     }
 
     /// Gateways that may have recipients, for each request.
     async fn resolve_gateways(&self, requests: &[PushRequest]) -> Vec<AtRevision<Vec<Gateway>>> {
-        let topics: Vec<_> = requests.iter().flat_map(|request| request.target.topics()).collect();
-        let mut found = TopicSessions::find_all(&*self.view, topics, Need::Recurring).await.into_iter();
-        let resolve =
-            |request: &PushRequest| self.gateways(request, found.by_ref().take(request.target.topics().len()));
+        let topics: Vec<_> = requests
+            .iter()
+            .flat_map(|request| request.target.topics())
+            .collect();
+        let mut found = TopicSessions::find_all(&*self.view, topics, Need::Recurring)
+            .await
+            .into_iter();
+        let resolve = |request: &PushRequest| {
+            self.gateways(request, found.by_ref().take(request.target.topics().len()))
+        };
         requests.iter().map(resolve).collect()
     }
 
@@ -97,41 +144,64 @@ impl<V: View, L: Local> Router<V, L> {
         let rate = u64::from(request.rate_per_s);
         let part = |share: u64, of: u64| match rate {
             0 => 0,
-            rate => u32::try_from(rate * share / of.max(1)).unwrap_or(u32::MAX).max(1),
+            rate => u32::try_from(rate * share / of.max(1))
+                .unwrap_or(u32::MAX)
+                .max(1),
         };
         match &request.target {
             Target::Topic(_) => {
-                let TopicSessions { sessions: value, revision, .. } = found.next().expect("the request has a topic");
+                let TopicSessions {
+                    sessions: value,
+                    revision,
+                    ..
+                } = found.next().expect("the request has a topic");
                 let rate_per_s = part(1, value.len() as u64);
                 let gateway = |(epoch, session)| Gateway::new(epoch, session, rate_per_s, revision);
-                AtRevision { value: value.into_iter().map(gateway).collect(), revision }
+                AtRevision {
+                    value: value.into_iter().map(gateway).collect(),
+                    revision,
+                }
             }
             Target::Topics(_) => gateways_of_list(found.collect()),
             Target::Session(epoch) => {
                 let AtRevision { value, revision } = self.view.session(*epoch);
-                let value = value.filter(|session| session.attachment.is_some() && session.serves(app_of(request)));
+                let value = value.filter(|session| {
+                    session.attachment.is_some() && session.serves(app_of(request))
+                });
                 AtRevision {
-                    value: value.map(|of| Gateway::new(*epoch, of, 0, revision)).into_iter().collect(),
+                    value: value
+                        .map(|of| Gateway::new(*epoch, of, 0, revision))
+                        .into_iter()
+                        .collect(),
                     revision,
                 }
             }
             _ => {
                 let held_all = self.view.holds_all();
-                let AtRevision { mut value, revision } = self.view.sessions();
+                let AtRevision {
+                    mut value,
+                    revision,
+                } = self.view.sessions();
                 let holds_all = held_all && self.view.holds_all();
                 value.retain(|(_, session, _)| session.serves(app_of(request)));
                 if holds_all {
                     // A gateway that can't be reached does not matter if it has no connections.
-                    value.retain(|(_, session, count)| *count > 0 || session.addresses.peer.is_some());
+                    value.retain(|(_, session, count)| {
+                        *count > 0 || session.addresses.peer.is_some()
+                    });
                 }
                 // Only a full view knows the number of connections of each gateway.
                 let counts = holds_all.then(|| value.iter().map(|(.., count)| count).sum::<u64>());
                 let everybody = value.len() as u64;
                 let gateway = |(epoch, session, count)| {
-                    let rate_per_s = counts.map_or_else(|| part(1, everybody), |all| part(count, all));
+                    let rate_per_s =
+                        counts.map_or_else(|| part(1, everybody), |all| part(count, all));
                     Gateway::new(epoch, session, rate_per_s, revision)
                 };
-                AtRevision { value: value.into_iter().map(gateway).collect(), revision }
+                AtRevision {
+                    value: value.into_iter().map(gateway).collect(),
+                    revision,
+                }
             }
         }
     }
@@ -156,23 +226,42 @@ impl<V: View, L: Local> Router<V, L> {
         }
         self.send_all(&mut batches, terms).await;
         for (position, places, gateway) in sent {
-            let results = &mut GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session).results[places];
-            known[position]
-                .0
-                .extend(results.iter_mut().map(std::mem::take).reduce(merge).map(|result| (gateway, result)));
+            let results = &mut GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session)
+                .results[places];
+            known[position].0.extend(
+                results
+                    .iter_mut()
+                    .map(std::mem::take)
+                    .reduce(merge)
+                    .map(|result| (gateway, result)),
+            );
         }
     }
 }
 
 /// Gateways with subscribers of any of the topics, at the oldest revision of the reads.
 fn gateways_of_list(topics: Vec<TopicSessions>) -> AtRevision<Vec<Gateway>> {
-    let (revision, mut gateways) = (topics.iter().map(|of| of.revision).min().unwrap_or_default(), BTreeMap::new());
+    let (revision, mut gateways) = (
+        topics
+            .iter()
+            .map(|of| of.revision)
+            .min()
+            .unwrap_or_default(),
+        BTreeMap::new(),
+    );
     for (position, topic) in topics.into_iter().enumerate() {
         for (epoch, session) in topic.sessions {
-            gateways.entry(epoch).or_insert_with(|| Gateway::new(epoch, session, 0, revision)).topics.push(position);
+            gateways
+                .entry(epoch)
+                .or_insert_with(|| Gateway::new(epoch, session, 0, revision))
+                .topics
+                .push(position);
         }
     }
-    AtRevision { value: gateways.into_values().collect(), revision }
+    AtRevision {
+        value: gateways.into_values().collect(),
+        revision,
+    }
 }
 
 /// App of a push to all clients or to a session.
@@ -182,13 +271,25 @@ fn app_of(request: &PushRequest) -> Option<&str> {
 
 impl Gateway {
     fn new(epoch: Epoch, session: Arc<Session>, rate_per_s: u32, resolved: Revision) -> Self {
-        Self { epoch, session, rate_per_s, resolved, topics: Vec::new() }
+        Self {
+            epoch,
+            session,
+            rate_per_s,
+            resolved,
+            topics: Vec::new(),
+        }
     }
 
     /// Adds the deliveries of a broadcast for this gateway.
     fn add_deliveries(
         &self,
-        PushRequest { target, message, devices, except, .. }: &PushRequest,
+        PushRequest {
+            target,
+            message,
+            devices,
+            except,
+            ..
+        }: &PushRequest,
         to: &mut Batch<Delivery>,
     ) {
         let mut add = |message, filter| {
@@ -199,23 +300,47 @@ impl Gateway {
                 ..filter
             };
             let recipients = Recipients::Broadcast(Arc::new(filter));
-            to.push(Delivery { message, to: recipients, resolved: self.resolved, granted: 0 });
+            to.push(Delivery {
+                message,
+                to: recipients,
+                resolved: self.resolved,
+                granted: 0,
+            });
         };
         let Target::Topics(list) = target else {
             let is_for_process = matches!(target, Target::Session(_));
-            return add(Arc::clone(message), BroadcastFilter { is_for_process, ..BroadcastFilter::default() });
+            return add(
+                Arc::clone(message),
+                BroadcastFilter {
+                    is_for_process,
+                    ..BroadcastFilter::default()
+                },
+            );
         };
-        let topics: Vec<_> = self.topics.iter().map(|position| Arc::clone(&list[*position])).collect();
-        let copy = |topic: &Arc<str>| Message { topic: Some(Arc::clone(topic)), ..Message::clone(message) };
+        let topics: Vec<_> = self
+            .topics
+            .iter()
+            .map(|position| Arc::clone(&list[*position]))
+            .collect();
+        let copy = |topic: &Arc<str>| Message {
+            topic: Some(Arc::clone(topic)),
+            ..Message::clone(message)
+        };
         if let (Some(_), [first, more @ ..]) = (&self.session.attachment, &topics[..]) {
             return add(
                 Arc::new(copy(first)),
-                BroadcastFilter { more_topics: more.to_vec(), ..BroadcastFilter::default() },
+                BroadcastFilter {
+                    more_topics: more.to_vec(),
+                    ..BroadcastFilter::default()
+                },
             );
         }
         for (count, (topic, position)) in topics.iter().zip(&self.topics).enumerate() {
             let mut message = copy(topic);
-            let mut filter = BroadcastFilter { except_topics: topics[..count].to_vec(), ..BroadcastFilter::default() };
+            let mut filter = BroadcastFilter {
+                except_topics: topics[..count].to_vec(),
+                ..BroadcastFilter::default()
+            };
             // A gateway takes a broadcast with a known id for a repetition, unless it has a key.
             if *position > 0 && !message.is_keyed {
                 let own_id = format!("{}t{position}", &*message.id).into();
@@ -259,13 +384,21 @@ impl Progress {
 
     /// Whether a gateway has found a connection, written to or not.
     fn has_found(&self) -> bool {
-        let BroadcastTotals { delivered, failed, excepted, .. } = self.totals();
+        let BroadcastTotals {
+            delivered,
+            failed,
+            excepted,
+            ..
+        } = self.totals();
         delivered + failed + excepted > 0
     }
 
     /// Name of a gateway with this failure.
     fn gateway_with(&self, failure: DeliveryFailure) -> Option<Arc<str>> {
-        let (gateway, _) = self.0.iter().find(|(_, result)| result.failure == Some(failure))?;
+        let (gateway, _) = self
+            .0
+            .iter()
+            .find(|(_, result)| result.failure == Some(failure))?;
         Some(Arc::clone(&gateway.session.gateway))
     }
 
@@ -282,52 +415,100 @@ impl Progress {
     /// Clients may have moved between gateways since the first attempt, and must not get the
     /// message twice. So new gateways get the message with the revision of that attempt, and an
     /// unreached gateway is asked even if it has no subscribers any more.
-    fn retries(&mut self, first: Revision, now: &[Gateway], live: &BTreeSet<Epoch>) -> Vec<Gateway> {
+    fn retries(
+        &mut self,
+        first: Revision,
+        now: &[Gateway],
+        live: &BTreeSet<Epoch>,
+    ) -> Vec<Gateway> {
         if self.is_settled() {
             return Vec::new();
         }
-        let missed: Vec<_> =
-            self.0.extract_if(.., |(_, result)| result.failure == Some(DeliveryFailure::NotSent)).collect();
+        let missed: Vec<_> = self
+            .0
+            .extract_if(.., |(_, result)| {
+                result.failure == Some(DeliveryFailure::NotSent)
+            })
+            .collect();
         // Compared by process, because a gateway with a new session already has the message.
-        let process = |gateway: &Gateway| (Arc::clone(&gateway.session.gateway), Arc::clone(&gateway.session.nonce));
+        let process = |gateway: &Gateway| {
+            (
+                Arc::clone(&gateway.session.gateway),
+                Arc::clone(&gateway.session.nonce),
+            )
+        };
         let asked: BTreeSet<_> = self.0.iter().map(|(gateway, _)| process(gateway)).collect();
         let is_first = self.0.is_empty();
         let again = |gateway: &Gateway| {
             let resolved = if is_first { gateway.resolved } else { first };
-            Gateway { resolved, ..gateway.clone() }
+            Gateway {
+                resolved,
+                ..gateway.clone()
+            }
         };
         let known: BTreeSet<Epoch> = now.iter().map(|gateway| gateway.epoch).collect();
         let left = missed.iter().map(|(gateway, _)| gateway);
-        let left = left.filter(|gateway| !known.contains(&gateway.epoch) && live.contains(&gateway.epoch));
-        now.iter().filter(|gateway| !asked.contains(&process(gateway))).chain(left).map(again).collect()
+        let left =
+            left.filter(|gateway| !known.contains(&gateway.epoch) && live.contains(&gateway.epoch));
+        now.iter()
+            .filter(|gateway| !asked.contains(&process(gateway)))
+            .chain(left)
+            .map(again)
+            .collect()
     }
 
-    fn conclude(self, request: &PushRequest, revision: Revision, confirmed: Result<(), FreshnessError>) -> PushResult {
+    fn conclude(
+        self,
+        request: &PushRequest,
+        revision: Revision,
+        confirmed: Result<(), FreshnessError>,
+    ) -> PushResult {
         let mut totals = self.totals();
         if self.gateway_with(DeliveryFailure::KeyReused).is_some() {
-            return Err(PushRefused::KeyReused { partly: totals.delivered > 0 });
+            return Err(PushRefused::KeyReused {
+                partly: totals.delivered > 0,
+            });
         }
         let failed = self.0.iter().filter(|(_, result)| result.failure.is_some());
-        totals.unanswered = failed.map(|(gateway, _)| Arc::clone(&gateway.session.gateway)).collect();
+        totals.unanswered = failed
+            .map(|(gateway, _)| Arc::clone(&gateway.session.gateway))
+            .collect();
         totals.unanswered.sort();
         let is_taken = self.has_found() || (request.may_wait && totals.queued > 0);
         if !is_taken {
-            return Err(match (self.gateway_with(DeliveryFailure::Busy), confirmed) {
-                (Some(gateway), _) => PushRefused::Busy { gateway },
-                _ if self.gateway_with(DeliveryFailure::NoAnswer).is_some() => PushRefused::Timeout,
-                (None, Err(stale)) => PushRefused::Unavailable(stale),
-                (None, Ok(())) if totals.unanswered.is_empty() => {
-                    PushRefused::Offline { as_of: revision, queued: totals.queued, is_stale: false }
-                }
-                (None, Ok(())) => PushRefused::Unreached { gateways: totals.unanswered },
-            });
+            return Err(
+                match (self.gateway_with(DeliveryFailure::Busy), confirmed) {
+                    (Some(gateway), _) => PushRefused::Busy { gateway },
+                    _ if self.gateway_with(DeliveryFailure::NoAnswer).is_some() => {
+                        PushRefused::Timeout
+                    }
+                    (None, Err(stale)) => PushRefused::Unavailable(stale),
+                    (None, Ok(())) if totals.unanswered.is_empty() => PushRefused::Offline {
+                        as_of: revision,
+                        queued: totals.queued,
+                        is_stale: false,
+                    },
+                    (None, Ok(())) => PushRefused::Unreached {
+                        gateways: totals.unanswered,
+                    },
+                },
+            );
         }
         // An unreachable gateway counts as one connection that did not get the message.
         totals.failed += totals.unanswered.len() as u64;
-        let mut results: Batch<_> = self.0.into_iter().flat_map(|(_, result)| result.receipts).collect();
+        let mut results: Batch<_> = self
+            .0
+            .into_iter()
+            .flat_map(|(_, result)| result.receipts)
+            .collect();
         results.sort_by_key(|receipt| (receipt.has_arrived(), receipt.reply.is_none()));
         results.truncate(RESULTS_MAX);
         tracing::trace!(target = ?request.target, totals.delivered, totals.failed, "a broadcast was sent");
-        Ok(PushReport { revision, results, totals: Some(Box::new(totals)), ..PushReport::default() })
+        Ok(PushReport {
+            revision,
+            results,
+            totals: Some(Box::new(totals)),
+            ..PushReport::default()
+        })
     }
 }

@@ -50,7 +50,10 @@ struct SentCall<'a> {
 impl CallLinks {
     /// Creates links of their own for the process of `beside`.
     pub fn new<A: TaggedAnswer>(beside: &GatewayLinks<A>) -> Self {
-        Self { links: beside.another(), cancellations: TaskSet::new("cancellations of calls") }
+        Self {
+            links: beside.another(),
+            cancellations: TaskSet::new("cancellations of calls"),
+        }
     }
 
     /// Asks a session for the subscribers of a topic, as soon as their version is not `known`.
@@ -61,37 +64,70 @@ impl CallLinks {
         topic: Arc<str>,
         known: Option<u64>,
     ) -> Option<GatewayAnswer> {
-        let link =
-            self.links.open(&GatewayPeer::carrier_of(session).or_else(|| GatewayPeer::of(session))?, None).await?;
+        let link = self
+            .links
+            .open(
+                &GatewayPeer::carrier_of(session).or_else(|| GatewayPeer::of(session))?,
+                None,
+            )
+            .await?;
         let wait = match &session.attachment {
             _ if link.version() < CALLS => WAIT_AT_EARLIER_RELEASE,
             Some(_) => WAIT_AT_PROCESS,
             None => WAIT_AT_GATEWAY,
         };
         let wait = random::jittered(wait, 0.2);
-        let ask = GatewayAsk::Presence { topic, known, timeout_ms: u32::try_from(millis(wait)).unwrap_or(u32::MAX) };
+        let ask = GatewayAsk::Presence {
+            topic,
+            known,
+            timeout_ms: u32::try_from(millis(wait)).unwrap_or(u32::MAX),
+        };
         if link.version() < CALLS {
-            return self.links.ask_session(epoch, session, ask, wait + CHANGE_GRACE).await;
+            return self
+                .links
+                .ask_session(epoch, session, ask, wait + CHANGE_GRACE)
+                .await;
         }
         let ask = match &session.attachment {
-            Some(of) => GatewayAsk::Carried(AttachmentId { epoch, number: of.number }, Box::new(ask)),
+            Some(of) => GatewayAsk::Carried(
+                AttachmentId {
+                    epoch,
+                    number: of.number,
+                },
+                Box::new(ask),
+            ),
             None => ask,
         };
         let answered = async {
-            let pending = link.send(|id| QueryRequest::new(link.version(), id, ask)).await;
-            let mut sent =
-                SentCall { request: Some((Arc::clone(&link), pending.id())), cancellations: &self.cancellations };
+            let pending = link
+                .send(|id| QueryRequest::new(link.version(), id, ask))
+                .await;
+            let mut sent = SentCall {
+                request: Some((Arc::clone(&link), pending.id())),
+                cancellations: &self.cancellations,
+            };
             let answer = pending.answer().await;
             sent.request = None;
             answer.ok().map(GatewayAnswer::from)
         };
-        Deadline::after(wait + CHANGE_GRACE).limit(answered).await.ok()?
+        Deadline::after(wait + CHANGE_GRACE)
+            .limit(answered)
+            .await
+            .ok()?
     }
 
     /// Returns the link to a gateway that knows calls.
     pub(super) async fn open(&self, to: &GatewayPeer, call: &Call) -> Result<Link, Obstacle> {
-        let link = self.links.open(to, call.trace.as_deref()).await.ok_or(Obstacle::Unreachable)?;
-        if link.version() < CALLS { Err(Obstacle::UnsupportedGateway) } else { Ok(link) }
+        let link = self
+            .links
+            .open(to, call.trace.as_deref())
+            .await
+            .ok_or(Obstacle::Unreachable)?;
+        if link.version() < CALLS {
+            Err(Obstacle::UnsupportedGateway)
+        } else {
+            Ok(link)
+        }
     }
 
     /// Sends a call, and waits for its outcome. The gateway keeps the timeout. A late gateway does
@@ -99,9 +135,18 @@ impl CallLinks {
     pub(super) async fn call(&self, link: Link, call: Call) -> CallOutcome {
         let deadline = Deadline::after(call.answer_within() + ANSWER_GRACE);
         let sending = link.send(|id| QueryRequest::new(link.version(), id, GatewayAsk::Call(call)));
-        let Ok(pending) = deadline.limit(sending).await else { return Obstacle::Stalled.into() };
-        let mut sent = SentCall { request: Some((link, pending.id())), cancellations: &self.cancellations };
-        match deadline.limit(pending.answer()).await.map(|answer| answer.map(GatewayAnswer::from)) {
+        let Ok(pending) = deadline.limit(sending).await else {
+            return Obstacle::Stalled.into();
+        };
+        let mut sent = SentCall {
+            request: Some((link, pending.id())),
+            cancellations: &self.cancellations,
+        };
+        match deadline
+            .limit(pending.answer())
+            .await
+            .map(|answer| answer.map(GatewayAnswer::from))
+        {
             Ok(Ok(GatewayAnswer::Called(outcome))) => {
                 sent.request = None;
                 outcome
@@ -115,9 +160,12 @@ impl CallLinks {
 impl Drop for SentCall<'_> {
     /// A link that only seems broken may still carry the call to a gateway that thaws.
     fn drop(&mut self) {
-        let Some((link, request)) = self.request.take() else { return };
+        let Some((link, request)) = self.request.take() else {
+            return;
+        };
         self.cancellations.run(async move {
-            link.send(|id| QueryRequest::new(link.version(), id, GatewayAsk::CancelCall(request))).await;
+            link.send(|id| QueryRequest::new(link.version(), id, GatewayAsk::CancelCall(request)))
+                .await;
         });
     }
 }

@@ -10,8 +10,8 @@ use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_runtime::random;
 use switchboard_wire::call::{Call, CallAnswer, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::delivery::{
-    BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryResult, Message, Payload, Publisher, Receipt,
-    Recipients,
+    BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryResult, Message, Payload,
+    Publisher, Receipt, Recipients,
 };
 use switchboard_wire::peer::{Ack, MissedPushes, ReplyError, TargetStatus};
 use switchboard_wire::tagged::is_default;
@@ -66,10 +66,17 @@ impl<'a> PushBody<'a> {
     pub(crate) fn new(epoch: Epoch, delivery: &'a Delivery) -> Self {
         let (message, content) = (&*delivery.message, Self::content(&delivery.message));
         let Recipients::Broadcast(filter) = &delivery.to else {
-            return Self { connections: ids(delivery.connections()), granted: Some(delivery.granted), ..content };
+            return Self {
+                connections: ids(delivery.connections()),
+                granted: Some(delivery.granted),
+                ..content
+            };
         };
         if filter.is_for_process {
-            return Self { session: Some(format!("s-{epoch}")), ..content };
+            return Self {
+                session: Some(format!("s-{epoch}")),
+                ..content
+            };
         }
         let mut topics: Vec<_> = topics_of(message, filter).collect();
         let (all, is_single) = (topics.is_empty(), topics.len() == 1);
@@ -79,7 +86,11 @@ impl<'a> PushBody<'a> {
             all,
             devices: filter.devices.iter().map(|device| &**device).collect(),
             except: ids(&filter.except),
-            except_topics: filter.except_topics.iter().map(|topic| scope::bare(topic)).collect(),
+            except_topics: filter
+                .except_topics
+                .iter()
+                .map(|topic| scope::bare(topic))
+                .collect(),
             rate_per_s: filter.rate_per_s,
             ..content
         }
@@ -88,7 +99,8 @@ impl<'a> PushBody<'a> {
     /// Adds the terms that a `deliver_url` gets only with `ack` `client`, unless they are the usual
     /// ones. A process can then answer in time for the others when one client is slow.
     pub(crate) fn with_terms(self, message: &Message) -> Self {
-        let timeout_ms = (message.timeout_ms != USUAL_TIMEOUT_MS).then(|| answer_ms(message.timeout_ms));
+        let timeout_ms =
+            (message.timeout_ms != USUAL_TIMEOUT_MS).then(|| answer_ms(message.timeout_ms));
         Self {
             ack: Some(message.ack).filter(|ack| *ack != Ack::Written),
             timeout_ms: self.timeout_ms.or(timeout_ms),
@@ -96,7 +108,16 @@ impl<'a> PushBody<'a> {
         }
     }
 
-    fn content(message @ Message { id, event, data, ack, timeout_ms, .. }: &'a Message) -> Self {
+    fn content(
+        message @ Message {
+            id,
+            event,
+            data,
+            ack,
+            timeout_ms,
+            ..
+        }: &'a Message,
+    ) -> Self {
         // The data was read from JSON, so this can't fail. If it did, no data is better than wrong
         // data.
         let (data, data_b64) = match data {
@@ -106,7 +127,17 @@ impl<'a> PushBody<'a> {
         let ack = Some(*ack).filter(|ack| *ack == Ack::Client);
         let timeout_ms = ack.map(|_| answer_ms(*timeout_ms));
         let (from, volatile) = (message.publisher(), message.is_volatile);
-        Self { id, event: event.as_deref(), from, volatile, data, data_b64, ack, timeout_ms, ..Self::default() }
+        Self {
+            id,
+            event: event.as_deref(),
+            from,
+            volatile,
+            data,
+            data_b64,
+            ack,
+            timeout_ms,
+            ..Self::default()
+        }
     }
 }
 
@@ -120,18 +151,35 @@ pub(crate) fn ids(connections: &[ConnectionId]) -> Vec<String> {
 }
 
 /// Topics of a broadcast; none if it goes to all clients.
-fn topics_of<'a>(message: &'a Message, filter: &'a BroadcastFilter) -> impl Iterator<Item = &'a str> {
-    message.topic.iter().chain(&filter.more_topics).map(|topic| scope::bare(topic)).filter(|topic| !topic.is_empty())
+fn topics_of<'a>(
+    message: &'a Message,
+    filter: &'a BroadcastFilter,
+) -> impl Iterator<Item = &'a str> {
+    message
+        .topic
+        .iter()
+        .chain(&filter.more_topics)
+        .map(|topic| scope::bare(topic))
+        .filter(|topic| !topic.is_empty())
 }
 
 /// Clients that miss a delivery which fails.
 pub(crate) fn receivers(delivery: &Delivery) -> MissedPushes {
     match &delivery.to {
         Recipients::Broadcast(filter) => {
-            let topics: BTreeSet<_> = topics_of(&delivery.message, filter).map(Into::into).collect();
-            MissedPushes { all: topics.is_empty() && !filter.is_for_process, topics, ..MissedPushes::default() }
+            let topics: BTreeSet<_> = topics_of(&delivery.message, filter)
+                .map(Into::into)
+                .collect();
+            MissedPushes {
+                all: topics.is_empty() && !filter.is_for_process,
+                topics,
+                ..MissedPushes::default()
+            }
         }
-        _ => MissedPushes { connections: ids(delivery.connections()).into_iter().collect(), ..MissedPushes::default() },
+        _ => MissedPushes {
+            connections: ids(delivery.connections()).into_iter().collect(),
+            ..MissedPushes::default()
+        },
     }
 }
 
@@ -176,17 +224,43 @@ fn also_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<&'de Ra
 /// Reads the answer to a [`PushBody`]. A connection without a result counts as gone.
 pub(crate) fn result_of(delivery: &Delivery, answer: &[u8]) -> serde_json::Result<DeliveryResult> {
     if delivery.is_broadcast() {
-        let BroadcastAnswer { delivered, acked, failed, excepted, reply_errors } = serde_json::from_slice(answer)?;
-        let [written, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
-        let delivered = if delivery.message.ack == Ack::Client { acked.min(written) } else { written };
-        let (failed, reply_errors) = (failed + written - delivered, reply_errors.min(acked).min(delivered));
-        return Ok(BroadcastTotals { delivered, failed, excepted, reply_errors, ..BroadcastTotals::default() }.into());
+        let BroadcastAnswer {
+            delivered,
+            acked,
+            failed,
+            excepted,
+            reply_errors,
+        } = serde_json::from_slice(answer)?;
+        let [written, failed, excepted] =
+            [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
+        let delivered = if delivery.message.ack == Ack::Client {
+            acked.min(written)
+        } else {
+            written
+        };
+        let (failed, reply_errors) = (
+            failed + written - delivered,
+            reply_errors.min(acked).min(delivered),
+        );
+        return Ok(BroadcastTotals {
+            delivered,
+            failed,
+            excepted,
+            reply_errors,
+            ..BroadcastTotals::default()
+        }
+        .into());
     }
     let PushAnswer { results } = serde_json::from_slice(answer)?;
-    let results: HashMap<ConnectionId, _> =
-        results.iter().filter_map(|result| Some((result.connection.parse().ok()?, result))).collect();
+    let results: HashMap<ConnectionId, _> = results
+        .iter()
+        .filter_map(|result| Some((result.connection.parse().ok()?, result)))
+        .collect();
     let receipt = |id: &ConnectionId| match results.get(id) {
-        Some(result) => Receipt { reply: reply_of(result), ..Receipt::new(*id, result.status) },
+        Some(result) => Receipt {
+            reply: reply_of(result),
+            ..Receipt::new(*id, result.status)
+        },
         None => Receipt::new(*id, TargetStatus::Gone),
     };
     Ok(delivery.connections().iter().map(receipt).collect())
@@ -195,10 +269,13 @@ pub(crate) fn result_of(delivery: &Delivery, answer: &[u8]) -> serde_json::Resul
 /// Reply in the result for one connection, or the reason why an acknowledgement lacks it.
 fn reply_of(result: &ConnectionResult<'_>) -> Option<ClientReply> {
     let reply = result.reply.map(RawValue::get);
-    match result.reply_error.filter(|_| result.status == TargetStatus::Acked) {
-        Some(error) if reply.is_none_or(|reply| reply == "null") => {
-            Some(Err(serde_json::from_str(error.get()).unwrap_or(ReplyError::Missing)))
-        }
+    match result
+        .reply_error
+        .filter(|_| result.status == TargetStatus::Acked)
+    {
+        Some(error) if reply.is_none_or(|reply| reply == "null") => Some(Err(
+            serde_json::from_str(error.get()).unwrap_or(ReplyError::Missing),
+        )),
         _ => reply.map(|reply| Ok(Arc::from(reply))),
     }
 }
@@ -228,7 +305,14 @@ struct CallFields<'a> {
 }
 
 impl<'a> CallBody<'a> {
-    pub(crate) fn new(Call { to, message, granted, .. }: &'a Call) -> Self {
+    pub(crate) fn new(
+        Call {
+            to,
+            message,
+            granted,
+            ..
+        }: &'a Call,
+    ) -> Self {
         let (Payload::Json(data) | Payload::Base64(data)) = &message.data;
         let call = CallFields {
             id: &message.id,
@@ -238,7 +322,12 @@ impl<'a> CallBody<'a> {
             data: serde_json::from_slice(data).ok(),
             timeout_ms: message.timeout_ms,
         };
-        Self { id: &message.id, connections: [], data: (), call }
+        Self {
+            id: &message.id,
+            connections: [],
+            data: (),
+            call,
+        }
     }
 }
 
@@ -271,7 +360,11 @@ enum CallStatus {
 
 /// Reads the answer to a [`CallBody`]. One without `call` shows that nothing was written.
 pub(crate) fn outcome_of(answer: &[u8]) -> CallOutcome {
-    let CallAnswerFields { status, reply, error } = match serde_json::from_slice(answer) {
+    let CallAnswerFields {
+        status,
+        reply,
+        error,
+    } = match serde_json::from_slice(answer) {
         Ok(CallAnswerBody { call: Some(fields) }) => fields,
         Ok(CallAnswerBody { call: None }) => return Obstacle::UnsupportedGateway.into(),
         Err(_) if answer.trim_ascii().is_empty() => return Obstacle::UnsupportedGateway.into(),

@@ -76,15 +76,21 @@ impl Posts<'_> {
     /// Requests may overtake each other, so a message waits for the answers to earlier ones with
     /// the same recipients. After a broadcast without an answer no further one is sent.
     async fn deliver_each(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
-        let (mut results, mut is_lost) = (Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len()), false);
+        let (mut results, mut is_lost) = (
+            Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len()),
+            false,
+        );
         for wave in waves(deliveries) {
-            let posts = wave.iter().map(|position| &deliveries[*position..=*position]).map(async |one| {
-                if is_lost && one[0].is_broadcast() {
-                    return Err(self.fail(one, Failure::Unreachable));
-                }
-                let answer = self.post(one, &PushBody::new(self.to.0, &one[0])).await?;
-                self.read(result_of(&one[0], &answer))
-            });
+            let posts = wave
+                .iter()
+                .map(|position| &deliveries[*position..=*position])
+                .map(async |one| {
+                    if is_lost && one[0].is_broadcast() {
+                        return Err(self.fail(one, Failure::Unreachable));
+                    }
+                    let answer = self.post(one, &PushBody::new(self.to.0, &one[0])).await?;
+                    self.read(result_of(&one[0], &answer))
+                });
             for (position, result) in wave.iter().zip(join_all(posts).await) {
                 is_lost |= result.is_err();
                 results[*position] = result.unwrap_or_else(DeliveryResult::from);
@@ -96,33 +102,68 @@ impl Posts<'_> {
     /// Posts one request, or several in turn if the messages are too large for one.
     async fn deliver_together(&self, mut deliveries: &[Delivery]) -> Batch<DeliveryResult> {
         let (mut results, mut is_lost) = (Batch::new(), false);
-        while let Some(part) = deliveries.split_off(..fitting(deliveries)).filter(|part| !part.is_empty()) {
-            let answered =
-                if is_lost { Err(self.fail(part, Failure::Unreachable)) } else { self.post_batch(part).await };
+        while let Some(part) = deliveries
+            .split_off(..fitting(deliveries))
+            .filter(|part| !part.is_empty())
+        {
+            let answered = if is_lost {
+                Err(self.fail(part, Failure::Unreachable))
+            } else {
+                self.post_batch(part).await
+            };
             is_lost |= answered.is_err();
-            results.extend(answered.unwrap_or_else(|failure| smallvec![failure.into(); part.len()]));
+            results
+                .extend(answered.unwrap_or_else(|failure| smallvec![failure.into(); part.len()]));
         }
         results
     }
 
-    async fn post_batch(&self, deliveries: &[Delivery]) -> Result<Batch<DeliveryResult>, DeliveryFailure> {
-        let batch = deliveries.iter().map(|delivery| PushBody::new(self.to.0, delivery)).collect();
+    async fn post_batch(
+        &self,
+        deliveries: &[Delivery],
+    ) -> Result<Batch<DeliveryResult>, DeliveryFailure> {
+        let batch = deliveries
+            .iter()
+            .map(|delivery| PushBody::new(self.to.0, delivery))
+            .collect();
         let answer = self.post(deliveries, &BatchBody { batch }).await?;
         let BatchBody::<&RawValue> { batch } = self.read(serde_json::from_slice(&answer))?;
         let result = |(position, delivery)| {
-            let answer = batch.get(position).map_or("", |answer: &&RawValue| answer.get());
-            self.read(result_of(delivery, answer.as_bytes())).unwrap_or_else(DeliveryResult::from)
+            let answer = batch
+                .get(position)
+                .map_or("", |answer: &&RawValue| answer.get());
+            self.read(result_of(delivery, answer.as_bytes()))
+                .unwrap_or_else(DeliveryResult::from)
         };
         Ok(deliveries.iter().enumerate().map(result).collect())
     }
 
-    async fn post(&self, deliveries: &[Delivery], body: &(impl Serialize + Sync)) -> Result<Vec<u8>, DeliveryFailure> {
-        let timeout_ms = deliveries.iter().map(|delivery| delivery.message.timeout_ms).max().unwrap_or_default();
+    async fn post(
+        &self,
+        deliveries: &[Delivery],
+        body: &(impl Serialize + Sync),
+    ) -> Result<Vec<u8>, DeliveryFailure> {
+        let timeout_ms = deliveries
+            .iter()
+            .map(|delivery| delivery.message.timeout_ms)
+            .max()
+            .unwrap_or_default();
         let answer = match self.notices.is_stalled(self.to.0).await {
             true => Err(Failure::Unreachable),
-            false => post(self.http, self.to.1, body, self.trace, Duration::from_millis(timeout_ms.into())).await,
+            false => {
+                post(
+                    self.http,
+                    self.to.1,
+                    body,
+                    self.trace,
+                    Duration::from_millis(timeout_ms.into()),
+                )
+                .await
+            }
         };
-        answer.map_err(|failure| self.fail(deliveries, failure))?.ok_or(DeliveryFailure::NoAnswer)
+        answer
+            .map_err(|failure| self.fail(deliveries, failure))?
+            .ok_or(DeliveryFailure::NoAnswer)
     }
 
     fn read<T>(&self, answer: serde_json::Result<T>) -> Result<T, DeliveryFailure> {
@@ -136,10 +177,22 @@ impl Posts<'_> {
     /// Has the gateway told of messages that it may have missed.
     fn fail(&self, deliveries: &[Delivery], failure: Failure) -> DeliveryFailure {
         for delivery in deliveries {
-            self.notices.add((self.to.0, Way::Url(self.to.1.into())), delivery, self.trace, failure);
+            self.notices.add(
+                (self.to.0, Way::Url(self.to.1.into())),
+                delivery,
+                self.trace,
+                failure,
+            );
         }
-        let is_unsent = matches!(failure, Failure::Unusable | Failure::Unreachable | Failure::Unaccepted);
-        if is_unsent { DeliveryFailure::NotSent } else { DeliveryFailure::NoAnswer }
+        let is_unsent = matches!(
+            failure,
+            Failure::Unusable | Failure::Unreachable | Failure::Unaccepted
+        );
+        if is_unsent {
+            DeliveryFailure::NotSent
+        } else {
+            DeliveryFailure::NoAnswer
+        }
     }
 }
 
@@ -151,7 +204,11 @@ fn fitting(deliveries: &[Delivery]) -> usize {
         bytes += next.message.data.bytes();
         before < BATCH_MAX.1
     };
-    deliveries.iter().take(BATCH_MAX.0).take_while(has_room).count()
+    deliveries
+        .iter()
+        .take(BATCH_MAX.0)
+        .take_while(has_room)
+        .count()
 }
 
 /// Positions of deliveries in groups whose members share no recipient. Each recipient has its
@@ -159,7 +216,11 @@ fn fitting(deliveries: &[Delivery]) -> usize {
 fn waves(deliveries: &[Delivery]) -> Vec<Vec<usize>> {
     let (mut waves, mut next_of) = (Vec::<Vec<usize>>::new(), HashMap::new());
     for (position, delivery) in deliveries.iter().enumerate() {
-        let after = delivery.connections().iter().map(|id| next_of.get(id).copied().unwrap_or(0)).max();
+        let after = delivery
+            .connections()
+            .iter()
+            .map(|id| next_of.get(id).copied().unwrap_or(0))
+            .max();
         let wave = after.unwrap_or(waves.len());
         next_of.extend(delivery.connections().iter().map(|id| (id, wave + 1)));
         waves.resize(waves.len().max(wave + 1), Vec::new());
@@ -176,16 +237,26 @@ pub(crate) async fn post(
     trace: Option<&Trace>,
     within: Duration,
 ) -> Result<Option<Vec<u8>>, Failure> {
-    const OF_PROXIES: [StatusCode; 3] =
-        [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
+    const OF_PROXIES: [StatusCode; 3] = [
+        StatusCode::BAD_GATEWAY,
+        StatusCode::SERVICE_UNAVAILABLE,
+        StatusCode::GATEWAY_TIMEOUT,
+    ];
     let body = serde_json::to_vec(body).expect("the body has a JSON form");
     let deadline = Deadline::after(within);
-    match http.request(Method::POST, url, json_headers(trace), body.into(), within).await {
+    match http
+        .request(Method::POST, url, json_headers(trace), body.into(), within)
+        .await
+    {
         Ok(answer) if answer.status.is_success() => Ok(Some(answer.body.into())),
         Ok(answer) => {
             let url = without_secrets(url);
             log_traced!(DEBUG, trace, url, status = %answer.status, "a deliver_url refused a push");
-            if OF_PROXIES.contains(&answer.status) { Err(Failure::Broken) } else { Ok(None) }
+            if OF_PROXIES.contains(&answer.status) {
+                Err(Failure::Broken)
+            } else {
+                Ok(None)
+            }
         }
         Err(error) => {
             log_traced!(DEBUG, trace, url = without_secrets(url), %error, "a deliver_url did not answer");
@@ -203,7 +274,8 @@ pub(crate) async fn post(
 
 /// Headers of a request to a custom gateway.
 pub(crate) fn json_headers(trace: Option<&Trace>) -> HeaderMap {
-    let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    let mut headers =
+        HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
     if let Some(trace) = trace {
         trace::add_headers(trace, &mut headers);
     }

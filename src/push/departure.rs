@@ -36,7 +36,11 @@ impl Departure {
 
     /// Notes that a part has entered its link or stream.
     pub(crate) fn enter(&self) {
-        if self.outstanding.fetch_update(SeqCst, SeqCst, |parts| parts.checked_sub(1)) == Ok(1) {
+        if self
+            .outstanding
+            .fetch_update(SeqCst, SeqCst, |parts| parts.checked_sub(1))
+            == Ok(1)
+        {
             self.entered.notify_one();
         }
     }

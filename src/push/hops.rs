@@ -15,53 +15,115 @@ use crate::request::{PushRequest, PushResult, Target};
 use crate::trace::{PUSH_LOG, Trace, log_hop};
 
 /// Logs an attempt to reach a gateway, by `link` or by `deliver_url`.
-pub(super) fn sending(trace: Option<&Arc<Trace>>, deliveries: &[Delivery], gateway: &str, by: &str) {
+pub(super) fn sending(
+    trace: Option<&Arc<Trace>>,
+    deliveries: &[Delivery],
+    gateway: &str,
+    by: &str,
+) {
     let Some(trace) = trace else { return };
     for Delivery { message, .. } in deliveries {
-        log_hop!(PUSH_LOG, trace, message_id = &*message.id, gateway, by, "sending a push");
+        log_hop!(
+            PUSH_LOG,
+            trace,
+            message_id = &*message.id,
+            gateway,
+            by,
+            "sending a push"
+        );
     }
 }
 
 /// Logs the results at the sockets of this gateway. `from` is the sender, if that is another
 /// process.
-pub fn handled(trace: Option<&Arc<Trace>>, from: Option<&str>, deliveries: &[Delivery], results: &[DeliveryResult]) {
+pub fn handled(
+    trace: Option<&Arc<Trace>>,
+    from: Option<&str>,
+    deliveries: &[Delivery],
+    results: &[DeliveryResult],
+) {
     let Some(trace) = trace else { return };
     for (Delivery { message, to, .. }, result) in deliveries.iter().zip(results) {
         let result = || Counts::of_delivery(to, result).text();
-        log_hop!(PUSH_LOG, trace, message_id = &*message.id, from, result = result(), "handled a push");
+        log_hop!(
+            PUSH_LOG,
+            trace,
+            message_id = &*message.id,
+            from,
+            result = result(),
+            "handled a push"
+        );
     }
 }
 
 /// Logs the outcome of the call with this id at a socket of this gateway.
 pub fn handled_call(trace: Option<&Trace>, id: &str, outcome: &CallOutcome) {
     let Some(trace) = trace else { return };
-    log_hop!(PUSH_LOG, trace, message_id = id, result = outcome.word(), "handled a call");
+    log_hop!(
+        PUSH_LOG,
+        trace,
+        message_id = id,
+        result = outcome.word(),
+        "handled a call"
+    );
 }
 
 /// Logs the results of a batch. Pushes that share a message count as one.
 pub(super) fn finished(requests: &[PushRequest], mut results: &[PushResult]) {
-    let Some(trace) = requests.first().and_then(|request| request.trace.as_ref()) else { return };
+    let Some(trace) = requests.first().and_then(|request| request.trace.as_ref()) else {
+        return;
+    };
     for list in requests.chunk_by(|one, next| Arc::ptr_eq(&one.message, &next.message)) {
-        let (PushRequest { target, message, .. }, own) = (&list[0], results.split_off(..list.len()));
+        let (
+            PushRequest {
+                target, message, ..
+            },
+            own,
+        ) = (&list[0], results.split_off(..list.len()));
         let (app, to) = receivers(target, message, list.len());
         let result = || Counts::of_results(own.unwrap_or_default()).text();
-        log_hop!(PUSH_LOG, trace, message_id = &*message.id, app, to, result = result(), "finished a push");
+        log_hop!(
+            PUSH_LOG,
+            trace,
+            message_id = &*message.id,
+            app,
+            to,
+            result = result(),
+            "finished a push"
+        );
     }
 }
 
 /// App and description of the receivers of a list of pushes, of which the first has this target.
-fn receivers<'a>(target: &'a Target, message: &'a Message, requests: usize) -> (Option<&'a str>, String) {
+fn receivers<'a>(
+    target: &'a Target,
+    message: &'a Message,
+    requests: usize,
+) -> (Option<&'a str>, String) {
     match target {
         Target::User(user) if requests > 1 => (scope::app_of(user), format!("{requests} users")),
         Target::User(user) => (scope::app_of(user), format!("user {}", scope::bare(user))),
         Target::Connection(id) => (None, format!("connection {id}")),
-        Target::Topic(topic) => (scope::app_of(topic), format!("topic {}", scope::bare(topic))),
-        Target::All => (message.topic.as_deref().and_then(scope::app_of), String::from("all")),
-        Target::Topics(topics) => (topics.first().and_then(|of| scope::app_of(of)), format!("{} topics", topics.len())),
-        Target::Processes(of) => {
-            (of.topics.first().and_then(|of| scope::app_of(of)), format!("sessions of {} topics", of.topics.len()))
-        }
-        Target::Session(epoch) => (message.topic.as_deref().and_then(scope::app_of), format!("session s-{epoch}")),
+        Target::Topic(topic) => (
+            scope::app_of(topic),
+            format!("topic {}", scope::bare(topic)),
+        ),
+        Target::All => (
+            message.topic.as_deref().and_then(scope::app_of),
+            String::from("all"),
+        ),
+        Target::Topics(topics) => (
+            topics.first().and_then(|of| scope::app_of(of)),
+            format!("{} topics", topics.len()),
+        ),
+        Target::Processes(of) => (
+            of.topics.first().and_then(|of| scope::app_of(of)),
+            format!("sessions of {} topics", of.topics.len()),
+        ),
+        Target::Session(epoch) => (
+            message.topic.as_deref().and_then(scope::app_of),
+            format!("session s-{epoch}"),
+        ),
     }
 }
 
@@ -73,7 +135,9 @@ impl Counts {
     fn of_delivery(to: &Recipients, result: &DeliveryResult) -> Self {
         let word = |receipt: &Receipt| match to {
             _ if receipt.moved_to.is_some() => "moved",
-            Recipients::Detached(of) if !of.may_wait && receipt.status == TargetStatus::Queued => "missed",
+            Recipients::Detached(of) if !of.may_wait && receipt.status == TargetStatus::Queued => {
+                "missed"
+            }
             _ => status_word(receipt.status),
         };
         let mut counts = Self::default();
@@ -81,7 +145,10 @@ impl Counts {
             (Some(DeliveryFailure::Busy), _) => counts.add("rate_limited", 1),
             (Some(_), _) => counts.add("key_reused", 1),
             (None, Some(totals)) => counts.add_broadcast(totals),
-            (None, None) => result.receipts.iter().for_each(|receipt| counts.add(word(receipt), 1)),
+            (None, None) => result
+                .receipts
+                .iter()
+                .for_each(|receipt| counts.add(word(receipt), 1)),
         }
         counts
     }
@@ -89,9 +156,14 @@ impl Counts {
     fn of_results(results: &[PushResult]) -> Self {
         let mut counts = Self::default();
         for result in results {
-            match result.as_ref().map(|report| (&report.totals, &report.results)) {
+            match result
+                .as_ref()
+                .map(|report| (&report.totals, &report.results))
+            {
                 Ok((Some(totals), _)) => counts.add_broadcast(totals),
-                Ok((None, receipts)) => receipts.iter().for_each(|receipt| counts.add(status_word(receipt.status), 1)),
+                Ok((None, receipts)) => receipts
+                    .iter()
+                    .for_each(|receipt| counts.add(status_word(receipt.status), 1)),
                 Err(refused) => counts.add(refused.word(), 1),
             }
         }
@@ -104,7 +176,15 @@ impl Counts {
         }
     }
 
-    fn add_broadcast(&mut self, &BroadcastTotals { delivered, failed, queued, .. }: &BroadcastTotals) {
+    fn add_broadcast(
+        &mut self,
+        &BroadcastTotals {
+            delivered,
+            failed,
+            queued,
+            ..
+        }: &BroadcastTotals,
+    ) {
         self.add("delivered", delivered);
         self.add("failed", failed);
         self.add("queued", queued);
@@ -112,8 +192,16 @@ impl Counts {
 
     /// Text such as `1 gone, 2 written`.
     fn text(&self) -> String {
-        let parts: Vec<_> = self.0.iter().map(|(result, count)| format!("{count} {result}")).collect();
-        if parts.is_empty() { String::from("no receivers") } else { parts.join(", ") }
+        let parts: Vec<_> = self
+            .0
+            .iter()
+            .map(|(result, count)| format!("{count} {result}"))
+            .collect();
+        if parts.is_empty() {
+            String::from("no receivers")
+        } else {
+            parts.join(", ")
+        }
     }
 }
 

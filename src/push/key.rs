@@ -18,14 +18,22 @@ const TEXT_END: &[u8] = &[0xff];
 pub fn digest(message: &Message) -> u64 {
     let JsonDigest(data) = match &message.data {
         // JSON that can't be parsed, such as deeply nested JSON, has the digest of its text.
-        Payload::Json(text) => serde_json::from_slice(text).unwrap_or_else(|_| JsonDigest::of_bytes("unread", text)),
+        Payload::Json(text) => {
+            serde_json::from_slice(text).unwrap_or_else(|_| JsonDigest::of_bytes("unread", text))
+        }
         Payload::Base64(text) => JsonDigest::of_bytes("base64", text),
     };
     let JsonDigest(digest) = match &message.event {
         None => JsonDigest::of_pair("message", data, 0),
-        Some(event) => {
-            JsonDigest::of("message", &[&data.to_le_bytes(), &1_u64.to_le_bytes(), event.as_bytes(), TEXT_END])
-        }
+        Some(event) => JsonDigest::of(
+            "message",
+            &[
+                &data.to_le_bytes(),
+                &1_u64.to_le_bytes(),
+                event.as_bytes(),
+                TEXT_END,
+            ],
+        ),
     };
     digest
 }
@@ -38,7 +46,9 @@ pub fn name_digest(name: &str) -> u32 {
 
 /// Short substitute for the id of a message. Gateways exchange it when a client resumes.
 pub fn id_digest(id: &str) -> [u8; 16] {
-    siphasher::sip128::SipHasher13::new().hash(id.as_bytes()).as_bytes()
+    siphasher::sip128::SipHasher13::new()
+        .hash(id.as_bytes())
+        .as_bytes()
 }
 
 /// Digest of a JSON value.
@@ -47,7 +57,10 @@ struct JsonDigest(u64);
 impl JsonDigest {
     fn of(kind: &str, parts: &[&[u8]]) -> Self {
         let mut hasher = SipHasher13::new_with_keys(0, 0);
-        [kind.as_bytes(), TEXT_END].iter().chain(parts).for_each(|part| hasher.write(part));
+        [kind.as_bytes(), TEXT_END]
+            .iter()
+            .chain(parts)
+            .for_each(|part| hasher.write(part));
         Self(hasher.finish())
     }
 
@@ -123,7 +136,12 @@ mod tests {
 
     fn message(data: Payload, event: Option<&str>) -> Message {
         let event = event.map(Into::into);
-        Message { id: "k-1".into(), event, data, ..Message::default() }
+        Message {
+            id: "k-1".into(),
+            event,
+            data,
+            ..Message::default()
+        }
     }
 
     /// The values are those that release 0.3.0 has stored.
@@ -134,18 +152,42 @@ mod tests {
             (json("null"), None, 0x5d5e_ed8c_6a09_051c),
             (json("null"), Some(""), 0x1336_1c70_efc2_ba67),
             (json("[true,false]"), Some("grüße"), 0x7ff5_f4be_db95_3cba),
-            (json("[0,-1,18446744073709551615,-9223372036854775808]"), None, 0x3d20_9683_a94e_ac32),
+            (
+                json("[0,-1,18446744073709551615,-9223372036854775808]"),
+                None,
+                0x3d20_9683_a94e_ac32,
+            ),
             (
                 json("[1.0,-0.0,1e300,0.1234567890123456789,123456789012345678901234567890]"),
                 None,
                 0xe4ca_fb9f_727c_4c5c,
             ),
-            (json(r#""a text of more than eight bytes, \u00fc""#), None, 0x9d13_93ae_8efe_e0de),
-            (json(r#"{"a":1,"b":{"c":[],"d":{}}}"#), Some("order"), 0x2684_b1a6_e42e_d47d),
-            (json(r#"{ "b": {"d":{}, "c":[]}, "a": 1 }"#), Some("order"), 0x2684_b1a6_e42e_d47d),
+            (
+                json(r#""a text of more than eight bytes, \u00fc""#),
+                None,
+                0x9d13_93ae_8efe_e0de,
+            ),
+            (
+                json(r#"{"a":1,"b":{"c":[],"d":{}}}"#),
+                Some("order"),
+                0x2684_b1a6_e42e_d47d,
+            ),
+            (
+                json(r#"{ "b": {"d":{}, "c":[]}, "a": 1 }"#),
+                Some("order"),
+                0x2684_b1a6_e42e_d47d,
+            ),
             (json(r#""\ud83d""#), None, 0x4f33_875c_b2cf_a3a6),
-            (json(&("[".repeat(200) + &"]".repeat(200))), None, 0xf30a_000e_af2a_b916),
-            (Payload::Base64("AAEC/w==".into()), Some("binary"), 0xf4f1_f286_59cd_96b0),
+            (
+                json(&("[".repeat(200) + &"]".repeat(200))),
+                None,
+                0xf30a_000e_af2a_b916,
+            ),
+            (
+                Payload::Base64("AAEC/w==".into()),
+                Some("binary"),
+                0xf4f1_f286_59cd_96b0,
+            ),
         ] {
             let message = message(data, event);
             assert_eq!(digest(&message), pinned, "{message:?}");

@@ -55,7 +55,8 @@ pub use departure::Departure;
 pub use links::{GatewayPeer, Links, QueryLinks};
 pub use recovery::gateway_search::SearchResult;
 pub use request::{
-    NotStored, Processes, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush, Target,
+    NotStored, Processes, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush,
+    Target,
 };
 pub use router::{Local, Router};
 pub use tally::PushTally;

@@ -87,12 +87,18 @@ impl GatewayPeer {
     /// Gateway that carries the stream of a session, if it has one.
     pub fn carrier_of(session: &Session) -> Option<Self> {
         let attachment = session.attachment.as_ref()?;
-        Some(Self { id: Arc::clone(&attachment.carrier), address: Arc::clone(&attachment.peer) })
+        Some(Self {
+            id: Arc::clone(&attachment.carrier),
+            address: Arc::clone(&attachment.peer),
+        })
     }
 
     /// Like [`Self::of`], from the id and the addresses of the gateway.
     pub fn at(id: &Arc<str>, addresses: &GatewayAddresses) -> Option<Self> {
-        Some(Self { id: Arc::clone(id), address: addresses.peer.clone()? })
+        Some(Self {
+            id: Arc::clone(id),
+            address: addresses.peer.clone()?,
+        })
     }
 
     /// Whether a stale host name may have led to the process with this name, in the place of the
@@ -109,7 +115,11 @@ impl GatewayPeer {
 
 impl<A: TaggedAnswer> Clone for GatewayLinks<A> {
     fn clone(&self) -> Self {
-        Self { hello: Arc::clone(&self.hello), routes: self.routes.clone(), slots: Arc::clone(&self.slots) }
+        Self {
+            hello: Arc::clone(&self.hello),
+            routes: self.routes.clone(),
+            slots: Arc::clone(&self.slots),
+        }
     }
 }
 
@@ -146,13 +156,22 @@ impl Links {
     ) -> Batch<DeliveryResult> {
         let mut results = Batch::with_capacity(deliveries.len());
         let (count, is_lost) = (deliveries.len(), |result: &DeliveryResult| {
-            matches!(result.failure, Some(DeliveryFailure::NotSent | DeliveryFailure::NoAnswer))
+            matches!(
+                result.failure,
+                Some(DeliveryFailure::NotSent | DeliveryFailure::NoAnswer)
+            )
         });
         // No part may overtake one that is lost or late.
         while !deliveries.is_empty() && !results.last().is_some_and(is_lost) {
             let (part, rest) = deliveries.split_at(fitting(deliveries));
             let end = results.len() + part.len();
-            self.deliver_part(to, part, (trace, departure.filter(|_| rest.is_empty())), &mut results).await;
+            self.deliver_part(
+                to,
+                part,
+                (trace, departure.filter(|_| rest.is_empty())),
+                &mut results,
+            )
+            .await;
             results.resize(end, DeliveryFailure::NotSent.into());
             deliveries = rest;
         }
@@ -169,17 +188,27 @@ impl Links {
         (trace, departure): (Option<&Arc<Trace>>, Option<&Departure>),
         results: &mut Batch<DeliveryResult>,
     ) {
-        let timeout_ms = deliveries.iter().map(|delivery| delivery.message.timeout_ms).max().unwrap_or_default();
+        let timeout_ms = deliveries
+            .iter()
+            .map(|delivery| delivery.message.timeout_ms)
+            .max()
+            .unwrap_or_default();
         let timeout = Duration::from_millis(timeout_ms.into());
         let room_by = Deadline::after(timeout);
-        let Ok(Some(link)) = room_by.limit(self.open(to, trace.map(Arc::as_ref))).await else { return };
+        let Ok(Some(link)) = room_by.limit(self.open(to, trace.map(Arc::as_ref))).await else {
+            return;
+        };
         let (version, mut frames) = (link.version(), Batch::new());
-        if (stream.is_some() && version < SESSION_STREAMS) || !LinkRequest::fits(version, deliveries) {
+        if (stream.is_some() && version < SESSION_STREAMS)
+            || !LinkRequest::fits(version, deliveries)
+        {
             return;
         }
         for part in LinkRequest::split(version, deliveries) {
             let frame = |id| LinkRequest::new(version, id, part, trace).for_stream(stream);
-            let Ok(sent) = room_by.limit(link.send(frame)).await else { break };
+            let Ok(sent) = room_by.limit(link.send(frame)).await else {
+                break;
+            };
             frames.push((part, sent));
         }
         departure.into_iter().for_each(Departure::enter);
@@ -213,7 +242,12 @@ impl QueryLinks {
 
     /// Sends a query to a gateway. `None` if the gateway can't be reached or does not answer in
     /// time. It may have carried out the query all the same.
-    pub async fn ask(&self, to: &GatewayPeer, ask: GatewayAsk, within: Duration) -> Option<GatewayAnswer> {
+    pub async fn ask(
+        &self,
+        to: &GatewayPeer,
+        ask: GatewayAsk,
+        within: Duration,
+    ) -> Option<GatewayAnswer> {
         self.try_ask(to, ask, within).await.ok()
     }
 
@@ -228,8 +262,16 @@ impl QueryLinks {
         let Some(attachment) = &session.attachment else {
             return self.ask(&GatewayPeer::of(session)?, ask, within).await;
         };
-        let ask = GatewayAsk::Carried(AttachmentId { epoch, number: attachment.number }, Box::new(ask));
-        let answer = self.ask(&GatewayPeer::carrier_of(session)?, ask, within).await;
+        let ask = GatewayAsk::Carried(
+            AttachmentId {
+                epoch,
+                number: attachment.number,
+            },
+            Box::new(ask),
+        );
+        let answer = self
+            .ask(&GatewayPeer::carrier_of(session)?, ask, within)
+            .await;
         answer.filter(|answer| *answer != GatewayAnswer::Unanswered)
     }
 
@@ -245,25 +287,47 @@ impl QueryLinks {
             if link.version() < ask.since() {
                 return Err(QueryFailure::Unsupported);
             }
-            let sent = link.send(|id| QueryRequest::new(link.version(), id, ask)).await;
-            link.answer(sent, within).await.map_err(|_| QueryFailure::Silent)
+            let sent = link
+                .send(|id| QueryRequest::new(link.version(), id, ask))
+                .await;
+            link.answer(sent, within)
+                .await
+                .map_err(|_| QueryFailure::Silent)
         };
-        Ok(Deadline::after(within + ANSWER_GRACE).limit(asked).await.map_err(|_| QueryFailure::Silent)??.into())
+        Ok(Deadline::after(within + ANSWER_GRACE)
+            .limit(asked)
+            .await
+            .map_err(|_| QueryFailure::Silent)??
+            .into())
     }
 }
 
 impl<A: TaggedAnswer> GatewayLinks<A> {
     fn with(hello: Hello, routes: Routes) -> Self {
-        Self { hello: Arc::new(hello), routes, slots: Arc::default() }
+        Self {
+            hello: Arc::new(hello),
+            routes,
+            slots: Arc::default(),
+        }
     }
 
     /// Creates query links of the same process, with links of their own.
     pub(crate) fn another(&self) -> QueryLinks {
-        GatewayLinks::with(Hello { purpose: Purpose::Ask, ..Hello::clone(&self.hello) }, self.routes.clone())
+        GatewayLinks::with(
+            Hello {
+                purpose: Purpose::Ask,
+                ..Hello::clone(&self.hello)
+            },
+            self.routes.clone(),
+        )
     }
 
     /// Returns the link to a gateway, and opens one if necessary.
-    pub(crate) async fn open(&self, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
+    pub(crate) async fn open(
+        &self,
+        to: &GatewayPeer,
+        trace: Option<&Trace>,
+    ) -> Option<Arc<RequestLink<A>>> {
         match self.lasting(to) {
             None => Box::pin(self.renew(to, trace)).await,
             link => link,
@@ -291,14 +355,21 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
                 State::FailedAt(Instant::now())
             });
         }
-        let State::Open(line) = state else { return None };
+        let State::Open(line) = state else {
+            return None;
+        };
         let link = Arc::clone(line.calls()?);
-        slot.lasting.store(line.lasts_for().map(|credentials| Arc::new((Arc::clone(&link), credentials))));
+        slot.lasting.store(
+            line.lasts_for()
+                .map(|credentials| Arc::new((Arc::clone(&link), credentials))),
+        );
         Some(link)
     }
 
     async fn connect(&self, to: &GatewayPeer) -> io::Result<PersistentLink<A>> {
-        let mut line = PersistentLink::<A>::open(&self.routes, &to.address, &self.hello, CONNECT_TIMEOUT).await?;
+        let mut line =
+            PersistentLink::<A>::open(&self.routes, &to.address, &self.hello, CONNECT_TIMEOUT)
+                .await?;
         match line.calls() {
             Some(link) if to.is_mistaken_for(link.name()) => {
                 Err(io::Error::other(format!("{} answers there", link.name())))
@@ -312,7 +383,10 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
     fn slot(&self, to: &GatewayPeer) -> Arc<Slot<A>> {
         let is_needed = |slot: &Arc<Slot<A>>| {
             Arc::strong_count(slot) > 1
-                || slot.state.try_lock().is_ok_and(|s| matches!(&*s, State::Open(l) if l.is_open()))
+                || slot
+                    .state
+                    .try_lock()
+                    .is_ok_and(|s| matches!(&*s, State::Open(l) if l.is_open()))
         };
         loop {
             let slots = self.slots.load();
@@ -320,8 +394,16 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
                 return Arc::clone(slot);
             }
             let needed = slots.iter().filter(|(_, slot)| is_needed(slot));
-            let mut next: Slots<A> = needed.map(|(peer, slot)| (peer.clone(), Arc::clone(slot))).collect();
-            next.insert(to.clone(), Arc::new(Slot { state: State::None.into(), lasting: ArcSwapOption::empty() }));
+            let mut next: Slots<A> = needed
+                .map(|(peer, slot)| (peer.clone(), Arc::clone(slot)))
+                .collect();
+            next.insert(
+                to.clone(),
+                Arc::new(Slot {
+                    state: State::None.into(),
+                    lasting: ArcSwapOption::empty(),
+                }),
+            );
             self.slots.compare_and_swap(&slots, Arc::new(next));
         }
     }
@@ -337,10 +419,25 @@ mod tests {
 
     #[test]
     fn the_copies_of_a_stored_message_for_a_long_list_fit_into_their_frames() {
-        let message = Arc::new(Message { data: Payload::Json(vec![b'1'; 6700].into()), ..Message::default() });
-        let all =
-            vec![Delivery { message, to: Recipients::Connections(Batch::new()), resolved: 0, granted: 0 }; 10_000];
-        let frame = encode(&LinkRequest::new(TAGGED_FRAMES, 1, &all[..fitting(&all)], None));
+        let message = Arc::new(Message {
+            data: Payload::Json(vec![b'1'; 6700].into()),
+            ..Message::default()
+        });
+        let all = vec![
+            Delivery {
+                message,
+                to: Recipients::Connections(Batch::new()),
+                resolved: 0,
+                granted: 0
+            };
+            10_000
+        ];
+        let frame = encode(&LinkRequest::new(
+            TAGGED_FRAMES,
+            1,
+            &all[..fitting(&all)],
+            None,
+        ));
         assert!(frame.len() < tagged::FRAME_BYTES_MAX);
     }
 }

@@ -53,9 +53,14 @@ impl SavedStream {
     fn is_valid(&self) -> bool {
         let StreamPart { head, entries } = &self.part;
         is_user(&self.name)
-            && self.app.as_deref().is_none_or(|app| app.is_empty() || is_app_id(app))
+            && self
+                .app
+                .as_deref()
+                .is_none_or(|app| app.is_empty() || is_app_id(app))
             && head.offset < NUMBER_LIMIT
-            && entries.iter().all(|entry| entry.link.position.offset <= head.offset && entry.at_ms < NUMBER_LIMIT)
+            && entries.iter().all(|entry| {
+                entry.link.position.offset <= head.offset && entry.at_ms < NUMBER_LIMIT
+            })
     }
 }
 
@@ -70,25 +75,51 @@ pub struct StreamNames {
 impl StreamNames {
     /// Indexes the apps that have or had rules.
     pub fn new(rules: Arc<MessageRules>) -> Self {
-        let apps = rules.apps().map(|of_app| (of_app.generation, Arc::clone(&of_app.app))).collect();
+        let apps = rules
+            .apps()
+            .map(|of_app| (of_app.generation, Arc::clone(&of_app.app)))
+            .collect();
         Self { rules, apps }
     }
 
     /// Names the streams of an exported page.
     pub fn saved(&self, parts: Vec<(Arc<str>, StreamPart)>) -> Vec<SavedStream> {
         let named = |(key, part): (Arc<str>, StreamPart)| {
-            let StreamName { generation: app_generation, kind, name } = StreamName::parse(&key)?;
-            let (app, is_topic) = (self.apps.get(&app_generation).cloned(), kind == StreamKind::Topic);
-            Some(SavedStream { app, app_generation, is_topic, name: name.into(), part })
+            let StreamName {
+                generation: app_generation,
+                kind,
+                name,
+            } = StreamName::parse(&key)?;
+            let (app, is_topic) = (
+                self.apps.get(&app_generation).cloned(),
+                kind == StreamKind::Topic,
+            );
+            Some(SavedStream {
+                app,
+                app_generation,
+                is_topic,
+                name: name.into(),
+                part,
+            })
         };
         parts.into_iter().filter_map(named).collect()
     }
 
     /// Stream that takes saved messages, if a rule covers their name.
     pub fn stream(&self, saved: &SavedStream) -> Option<Stream> {
-        let app = saved.app.as_ref().or_else(|| self.apps.get(&saved.app_generation))?;
-        let kind = if saved.is_topic { StreamKind::Topic } else { StreamKind::Inbox };
-        self.rules.stream(kind, &scope::stored(Some(&**app).filter(|app| !app.is_empty()), &saved.name))
+        let app = saved
+            .app
+            .as_ref()
+            .or_else(|| self.apps.get(&saved.app_generation))?;
+        let kind = if saved.is_topic {
+            StreamKind::Topic
+        } else {
+            StreamKind::Inbox
+        };
+        self.rules.stream(
+            kind,
+            &scope::stored(Some(&**app).filter(|app| !app.is_empty()), &saved.name),
+        )
     }
 }
 
@@ -106,7 +137,14 @@ pub struct BackupTotals {
 impl BackupTotals {
     /// Counts a frame.
     pub fn add(&mut self, frame: &[SavedStream]) {
-        for SavedStream { app_generation, is_topic, name, part, .. } in frame {
+        for SavedStream {
+            app_generation,
+            is_topic,
+            name,
+            part,
+            ..
+        } in frame
+        {
             let stream = Some((*app_generation, *is_topic, Arc::clone(name)));
             self.streams += u64::from(stream != self.latest);
             self.messages += part.entries.len() as u64;
@@ -137,10 +175,20 @@ impl BackupEncoder {
     }
 
     fn next(&mut self, payload: &[u8]) -> Vec<u8> {
-        let start = if self.frames == 0 { [&MAGIC[..], &[FORMAT]].concat() } else { Vec::new() };
+        let start = if self.frames == 0 {
+            [&MAGIC[..], &[FORMAT]].concat()
+        } else {
+            Vec::new()
+        };
         let (length, sum) = (payload.len() as u32, checksum(self.frames, payload));
         self.frames += 1;
-        [&start, &length.to_le_bytes()[..], &sum.to_le_bytes(), payload].concat()
+        [
+            &start,
+            &length.to_le_bytes()[..],
+            &sum.to_le_bytes(),
+            payload,
+        ]
+        .concat()
     }
 }
 
@@ -151,13 +199,19 @@ pub enum BackupError {
     #[error("it is empty")]
     Empty,
     /// The bytes are a backup of the directory.
-    #[error("it is a snapshot of the directory, which has no messages; `switchboard snapshot restore` takes it")]
+    #[error(
+        "it is a snapshot of the directory, which has no messages; `switchboard snapshot restore` takes it"
+    )]
     Snapshot,
     /// The bytes are something else.
-    #[error("it is no backup of messages; `switchboard messages save` writes one. Unpack a compressed one first")]
+    #[error(
+        "it is no backup of messages; `switchboard messages save` writes one. Unpack a compressed one first"
+    )]
     Foreign,
     /// A later release has written the backup.
-    #[error("it has format {0}, and this release reads format {FORMAT}; use the release that wrote it")]
+    #[error(
+        "it has format {0}, and this release reads format {FORMAT}; use the release that wrote it"
+    )]
     Format(u8),
     /// The end is missing.
     #[error("it is cut off after {0} bytes")]
@@ -187,7 +241,11 @@ impl<R: Read> BackupReader<R> {
     /// # Errors
     /// If the bytes are no backup of messages that this release reads.
     pub fn new(from: R) -> Result<Self, BackupError> {
-        let mut reader = Self { from, frames: 0, position: 0 };
+        let mut reader = Self {
+            from,
+            frames: 0,
+            position: 0,
+        };
         let start = reader.up_to(MAGIC.len() + 1)?;
         match start.strip_prefix(MAGIC) {
             Some([FORMAT]) => Ok(reader),
@@ -217,7 +275,11 @@ impl<R: Read> BackupReader<R> {
         self.frames += 1;
         if payload.is_empty() {
             let end = self.position;
-            return if self.up_to(1)?.is_empty() { Ok(None) } else { Err(BackupError::Trailing(end)) };
+            return if self.up_to(1)?.is_empty() {
+                Ok(None)
+            } else {
+                Err(BackupError::Trailing(end))
+            };
         }
         match postcard::take_from_bytes::<Vec<SavedStream>>(&payload) {
             Ok((streams, [])) if streams.iter().all(SavedStream::is_valid) => Ok(Some(streams)),
@@ -239,12 +301,18 @@ impl<R: Read> BackupReader<R> {
 
     fn exactly(&mut self, length: usize) -> Result<Vec<u8>, BackupError> {
         let bytes = self.up_to(length)?;
-        if bytes.len() == length { Ok(bytes) } else { Err(BackupError::Cut(self.position)) }
+        if bytes.len() == length {
+            Ok(bytes)
+        } else {
+            Err(BackupError::Cut(self.position))
+        }
     }
 
     fn up_to(&mut self, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length);
-        self.position += (&mut self.from).take(length as u64).read_to_end(&mut bytes)? as u64;
+        self.position += (&mut self.from)
+            .take(length as u64)
+            .read_to_end(&mut bytes)? as u64;
         Ok(bytes)
     }
 }

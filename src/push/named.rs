@@ -44,8 +44,14 @@ pub(super) struct Attempt<'r> {
 
 impl<V: View, L: Local> Router<V, L> {
     /// Carries out pushes that are no broadcasts.
-    pub(super) async fn push_to_named(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
-        let waits_for_clients = requests.iter().any(|request| request.message.ack == Ack::Client);
+    pub(super) async fn push_to_named(
+        &self,
+        requests: &[PushRequest],
+        terms: Terms<'_>,
+    ) -> Batch<PushResult> {
+        let waits_for_clients = requests
+            .iter()
+            .any(|request| request.message.ack == Ack::Client);
         match requests.len() > 1 && waits_for_clients && !is_list(requests) {
             true => Box::pin(self.push_to_each(requests, terms)).await,
             false => self.push_together(requests, terms).await,
@@ -55,29 +61,54 @@ impl<V: View, L: Local> Router<V, L> {
     /// Makes the pushes to each receiver a unit of their own, so that a silent client delays the
     /// retry of no other one.
     async fn push_to_each(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
-        let units = self.by_receiver(requests, 0..requests.len()).await.into_iter().map(async |positions| {
-            let unit: Vec<_> = positions.iter().map(|position| requests[*position].clone()).collect();
-            positions.into_iter().zip(self.push_together(&unit, terms).await)
-        });
+        let units = self
+            .by_receiver(requests, 0..requests.len())
+            .await
+            .into_iter()
+            .map(async |positions| {
+                let unit: Vec<_> = positions
+                    .iter()
+                    .map(|position| requests[*position].clone())
+                    .collect();
+                positions
+                    .into_iter()
+                    .zip(self.push_together(&unit, terms).await)
+            });
         let results: BTreeMap<_, _> = join_all(units).await.into_iter().flatten().collect();
         results.into_values().collect()
     }
 
     async fn push_together(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
         let targets = || requests.iter().map(|request| &request.target);
-        let mut attempts: Batch<_> = match self.view.endpoints(&mut targets().filter_map(Target::who)) {
-            Some(all) => requests.iter().zip(all).map(|(request, found)| Attempt::new(request, Ok(found))).collect(),
-            None => match Box::pin(terms.deadline.limit(self.look_up(targets().collect(), false))).await {
-                Ok(all) => requests.iter().zip(all).map(|(request, found)| Attempt::new(request, found)).collect(),
-                Err(_) => return smallvec![Err(FreshnessError::Timeout.into()); requests.len()],
-            },
-        };
+        let mut attempts: Batch<_> =
+            match self.view.endpoints(&mut targets().filter_map(Target::who)) {
+                Some(all) => requests
+                    .iter()
+                    .zip(all)
+                    .map(|(request, found)| Attempt::new(request, Ok(found)))
+                    .collect(),
+                None => match Box::pin(
+                    terms
+                        .deadline
+                        .limit(self.look_up(targets().collect(), false)),
+                )
+                .await
+                {
+                    Ok(all) => requests
+                        .iter()
+                        .zip(all)
+                        .map(|(request, found)| Attempt::new(request, found))
+                        .collect(),
+                    Err(_) => return smallvec![Err(FreshnessError::Timeout.into()); requests.len()],
+                },
+            };
         self.attempt(&mut attempts, terms).await;
         if attempts.iter().any(Attempt::needs_retry) {
             Box::pin(self.retry(requests, &mut attempts, terms)).await;
         }
         let mut results: Batch<_> = attempts.iter_mut().map(Attempt::conclude).collect();
-        let may_miss = |position: &usize| self.may_miss_detached(&requests[*position], &results[*position]);
+        let may_miss =
+            |position: &usize| self.may_miss_detached(&requests[*position], &results[*position]);
         let unsettled: Vec<usize> = (0..requests.len()).filter(may_miss).collect();
         if !unsettled.is_empty() {
             Box::pin(self.reach_all_detached(requests, unsettled, &mut results, terms)).await;
@@ -107,12 +138,22 @@ impl<V: View, L: Local> Router<V, L> {
             Ok(all) => all.into_iter().map(|at| Ok(at.endpoints())).collect(),
             // One user has too many connections for an answer.
             Err(FreshnessError::TooMany) if users.len() > 1 => {
-                join_all(users.iter().map(|user| self.view.user(user).map_ok(AtRevision::endpoints))).await
+                join_all(
+                    users
+                        .iter()
+                        .map(|user| self.view.user(user).map_ok(AtRevision::endpoints)),
+                )
+                .await
             }
             // No node can be asked, but the users in memory are still known.
             Err(stale) => {
-                let known =
-                    |user: &&str| self.view.user(user).now_or_never().unwrap_or(Err(stale)).map(AtRevision::endpoints);
+                let known = |user: &&str| {
+                    self.view
+                        .user(user)
+                        .now_or_never()
+                        .unwrap_or(Err(stale))
+                        .map(AtRevision::endpoints)
+                };
                 users.iter().map(known).collect()
             }
         };
@@ -125,7 +166,10 @@ impl<V: View, L: Local> Router<V, L> {
 
     async fn resolve_missing(&self, found: &mut BTreeMap<&Target, Resolution>) {
         let mut lookups = Vec::new();
-        for (target, resolution) in found.iter_mut().filter(|(_, resolution)| !has_endpoints(resolution)) {
+        for (target, resolution) in found
+            .iter_mut()
+            .filter(|(_, resolution)| !has_endpoints(resolution))
+        {
             lookups.push(async move { *resolution = self.resolve(target).await });
         }
         join_all(lookups).await;
@@ -143,8 +187,15 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) async fn attempt(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
         let mut batches = Batch::new();
         for (position, attempt) in attempts.iter().enumerate() {
-            let Ok(AtRevision { value, revision }) = &attempt.resolution else { continue };
-            let is_open = |found: &&Endpoint| attempt.receipts.iter().all(|receipt| receipt.id != found.id);
+            let Ok(AtRevision { value, revision }) = &attempt.resolution else {
+                continue;
+            };
+            let is_open = |found: &&Endpoint| {
+                attempt
+                    .receipts
+                    .iter()
+                    .all(|receipt| receipt.id != found.id)
+            };
             for found in attempt.request.select(value).filter(is_open) {
                 let batch = GatewayBatch::of(&mut batches, found.id.epoch, &found.session);
                 add(&mut batch.deliveries, attempt.request, found, *revision);
@@ -152,16 +203,28 @@ impl<V: View, L: Local> Router<V, L> {
             }
         }
         self.send_all(&mut batches, terms).await;
-        for GatewayBatch { session, deliveries, positions, results, .. } in &mut batches {
+        for GatewayBatch {
+            session,
+            deliveries,
+            positions,
+            results,
+            ..
+        } in &mut batches
+        {
             let mut positions = positions.iter();
             for (delivery, result) in deliveries.iter().zip(results) {
                 let mut receipts = result.receipts.drain(..);
                 for (id, position) in delivery.connections().iter().zip(&mut positions) {
                     let attempt = &mut attempts[*position];
-                    let of = |status| Receipt { gateway: Arc::clone(&session.gateway), ..Receipt::new(*id, status) };
+                    let of = |status| Receipt {
+                        gateway: Arc::clone(&session.gateway),
+                        ..Receipt::new(*id, status)
+                    };
                     match (receipts.next(), result.failure) {
                         (Some(receipt), _) => attempt.receipts.push(receipt),
-                        (None, Some(DeliveryFailure::NotSent)) => attempt.receipts.push(of(TargetStatus::Unreachable)),
+                        (None, Some(DeliveryFailure::NotSent)) => {
+                            attempt.receipts.push(of(TargetStatus::Unreachable))
+                        }
                         (None, Some(DeliveryFailure::KeyReused)) => {
                             attempt.refusal = Some(PushRefused::KeyReused { partly: false });
                         }
@@ -176,29 +239,60 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Reads linearizably, and sends the messages again to targets that did not get them.
-    async fn retry(&self, requests: &[PushRequest], attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
+    async fn retry(
+        &self,
+        requests: &[PushRequest],
+        attempts: &mut [Attempt<'_>],
+        terms: Terms<'_>,
+    ) {
         let refreshed = self.view.refresh(LINEARIZE_MAX).await;
-        let mut groups = self.by_receiver(requests, (0..attempts.len()).filter(|at| attempts[*at].is_open())).await;
+        let mut groups = self
+            .by_receiver(
+                requests,
+                (0..attempts.len()).filter(|at| attempts[*at].is_open()),
+            )
+            .await;
         groups.retain(|positions| positions.iter().any(|at| attempts[*at].needs_retry()));
-        for positions in groups.iter().take(if is_list(requests) { 1 } else { usize::MAX }) {
-            self.count_reresolve(reason(positions.iter().flat_map(|at| &attempts[*at].receipts)));
+        for positions in groups
+            .iter()
+            .take(if is_list(requests) { 1 } else { usize::MAX })
+        {
+            self.count_reresolve(reason(
+                positions.iter().flat_map(|at| &attempts[*at].receipts),
+            ));
         }
         let mut open = groups.concat();
         open.sort_unstable();
         let found = async {
             refreshed?;
-            let found = terms.deadline.limit(self.look_up(open.iter().map(|at| &requests[*at].target).collect(), true));
+            let found = terms
+                .deadline
+                .limit(self.look_up(open.iter().map(|at| &requests[*at].target).collect(), true));
             found.await.map_err(|_| FreshnessError::Timeout)
         };
-        let resolutions = found.await.unwrap_or_else(|stale| vec![Err(stale); open.len()]);
-        let mut again: Vec<_> = open.iter().zip(resolutions).map(|(at, found)| attempts[*at].next(found)).collect();
+        let resolutions = found
+            .await
+            .unwrap_or_else(|stale| vec![Err(stale); open.len()]);
+        let mut again: Vec<_> = open
+            .iter()
+            .zip(resolutions)
+            .map(|(at, found)| attempts[*at].next(found))
+            .collect();
         self.attempt(&mut again, terms).await;
-        open.into_iter().zip(again).for_each(|(at, second)| attempts[at].finish(second));
+        open.into_iter()
+            .zip(again)
+            .for_each(|(at, second)| attempts[at].finish(second));
     }
 
     /// Groups positions so that pushes of different groups share no client.
-    async fn by_receiver(&self, requests: &[PushRequest], positions: impl Iterator<Item = usize>) -> Vec<Vec<usize>> {
-        let has_users = requests.iter().any(|request| matches!(request.target, Target::User(_)));
+    async fn by_receiver(
+        &self,
+        requests: &[PushRequest],
+        positions: impl Iterator<Item = usize>,
+    ) -> Vec<Vec<usize>> {
+        let has_users = requests
+            .iter()
+            .any(|request| matches!(request.target, Target::User(_)));
         let (mut groups, mut is_confirmed) = (BTreeMap::<_, Vec<_>>::new(), false);
         for position in positions {
             let mut receiver = requests[position].target.clone();
@@ -219,8 +313,14 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     async fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
-        let live = self.view.connection(id).await.ok().and_then(|found| found.value);
-        live.map(|found| Arc::clone(&found.connection.user)).or_else(|| self.view.departed().user_of(id))
+        let live = self
+            .view
+            .connection(id)
+            .await
+            .ok()
+            .and_then(|found| found.value);
+        live.map(|found| Arc::clone(&found.connection.user))
+            .or_else(|| self.view.departed().user_of(id))
     }
 
     /// Looks for the detached clients of the pushes at these positions.
@@ -231,16 +331,26 @@ impl<V: View, L: Local> Router<V, L> {
         results: &mut [PushResult],
         terms: Terms<'_>,
     ) {
-        let at_once = if is_list(requests) { LOOKED_FOR_AT_ONCE } else { positions.len() };
+        let at_once = if is_list(requests) {
+            LOOKED_FOR_AT_ONCE
+        } else {
+            positions.len()
+        };
         let mut chains = Vec::new();
         for positions in self.by_receiver(requests, positions.into_iter()).await {
-            let take =
-                |position: usize| (position, std::mem::replace(&mut results[position], Err(PushRefused::Timeout)));
+            let take = |position: usize| {
+                (
+                    position,
+                    std::mem::replace(&mut results[position], Err(PushRefused::Timeout)),
+                )
+            };
             let mut chain: Vec<_> = positions.into_iter().map(take).collect();
             // Messages for one client have to keep their order.
             let reached = async move {
                 for (position, result) in &mut chain {
-                    *result = self.reach_detached(&requests[*position], result.clone(), terms).await;
+                    *result = self
+                        .reach_detached(&requests[*position], result.clone(), terms)
+                        .await;
                 }
                 chain
             };
@@ -248,7 +358,9 @@ impl<V: View, L: Local> Router<V, L> {
         }
         let mut chains = stream::iter(chains).buffer_unordered(at_once);
         while let Ok(Some(chain)) = terms.deadline.limit(chains.next()).await {
-            chain.into_iter().for_each(|(position, result)| results[position] = result);
+            chain
+                .into_iter()
+                .for_each(|(position, result)| results[position] = result);
         }
     }
 }
@@ -256,37 +368,61 @@ impl<V: View, L: Local> Router<V, L> {
 /// Adds a connection to the deliveries of its gateway. A list of users shares one delivery.
 fn add(deliveries: &mut Batch<Delivery>, request: &PushRequest, found: &Endpoint, revision: u64) {
     match deliveries.last_mut() {
-        Some(Delivery { message, to: Recipients::Connections(connections), resolved, granted })
-            if Arc::ptr_eq(message, &request.message) && connections.len() < CONNECTIONS_MAX =>
-        {
+        Some(Delivery {
+            message,
+            to: Recipients::Connections(connections),
+            resolved,
+            granted,
+        }) if Arc::ptr_eq(message, &request.message) && connections.len() < CONNECTIONS_MAX => {
             connections.push(found.id);
-            (*resolved, *granted) = (revision.max(*resolved), found.granted_for_gateway().max(*granted));
+            (*resolved, *granted) = (
+                revision.max(*resolved),
+                found.granted_for_gateway().max(*granted),
+            );
         }
         _ => {
-            let (message, to) = (Arc::clone(&request.message), Recipients::Connections(smallvec![found.id]));
-            deliveries.push(Delivery { message, to, resolved: revision, granted: found.granted_for_gateway() });
+            let (message, to) = (
+                Arc::clone(&request.message),
+                Recipients::Connections(smallvec![found.id]),
+            );
+            deliveries.push(Delivery {
+                message,
+                to,
+                resolved: revision,
+                granted: found.granted_for_gateway(),
+            });
         }
     }
 }
 
 fn has_endpoints(resolution: &Resolution) -> bool {
-    resolution.as_ref().is_ok_and(|found| !found.value.is_empty())
+    resolution
+        .as_ref()
+        .is_ok_and(|found| !found.value.is_empty())
 }
 
 /// Whether all pushes have the same message.
 fn is_list(requests: &[PushRequest]) -> bool {
-    requests.iter().all(|request| Arc::ptr_eq(&request.message, &requests[0].message))
+    requests
+        .iter()
+        .all(|request| Arc::ptr_eq(&request.message, &requests[0].message))
 }
 
 /// Whether a retry makes sense: nothing was written, and a newer read may find the target
 /// elsewhere. A silent gateway may have written the message, so it is not asked again.
 fn wants_retry(receipt: &Receipt) -> bool {
-    matches!(receipt.status, TargetStatus::Gone | TargetStatus::Fenced | TargetStatus::Unreachable)
+    matches!(
+        receipt.status,
+        TargetStatus::Gone | TargetStatus::Fenced | TargetStatus::Unreachable
+    )
 }
 
 /// Reason of a repeated resolution, for the metric.
 fn reason<'a>(mut receipts: impl Iterator<Item = &'a Receipt>) -> &'static str {
-    match receipts.find(|receipt| wants_retry(receipt)).map(|receipt| receipt.status) {
+    match receipts
+        .find(|receipt| wants_retry(receipt))
+        .map(|receipt| receipt.status)
+    {
         Some(TargetStatus::Gone) => "gone",
         Some(TargetStatus::Fenced) => "fenced",
         Some(_) => "unreachable",
@@ -296,7 +432,13 @@ fn reason<'a>(mut receipts: impl Iterator<Item = &'a Receipt>) -> &'static str {
 
 impl<'r> Attempt<'r> {
     pub(super) fn new(request: &'r PushRequest, resolution: Resolution) -> Self {
-        Self { request, resolution, receipts: Batch::new(), unanswered: 0, refusal: None }
+        Self {
+            request,
+            resolution,
+            receipts: Batch::new(),
+            unanswered: 0,
+            refusal: None,
+        }
     }
 
     fn is_open(&self) -> bool {
@@ -310,14 +452,26 @@ impl<'r> Attempt<'r> {
     /// Second attempt. A target that was not reached at first, and does not exist any more, was
     /// none.
     fn next(&self, resolution: Resolution) -> Self {
-        let receipts = self.receipts.iter().filter(|receipt| !wants_retry(receipt)).cloned().collect();
-        Self { receipts, unanswered: self.unanswered, ..Self::new(self.request, resolution) }
+        let receipts = self
+            .receipts
+            .iter()
+            .filter(|receipt| !wants_retry(receipt))
+            .cloned()
+            .collect();
+        Self {
+            receipts,
+            unanswered: self.unanswered,
+            ..Self::new(self.request, resolution)
+        }
     }
 
     /// Takes the outcome of the second attempt. Without a resolution, the result contains what is
     /// known, but never `Offline`. `Fenced` stays, because the gateway itself has said so.
     fn finish(&mut self, second: Self) {
-        let is_fenced = self.receipts.iter().any(|receipt| receipt.status == TargetStatus::Fenced);
+        let is_fenced = self
+            .receipts
+            .iter()
+            .any(|receipt| receipt.status == TargetStatus::Fenced);
         if second.resolution.is_ok() || (second.receipts.is_empty() && !is_fenced) {
             *self = second;
         }
@@ -328,7 +482,9 @@ impl<'r> Attempt<'r> {
     fn conclude(&mut self) -> PushResult {
         match self.refusal.take() {
             Some(PushRefused::KeyReused { .. }) => {
-                return Err(PushRefused::KeyReused { partly: !self.receipts.iter().all(wants_retry) });
+                return Err(PushRefused::KeyReused {
+                    partly: !self.receipts.iter().all(wants_retry),
+                });
             }
             Some(refusal) => return Err(refusal),
             None => {}
@@ -339,11 +495,19 @@ impl<'r> Attempt<'r> {
                 return Err(PushRefused::Fenced { epoch });
             }
             if self.request.is_offline(value) {
-                return Err(PushRefused::Offline { as_of: *revision, queued: 0, is_stale: false });
+                return Err(PushRefused::Offline {
+                    as_of: *revision,
+                    queued: 0,
+                    is_stale: false,
+                });
             }
         } else if self.unanswered == self.receipts.len() {
             return Err(PushRefused::Timeout);
         }
-        Ok(PushReport { revision: *revision, results: std::mem::take(&mut self.receipts), ..PushReport::default() })
+        Ok(PushReport {
+            revision: *revision,
+            results: std::mem::take(&mut self.receipts),
+            ..PushReport::default()
+        })
     }
 }

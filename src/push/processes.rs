@@ -59,17 +59,35 @@ impl<V: View, L: Local> Router<V, L> {
             Box::pin(sleep(HANDOVER)).await;
             (revision, batches, all) = self.resolve_processes(requests, is_stale).await;
         }
-        terms.departure.into_iter().for_each(|departure| departure.expect(batches.len()));
+        terms
+            .departure
+            .into_iter()
+            .for_each(|departure| departure.expect(batches.len()));
         self.send_all(&mut batches, terms).await;
 
-        let conclude = |Receivers { places, has_sender, is_unknown }: Receivers| {
+        let conclude = |Receivers {
+                            places,
+                            has_sender,
+                            is_unknown,
+                        }: Receivers| {
             if has_sender || !places.is_empty() {
-                let totals = BroadcastTotals { excepted: has_sender.into(), ..totals_of(&places, &batches) };
-                Ok(PushReport { revision, totals: Some(Box::new(totals)), ..PushReport::default() })
+                let totals = BroadcastTotals {
+                    excepted: has_sender.into(),
+                    ..totals_of(&places, &batches)
+                };
+                Ok(PushReport {
+                    revision,
+                    totals: Some(Box::new(totals)),
+                    ..PushReport::default()
+                })
             } else if is_stale || is_unknown {
                 Err(PushRefused::Unavailable(self.view.obstacle()))
             } else {
-                Err(PushRefused::Offline { as_of: revision, queued: 0, is_stale })
+                Err(PushRefused::Offline {
+                    as_of: revision,
+                    queued: 0,
+                    is_stale,
+                })
             }
         };
         all.into_iter().map(conclude).collect()
@@ -84,35 +102,65 @@ impl<V: View, L: Local> Router<V, L> {
         let lacks_joins = is_stale || self.view.outage().has_ended_within(CATCH_UP);
         // A partial replica has to hold the fallback before it is needed.
         let finds_fallback = lacks_joins || !self.view.holds_all_topics();
-        let topics: Vec<_> = requests.iter().flat_map(|request| processes_of(request).named(finds_fallback)).collect();
-        let mut found = TopicSessions::find_all(&*self.view, topics, Need::Recurring).await.into_iter();
+        let topics: Vec<_> = requests
+            .iter()
+            .flat_map(|request| processes_of(request).named(finds_fallback))
+            .collect();
+        let mut found = TopicSessions::find_all(&*self.view, topics, Need::Recurring)
+            .await
+            .into_iter();
         let resolve = |request: &PushRequest| {
-            let (processes @ Processes { topics, sender, .. }, message) = (processes_of(request), &request.message);
-            let mut of_topics: Batch<_> = found.by_ref().take(processes.named(finds_fallback).count()).collect();
-            let fallback = (of_topics.len() > topics.len()).then(|| of_topics.pop()).flatten();
-            let fallback = fallback.filter(|_| lacks_joins || of_topics.iter().any(|of| !of.is_exact));
+            let (processes @ Processes { topics, sender, .. }, message) =
+                (processes_of(request), &request.message);
+            let mut of_topics: Batch<_> = found
+                .by_ref()
+                .take(processes.named(finds_fallback).count())
+                .collect();
+            let fallback = (of_topics.len() > topics.len())
+                .then(|| of_topics.pop())
+                .flatten();
+            let fallback =
+                fallback.filter(|_| lacks_joins || of_topics.iter().any(|of| !of.is_exact));
 
             // A process does not learn the topics of a push, so it could not drop a foreign one.
             if fallback.is_none() && of_topics.iter().any(|of| !of.is_exact) {
-                return Receivers { places: Batch::new(), has_sender: false, is_unknown: true };
+                return Receivers {
+                    places: Batch::new(),
+                    has_sender: false,
+                    is_unknown: true,
+                };
             }
 
             let whole = filter_of(processes.named(fallback.is_some()));
             let mut sessions = shares_of(processes, of_topics, fallback);
             let is_sender = |_: &Epoch, Share { session: of, .. }: &mut Share| {
-                sender.as_ref().is_some_and(|(name, nonce)| (name, nonce) == (&of.gateway, &of.nonce))
+                sender
+                    .as_ref()
+                    .is_some_and(|(name, nonce)| (name, nonce) == (&of.gateway, &of.nonce))
             };
             let has_sender = sessions.extract_if(.., is_sender).count() > 0;
             let add = |(epoch, Share { session, indexes }): (Epoch, Share)| {
                 let (message, filter) = match indexes.is_empty() || indexes.len() == topics.len() {
                     true => (Arc::clone(message), Arc::clone(&whole)),
-                    false => (processes.part(message, &indexes), filter_of(indexes.iter().map(|at| &topics[*at]))),
+                    false => (
+                        processes.part(message, &indexes),
+                        filter_of(indexes.iter().map(|at| &topics[*at])),
+                    ),
                 };
                 let deliveries = &mut GatewayBatch::of(&mut batches, epoch, &session).deliveries;
-                deliveries.push(Delivery { message, to: Recipients::Broadcast(filter), resolved, granted: 0 });
+                deliveries.push(Delivery {
+                    message,
+                    to: Recipients::Broadcast(filter),
+                    resolved,
+                    granted: 0,
+                });
                 (epoch, deliveries.len() - 1)
             };
-            Receivers { places: sessions.into_iter().map(add).collect(), has_sender, is_unknown: false }
+            Receivers {
+                places: sessions.into_iter().map(add).collect(),
+                has_sender,
+                is_unknown: false,
+            }
         };
         let all = requests.iter().map(resolve).collect();
         (resolved, batches, all)
@@ -120,25 +168,38 @@ impl<V: View, L: Local> Router<V, L> {
 }
 
 fn processes_of(request: &PushRequest) -> &Processes {
-    let Target::Processes(processes) = &request.target else { unreachable!("the run has one kind of target") };
+    let Target::Processes(processes) = &request.target else {
+        unreachable!("the run has one kind of target")
+    };
     processes
 }
 
 impl Processes {
     fn named(&self, with_fallback: bool) -> impl Iterator<Item = &Arc<str>> {
-        self.topics.iter().chain(self.fallback.as_ref().filter(|_| with_fallback))
+        self.topics
+            .iter()
+            .chain(self.fallback.as_ref().filter(|_| with_fallback))
     }
 
     /// Copy of the message of a split push with some of its elements.
     fn part(&self, message: &Message, indexes: &[usize]) -> Arc<Message> {
         let elements = indexes.iter().map(|index| &self.elements[*index]);
-        let mut list = Vec::with_capacity(elements.clone().map(|element| element.len() + 1).sum::<usize>() + 1);
+        let mut list = Vec::with_capacity(
+            elements
+                .clone()
+                .map(|element| element.len() + 1)
+                .sum::<usize>()
+                + 1,
+        );
         for element in elements {
             list.push(if list.is_empty() { b'[' } else { b',' });
             list.extend_from_slice(element);
         }
         list.push(b']');
-        Arc::new(Message { data: Payload::Json(list.into()), ..message.clone() })
+        Arc::new(Message {
+            data: Payload::Json(list.into()),
+            ..message.clone()
+        })
     }
 }
 
@@ -149,22 +210,44 @@ fn shares_of(
     of_topics: Batch<TopicSessions>,
     fallback: Option<TopicSessions>,
 ) -> BTreeMap<Epoch, Share> {
-    let attached = |of: TopicSessions| of.sessions.into_iter().filter(|(_, session)| session.attachment.is_some());
-    let (mut shares, whole) = (BTreeMap::new(), |session| Share { session, indexes: Vec::new() });
-    for (index, of) in of_topics.into_iter().enumerate().filter(|(_, of)| of.is_exact) {
+    let attached = |of: TopicSessions| {
+        of.sessions
+            .into_iter()
+            .filter(|(_, session)| session.attachment.is_some())
+    };
+    let (mut shares, whole) = (BTreeMap::new(), |session| Share {
+        session,
+        indexes: Vec::new(),
+    });
+    for (index, of) in of_topics
+        .into_iter()
+        .enumerate()
+        .filter(|(_, of)| of.is_exact)
+    {
         for (epoch, session) in attached(of) {
             let share = shares.entry(epoch).or_insert_with(|| whole(session));
-            share.indexes.extend((!processes.elements.is_empty()).then_some(index));
+            share
+                .indexes
+                .extend((!processes.elements.is_empty()).then_some(index));
         }
     }
-    shares.extend(fallback.into_iter().flat_map(attached).map(|(epoch, session)| (epoch, whole(session))));
+    shares.extend(
+        fallback
+            .into_iter()
+            .flat_map(attached)
+            .map(|(epoch, session)| (epoch, whole(session))),
+    );
     shares
 }
 
 /// Recipients at a process. A notice of the loss names these topics.
 fn filter_of<'a>(topics: impl Iterator<Item = &'a Arc<str>>) -> Arc<BroadcastFilter> {
     let more_topics = topics.cloned().collect();
-    Arc::new(BroadcastFilter { more_topics, is_for_process: true, ..BroadcastFilter::default() })
+    Arc::new(BroadcastFilter {
+        more_topics,
+        is_for_process: true,
+        ..BroadcastFilter::default()
+    })
 }
 
 /// Totals of one push. A process without a listener is not among its `sessions`.

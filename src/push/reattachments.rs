@@ -33,18 +33,29 @@ pub(super) struct Reattachment {
 impl Reattachments {
     /// Wait that has senders, which a new message must not overtake.
     pub(super) fn ongoing(&self, epoch: Epoch) -> Option<Arc<Reattachment>> {
-        self.0.read().get(&epoch).filter(|wait| Arc::strong_count(wait) > 1).cloned()
+        self.0
+            .read()
+            .get(&epoch)
+            .filter(|wait| Arc::strong_count(wait) > 1)
+            .cloned()
     }
 
     /// Wait that follows the loss of an attachment.
     pub(super) fn after(&self, AttachmentId { epoch, number }: AttachmentId) -> Arc<Reattachment> {
         let all = &mut *self.0.write();
         all.retain(|of, wait| {
-            let is_over = wait.deadline.extended(REMEMBERED_FOR).has_passed() || (*of == epoch && wait.lost < number);
+            let is_over = wait.deadline.extended(REMEMBERED_FOR).has_passed()
+                || (*of == epoch && wait.lost < number);
             !is_over || Arc::strong_count(wait) > 1
         });
         let deadline = Deadline::after(REATTACH_WITHIN);
-        let wait = || Arc::new(Reattachment { lost: number, deadline, turn: Mutex::default() });
+        let wait = || {
+            Arc::new(Reattachment {
+                lost: number,
+                deadline,
+                turn: Mutex::default(),
+            })
+        };
         Arc::clone(all.entry(epoch).or_insert_with(wait))
     }
 }

@@ -79,23 +79,41 @@ impl PushRequest {
     /// Memory that the push takes while it is open, in bytes.
     pub fn bytes(&self) -> usize {
         let elements = match &self.target {
-            Target::Processes(processes) => processes.elements.iter().map(|one| one.len() + size_of::<Bytes>()).sum(),
+            Target::Processes(processes) => processes
+                .elements
+                .iter()
+                .map(|one| one.len() + size_of::<Bytes>())
+                .sum(),
             _ => 0,
         };
-        let lists = list_bytes(&self.devices) + list_bytes(self.target.listed_topics()) + size_of_val(&*self.except);
+        let lists = list_bytes(&self.devices)
+            + list_bytes(self.target.listed_topics())
+            + size_of_val(&*self.except);
         Self::OVERHEAD_BYTES + self.message.data.bytes() + elements + lists
     }
 
     /// Selects the resolved connections that the request is for.
-    pub(super) fn select<'a>(&self, resolved: &'a [Endpoint]) -> impl Iterator<Item = &'a Endpoint> {
-        let resolved = if self.other_epoch(resolved).is_some() { &[] } else { resolved };
-        resolved.iter().filter(|found| self.means_device(found) && !self.except.contains(&found.id))
+    pub(super) fn select<'a>(
+        &self,
+        resolved: &'a [Endpoint],
+    ) -> impl Iterator<Item = &'a Endpoint> {
+        let resolved = if self.other_epoch(resolved).is_some() {
+            &[]
+        } else {
+            resolved
+        };
+        resolved
+            .iter()
+            .filter(|found| self.means_device(found) && !self.except.contains(&found.id))
     }
 
     /// Epoch of the connection, if the request requires another one.
     pub(super) fn other_epoch(&self, resolved: &[Endpoint]) -> Option<Epoch> {
         let wanted = self.if_match?;
-        resolved.iter().map(|found| found.id.epoch).find(|epoch| *epoch != wanted)
+        resolved
+            .iter()
+            .map(|found| found.id.epoch)
+            .find(|epoch| *epoch != wanted)
     }
 
     /// Whether none of the wanted devices is connected. Excepted connections count as connected.
@@ -153,7 +171,11 @@ impl Target {
 
     /// Topics of a push to one topic or to a list.
     pub(crate) fn topics(&self) -> &[Arc<str>] {
-        if let Self::Topic(topic) = self { std::slice::from_ref(topic) } else { self.listed_topics() }
+        if let Self::Topic(topic) = self {
+            std::slice::from_ref(topic)
+        } else {
+            self.listed_topics()
+        }
     }
 
     /// Topics of a push to a list; none for other pushes.
@@ -170,7 +192,11 @@ impl Target {
         match self {
             Self::User(user) => Some(Who::User(Arc::clone(user))),
             Self::Connection(id) => Some(Who::Holder(*id)),
-            Self::Topic(_) | Self::All | Self::Topics(_) | Self::Session(_) | Self::Processes(_) => None,
+            Self::Topic(_)
+            | Self::All
+            | Self::Topics(_)
+            | Self::Session(_)
+            | Self::Processes(_) => None,
         }
     }
 }
@@ -216,13 +242,17 @@ pub struct StoredPush {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotStored {
     /// The push asks for the store, and no rule covers its receiver.
-    #[error("store: no message rule covers this receiver; add one with `switchboard messages rules set`")]
+    #[error(
+        "store: no message rule covers this receiver; add one with `switchboard messages rules set`"
+    )]
     NoRule,
     /// A rule covers the topic, and the push has a rate.
     #[error("rate_per_s: a stored message can't have a rate; send it with \"store\":false")]
     LimitedRate,
     /// The message alone exceeds the limit of its stream.
-    #[error("store: the message takes {bytes} bytes, and its rule allows {bytes_max} for the whole stream")]
+    #[error(
+        "store: the message takes {bytes} bytes, and its rule allows {bytes_max} for the whole stream"
+    )]
     LargeMessage {
         /// Size in the store.
         bytes: usize,
@@ -281,7 +311,9 @@ pub enum PushRefused {
     #[error("no answer about any target in time")]
     Timeout,
     /// The `Idempotency-Key` was used with another body.
-    #[error("Idempotency-Key: it was used for a message with another body; use a new key for each message")]
+    #[error(
+        "Idempotency-Key: it was used for a message with another body; use a new key for each message"
+    )]
     KeyReused {
         /// Whether other gateways, which did not know the key, may have written the message.
         partly: bool,

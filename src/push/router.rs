@@ -48,7 +48,10 @@ pub trait Local: Send + Sync + 'static {
     fn epoch(&self) -> Option<Epoch>;
 
     /// Delivers messages in order, with one result for each.
-    fn deliver(&self, deliveries: &[Delivery]) -> impl Future<Output = Batch<DeliveryResult>> + Send;
+    fn deliver(
+        &self,
+        deliveries: &[Delivery],
+    ) -> impl Future<Output = Batch<DeliveryResult>> + Send;
 
     /// Writes a call to a client, and waits for its answer.
     fn call(&self, _call: Call) -> impl Future<Output = CallOutcome> + Send {
@@ -103,12 +106,27 @@ pub(super) struct GatewayBatch {
 
 impl GatewayBatch {
     /// Finds or adds the part of a session in a list that is ordered by epoch.
-    pub(super) fn of<'a>(all: &'a mut Batch<Self>, epoch: Epoch, session: &Arc<Session>) -> &'a mut Self {
-        let place = all.binary_search_by_key(&epoch, |batch| batch.epoch).unwrap_or_else(|place| {
-            let (deliveries, positions, results) = Default::default();
-            all.insert(place, Self { epoch, session: Arc::clone(session), deliveries, positions, results });
-            place
-        });
+    pub(super) fn of<'a>(
+        all: &'a mut Batch<Self>,
+        epoch: Epoch,
+        session: &Arc<Session>,
+    ) -> &'a mut Self {
+        let place = all
+            .binary_search_by_key(&epoch, |batch| batch.epoch)
+            .unwrap_or_else(|place| {
+                let (deliveries, positions, results) = Default::default();
+                all.insert(
+                    place,
+                    Self {
+                        epoch,
+                        session: Arc::clone(session),
+                        deliveries,
+                        positions,
+                        results,
+                    },
+                );
+                place
+            });
         &mut all[place]
     }
 }
@@ -133,13 +151,27 @@ impl<V: View, L: Local> Router<V, L> {
         store: Arc<dyn MessageStore>,
         process: Arc<str>,
     ) -> Self {
-        let (call_links, call_http) = (CallLinks::new(&links), http.clone().without_attempt_limit());
-        let notices = MissedNotices::new(http.clone(), links.another(), Arc::<V>::clone(&view), Arc::clone(&process));
+        let (call_links, call_http) =
+            (CallLinks::new(&links), http.clone().without_attempt_limit());
+        let notices = MissedNotices::new(
+            http.clone(),
+            links.another(),
+            Arc::<V>::clone(&view),
+            Arc::clone(&process),
+        );
         let reattachments = Reattachments::default();
         let sockets = Arc::clone(&local);
-        let own =
-            Box::new(move |epoch, ask: &_| (sockets.epoch() == Some(epoch)).then(|| sockets.detached(ask)).flatten());
-        let search = Arc::new(GatewaySearch::new(Arc::<V>::clone(&view), own, links.another(), Arc::clone(&process)));
+        let own = Box::new(move |epoch, ask: &_| {
+            (sockets.epoch() == Some(epoch))
+                .then(|| sockets.detached(ask))
+                .flatten()
+        });
+        let search = Arc::new(GatewaySearch::new(
+            Arc::<V>::clone(&view),
+            own,
+            links.another(),
+            Arc::clone(&process),
+        ));
         let tasks = TaskSet::new("search for detached clients");
         tasks.run(Arc::clone(&search).run());
         Self {
@@ -166,22 +198,48 @@ impl<V: View, L: Local> Router<V, L> {
     /// Pushes messages, with one result for each request. Messages for the same connection arrive
     /// there in this order. Returns when every target has answered, or its message has timed out.
     pub async fn push(&self, requests: &[PushRequest]) -> Batch<PushResult> {
-        let Some(timeout_ms) = requests.iter().map(|request| request.message.timeout_ms).max() else {
+        let Some(timeout_ms) = requests
+            .iter()
+            .map(|request| request.message.timeout_ms)
+            .max()
+        else {
             return Batch::new();
         };
         let deadline = Deadline::after(Duration::from_millis(timeout_ms.into()) + RESOLVE_WITHIN);
-        let terms = Terms { trace: requests[0].trace.as_ref(), deadline, departure: requests[0].departure.as_deref() };
+        let terms = Terms {
+            trace: requests[0].trace.as_ref(),
+            deadline,
+            departure: requests[0].departure.as_deref(),
+        };
         let is_stale = !self.freshen(requests).await;
-        if !requests.iter().any(|request| request.needs_store(&*self.view)) {
+        if !requests
+            .iter()
+            .any(|request| request.needs_store(&*self.view))
+        {
             return self.route(requests, terms, is_stale).await;
         }
-        let terms = Terms { deadline: deadline.extended(PAUSE_MAX), ..terms };
+        let terms = Terms {
+            deadline: deadline.extended(PAUSE_MAX),
+            ..terms
+        };
         in_time(terms, requests.len(), self.store_and_route(requests, terms)).await
     }
 
-    pub(super) async fn route(&self, requests: &[PushRequest], terms: Terms<'_>, is_stale: bool) -> Batch<PushResult> {
+    pub(super) async fn route(
+        &self,
+        requests: &[PushRequest],
+        terms: Terms<'_>,
+        is_stale: bool,
+    ) -> Batch<PushResult> {
         let mut results = match requests.iter().any(|request| request.target.is_many()) {
-            true => in_time(terms, requests.len(), self.route_in_runs(requests, terms, is_stale)).await,
+            true => {
+                in_time(
+                    terms,
+                    requests.len(),
+                    self.route_in_runs(requests, terms, is_stale),
+                )
+                .await
+            }
             false => self.push_to_named(requests, terms).await,
         };
         for (request, report) in requests.iter().zip(&mut results) {
@@ -194,9 +252,15 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Routes a batch with broadcasts. A broadcast may reach any connection, so it waits for the
     /// pushes before it, and those after it wait for the broadcast.
-    async fn route_in_runs(&self, requests: &[PushRequest], terms: Terms<'_>, is_stale: bool) -> Batch<PushResult> {
+    async fn route_in_runs(
+        &self,
+        requests: &[PushRequest],
+        terms: Terms<'_>,
+        is_stale: bool,
+    ) -> Batch<PushResult> {
         let mut results = Batch::with_capacity(requests.len());
-        let kind = |request: &PushRequest| (request.target.is_many(), request.target.is_for_processes());
+        let kind =
+            |request: &PushRequest| (request.target.is_many(), request.target.is_for_processes());
         for run in requests.chunk_by(|one, next| kind(one) == kind(next)) {
             results.extend(match kind(&run[0]) {
                 (_, true) => self.push_to_processes(run, terms, is_stale).await,
@@ -210,8 +274,11 @@ impl<V: View, L: Local> Router<V, L> {
     /// Waits until the view shows every client that is confirmed by now. Returns `false` if no
     /// majority answers.
     pub(super) async fn freshen(&self, requests: &[PushRequest]) -> bool {
-        let takes_any_view = |request: &PushRequest| request.is_cached && !request.target.is_for_processes();
-        if requests.iter().all(takes_any_view) || self.freshen_view(self.skips_a_receiver(requests)).await {
+        let takes_any_view =
+            |request: &PushRequest| request.is_cached && !request.target.is_for_processes();
+        if requests.iter().all(takes_any_view)
+            || self.freshen_view(self.skips_a_receiver(requests)).await
+        {
             return true;
         }
         let labels = [("process", Arc::clone(&self.process))];
@@ -227,7 +294,10 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     pub(super) fn count_reresolve(&self, reason: &'static str) {
-        let labels = [("process", Arc::clone(&self.process)), ("reason", reason.into())];
+        let labels = [
+            ("process", Arc::clone(&self.process)),
+            ("reason", reason.into()),
+        ];
         metrics::counter!("switchboard_push_reresolve_total", &labels).increment(1);
     }
 
@@ -236,21 +306,44 @@ impl<V: View, L: Local> Router<V, L> {
         terms.departure.into_iter().for_each(Departure::leave);
         match batches {
             [batch] => self.send(batch, terms).await,
-            _ => drop(Box::pin(join_all(batches.iter_mut().map(|batch| self.send(batch, terms)))).await),
+            _ => drop(
+                Box::pin(join_all(
+                    batches.iter_mut().map(|batch| self.send(batch, terms)),
+                ))
+                .await,
+            ),
         }
     }
 
     /// Sends a gateway its part by whichever way it has.
-    pub(super) async fn send(&self, batch: &mut GatewayBatch, terms @ Terms { trace, deadline, .. }: Terms<'_>) {
-        let GatewayBatch { epoch, session, deliveries, results, .. } = batch;
+    pub(super) async fn send(
+        &self,
+        batch: &mut GatewayBatch,
+        terms @ Terms {
+            trace, deadline, ..
+        }: Terms<'_>,
+    ) {
+        let GatewayBatch {
+            epoch,
+            session,
+            deliveries,
+            results,
+            ..
+        } = batch;
         let all = |failure: DeliveryFailure| smallvec![failure.into(); deliveries.len()];
         let unanswered = |_| all(DeliveryFailure::NoAnswer);
         if self.local.epoch() == Some(*epoch) {
-            let timeout_ms = deliveries.iter().map(|delivery| delivery.message.timeout_ms).max().unwrap_or_default();
+            let timeout_ms = deliveries
+                .iter()
+                .map(|delivery| delivery.message.timeout_ms)
+                .max()
+                .unwrap_or_default();
             // The sockets keep the timeouts, so only a late attempt needs a further timer.
             *results = match deadline.left() > Duration::from_millis(timeout_ms.into()) {
                 true => self.local.deliver(deliveries).await,
-                false => Box::pin(deadline.limit(self.local.deliver(deliveries))).await.unwrap_or_else(unanswered),
+                false => Box::pin(deadline.limit(self.local.deliver(deliveries)))
+                    .await
+                    .unwrap_or_else(unanswered),
             };
             hops::handled(trace, None, deliveries, results);
         } else if let Some(to) = GatewayPeer::of(session) {
@@ -265,8 +358,16 @@ impl<V: View, L: Local> Router<V, L> {
         } else if let Some(url) = &session.addresses.deliver_url {
             hops::sending(trace, deliveries, &session.gateway, "deliver_url");
             let (http, notices, trace) = (&self.http, &self.notices, trace.map(Arc::as_ref));
-            let posts = Posts { http, notices, to: (*epoch, url), trace };
-            *results = deadline.limit(Box::pin(posts.deliver(deliveries))).await.unwrap_or_else(unanswered);
+            let posts = Posts {
+                http,
+                notices,
+                to: (*epoch, url),
+                trace,
+            };
+            *results = deadline
+                .limit(Box::pin(posts.deliver(deliveries)))
+                .await
+                .unwrap_or_else(unanswered);
         } else {
             *results = all(DeliveryFailure::NotSent);
         }
@@ -278,7 +379,10 @@ impl<V: View, L: Local> Router<V, L> {
             if !is_whole {
                 *result = result.failure.unwrap_or(DeliveryFailure::NoAnswer).into();
             }
-            result.receipts.iter_mut().for_each(|receipt| receipt.gateway = Arc::clone(&session.gateway));
+            result
+                .receipts
+                .iter_mut()
+                .for_each(|receipt| receipt.gateway = Arc::clone(&session.gateway));
         }
     }
 }
@@ -290,5 +394,9 @@ pub(super) fn in_time(
     pushes: impl Future<Output = Batch<PushResult>>,
 ) -> impl Future<Output = Batch<PushResult>> {
     let results = Box::pin(terms.deadline.limit(pushes));
-    async move { results.await.unwrap_or_else(|_| smallvec![Err(PushRefused::Timeout); count]) }
+    async move {
+        results
+            .await
+            .unwrap_or_else(|_| smallvec![Err(PushRefused::Timeout); count])
+    }
 }

@@ -22,7 +22,13 @@ use crate::router::{Local, Router, Terms};
 use crate::view::View;
 
 fn id_of(epoch: Epoch, session: &Session) -> AttachmentId {
-    AttachmentId { epoch, number: session.attachment.as_ref().map_or(0, |attachment| attachment.number) }
+    AttachmentId {
+        epoch,
+        number: session
+            .attachment
+            .as_ref()
+            .map_or(0, |attachment| attachment.number),
+    }
 }
 
 impl<V: View, L: Local> Router<V, L> {
@@ -31,14 +37,23 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         (epoch, session): (Epoch, &Session),
         deliveries: &[Delivery],
-        Terms { trace, deadline, departure }: Terms<'_>,
+        Terms {
+            trace,
+            deadline,
+            departure,
+        }: Terms<'_>,
     ) -> Batch<DeliveryResult> {
         let sending = async {
             if let Some(wait) = self.reattachments.ongoing(epoch) {
                 return Box::pin(self.send_in_turn(wait, epoch, deliveries, trace)).await;
             }
-            let results = self.send_to_carrier((epoch, session), deliveries, trace, departure).await;
-            if results.iter().any(|result| result.failure != Some(DeliveryFailure::NotSent)) {
+            let results = self
+                .send_to_carrier((epoch, session), deliveries, trace, departure)
+                .await;
+            if results
+                .iter()
+                .any(|result| result.failure != Some(DeliveryFailure::NotSent))
+            {
                 return results;
             }
             let wait = self.reattachments.after(id_of(epoch, session));
@@ -47,12 +62,23 @@ impl<V: View, L: Local> Router<V, L> {
         let unanswered = |_| smallvec![DeliveryFailure::NoAnswer.into(); deliveries.len()];
         let mut results: Batch<_> = deadline.limit(sending).await.unwrap_or_else(unanswered);
         for (delivery, result) in deliveries.iter().zip(&mut results) {
-            let Some(failure) = &mut result.failure else { continue };
+            let Some(failure) = &mut result.failure else {
+                continue;
+            };
             if *failure == DeliveryFailure::Busy {
                 *failure = DeliveryFailure::NotSent;
             }
-            let cause = if *failure == DeliveryFailure::NotSent { Failure::Unreachable } else { Failure::Broken };
-            self.notices.add((epoch, Way::Stream), delivery, trace.map(Arc::as_ref), cause);
+            let cause = if *failure == DeliveryFailure::NotSent {
+                Failure::Unreachable
+            } else {
+                Failure::Broken
+            };
+            self.notices.add(
+                (epoch, Way::Stream),
+                delivery,
+                trace.map(Arc::as_ref),
+                cause,
+            );
         }
         results
     }
@@ -91,8 +117,15 @@ impl<V: View, L: Local> Router<V, L> {
             // The loop looks at the new revision.
             let _ = self.view.reach(at.revision + 1, wait.deadline.left()).await;
         };
-        if self.local.carrier().and_then(|carrier| carrier.stream(id_of(epoch, &session))).is_none() {
-            self.links.open(&GatewayPeer::carrier_of(&session)?, None).await?;
+        if self
+            .local
+            .carrier()
+            .and_then(|carrier| carrier.stream(id_of(epoch, &session)))
+            .is_none()
+        {
+            self.links
+                .open(&GatewayPeer::carrier_of(&session)?, None)
+                .await?;
         }
         Some(session)
     }
@@ -111,6 +144,8 @@ impl<V: View, L: Local> Router<V, L> {
             return entered.results(deliveries).await;
         }
         let carrier = GatewayPeer::carrier_of(session).expect("the session has an attachment");
-        self.links.deliver((&carrier, Some(id)), deliveries, trace, departure).await
+        self.links
+            .deliver((&carrier, Some(id)), deliveries, trace, departure)
+            .await
     }
 }

@@ -41,7 +41,12 @@ impl Shares {
     /// Like [`Self::new`], but all apps hold at most `total`, or one share if that is more.
     pub fn within(share: usize, total: usize) -> Arc<Self> {
         let total = total.clamp(share, share.saturating_mul(SHARES));
-        Arc::new(Self { share, total, held: Lock::default(), returned: Notify::new() })
+        Arc::new(Self {
+            share,
+            total,
+            held: Lock::default(),
+            returned: Notify::new(),
+        })
     }
 
     /// Takes an amount for an app, or with `None` for the default app, if there is room.
@@ -51,7 +56,11 @@ impl Shares {
     }
 
     fn empty_permit(self: &Arc<Self>, app: Option<&str>) -> SharePermit {
-        SharePermit { shares: Arc::clone(self), app: app.unwrap_or_default().to_owned(), amount: 0 }
+        SharePermit {
+            shares: Arc::clone(self),
+            app: app.unwrap_or_default().to_owned(),
+            amount: 0,
+        }
     }
 
     /// Waits for room. An amount above a share counts as a share.
@@ -132,7 +141,10 @@ mod tests {
         let mut waiting = Box::pin(shares.take(None, 99));
         assert!((&mut waiting).now_or_never().is_none());
         let others = ["a", "b", "c"].map(|app| shares.try_take(Some(app), 10).unwrap());
-        assert!(shares.try_take(Some("d"), 1).is_none(), "all shares are in use");
+        assert!(
+            shares.try_take(Some("d"), 1).is_none(),
+            "all shares are in use"
+        );
         drop(first);
         assert!(waiting.now_or_never().is_some());
         drop(others);

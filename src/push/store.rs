@@ -71,7 +71,11 @@ pub trait MessageStore: Debug + Send + Sync + 'static {
     }
 
     /// First message of a stream after the planned stop of the incarnation `stopped`.
-    fn first_append(&self, _stream: Stream, _stopped: u64) -> BoxFuture<'_, Result<FirstAppend, StoreError>> {
+    fn first_append(
+        &self,
+        _stream: Stream,
+        _stopped: u64,
+    ) -> BoxFuture<'_, Result<FirstAppend, StoreError>> {
         Box::pin(ready(Ok(FirstAppend::Unknown)))
     }
 
@@ -85,7 +89,9 @@ pub trait MessageStore: Debug + Send + Sync + 'static {
 /// State that an answer to [`MessageStore::usage`] shows.
 pub fn state_of(usage: &Result<Option<Usage>, StoreError>) -> StoreState {
     match usage {
-        Ok(Some(usage)) if usage.refusal.is_none() && usage.full_apps.is_empty() => StoreState::Ready,
+        Ok(Some(usage)) if usage.refusal.is_none() && usage.full_apps.is_empty() => {
+            StoreState::Ready
+        }
         Ok(Some(_)) | Err(StoreError::Full(_)) => StoreState::Full,
         Ok(None) => StoreState::Unknown,
         Err(StoreError::Paused(_)) => StoreState::Paused,
@@ -104,5 +110,7 @@ pub async fn is_alive(store: &dyn MessageStore) -> bool {
 }
 
 fn no_backups() -> StoreError {
-    StoreError::Unavailable(String::from("only the embedded message store has backups of this kind"))
+    StoreError::Unavailable(String::from(
+        "only the embedded message store has backups of this kind",
+    ))
 }

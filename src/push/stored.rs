@@ -32,14 +32,19 @@ impl StoredMessage {
     /// Decodes an entry. `None` if it is damaged or of a later release; readers report a gap.
     pub fn of(entry: &Entry) -> Option<Self> {
         let message: Self = postcard::from_bytes(entry.body.strip_prefix(&[FORMAT])?).ok()?;
-        Some(Self { id: entry.link.message_id(&message.id).into(), ..message })
+        Some(Self {
+            id: entry.link.message_id(&message.id).into(),
+            ..message
+        })
     }
 
     /// Encodes the message for an append.
     pub fn body(&self) -> Bytes {
         let mut body = Vec::with_capacity(self.data.bytes() + 64);
         body.push(FORMAT);
-        postcard::to_extend(self, body).expect("a vector takes every message").into()
+        postcard::to_extend(self, body)
+            .expect("a vector takes every message")
+            .into()
     }
 }
 
@@ -47,9 +52,16 @@ impl StoredMessage {
 ///
 /// # Errors
 /// If the view has no rule, and can't be confirmed.
-pub async fn stream_of(view: &dyn View, kind: StreamKind, name: &str) -> Result<Option<Stream>, FreshnessError> {
+pub async fn stream_of(
+    view: &dyn View,
+    kind: StreamKind,
+    name: &str,
+) -> Result<Option<Stream>, FreshnessError> {
     match view.stream(kind, name) {
-        None => view.refresh(LINEARIZE_MAX).await.map(|()| view.stream(kind, name)),
+        None => view
+            .refresh(LINEARIZE_MAX)
+            .await
+            .map(|()| view.stream(kind, name)),
         stream => Ok(stream),
     }
 }
@@ -70,12 +82,33 @@ mod tests {
             event: Some("e".into()),
             data: Payload::Json("[1]".into()),
             devices: vec!["web".into()],
-            except: vec![ConnectionId { epoch: 7, serial: 9 }],
+            except: vec![ConnectionId {
+                epoch: 7,
+                serial: 9,
+            }],
         };
         assert_eq!(message.body(), GOLDEN);
-        let link = Link { position: Position { offset: 16, tag: 2 }, previous_tag: 3 };
-        let read = |body: &'static [u8]| StoredMessage::of(&Entry { link, at_ms: 0, body: body.into() });
-        assert_eq!(read(GOLDEN), Some(StoredMessage { id: "m-1.10-00000002.00000003".into(), ..message }));
-        assert_eq!((read(&GOLDEN[..9]), read(b"\x02"), read(b"")), (None, None, None));
+        let link = Link {
+            position: Position { offset: 16, tag: 2 },
+            previous_tag: 3,
+        };
+        let read = |body: &'static [u8]| {
+            StoredMessage::of(&Entry {
+                link,
+                at_ms: 0,
+                body: body.into(),
+            })
+        };
+        assert_eq!(
+            read(GOLDEN),
+            Some(StoredMessage {
+                id: "m-1.10-00000002.00000003".into(),
+                ..message
+            })
+        );
+        assert_eq!(
+            (read(&GOLDEN[..9]), read(b"\x02"), read(b"")),
+            (None, None, None)
+        );
     }
 }

@@ -11,7 +11,9 @@ use switchboard_wire::delivery::{Batch, BroadcastTotals, Message};
 use switchboard_wire::stored::{Append, AppendKey, Link, StoreError, account};
 
 use crate::key;
-use crate::request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, StoredPush, Target};
+use crate::request::{
+    NotStored, PushRefused, PushReport, PushRequest, PushResult, StoredPush, Target,
+};
 use crate::router::{Local, Router, Terms};
 use crate::stored::StoredMessage;
 use crate::view::{LINEARIZE_MAX, View};
@@ -40,21 +42,35 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Stores the requests that need it, and routes all but those that the store has refused.
-    pub(super) async fn store_and_route(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
+    pub(super) async fn store_and_route(
+        &self,
+        requests: &[PushRequest],
+        terms: Terms<'_>,
+    ) -> Batch<PushResult> {
         let links = self.append(requests).await;
-        let (mut routed, mut stored) = (Vec::with_capacity(requests.len()), Vec::with_capacity(requests.len()));
+        let (mut routed, mut stored) = (
+            Vec::with_capacity(requests.len()),
+            Vec::with_capacity(requests.len()),
+        );
         for (request, link) in requests.iter().zip(links) {
             stored.push(link.map(|link| {
                 let request = link.into_iter().fold(request.clone(), linked);
                 let id = (*request.message.id).into();
                 routed.push(request);
-                link.map(|link| StoredPush { id, position: link.position, is_routed: true })
+                link.map(|link| StoredPush {
+                    id,
+                    position: link.position,
+                    is_routed: true,
+                })
             }));
         }
         let is_stale = !self.freshen(&routed).await;
         let mut pushed = self.route(&routed, terms, is_stale).await.into_iter();
         let conclude = |stored: Result<Option<StoredPush>, PushRefused>| {
-            let (stored, pushed) = (stored?, pushed.next().expect("there is one answer per order"));
+            let (stored, pushed) = (
+                stored?,
+                pushed.next().expect("there is one answer per order"),
+            );
             match stored {
                 Some(stored) => Ok(report(stored, pushed, self.view.revision())),
                 None => pushed,
@@ -66,9 +82,14 @@ impl<V: View, L: Local> Router<V, L> {
     /// Appends messages in order. The result of a request that is not to be stored is `None`.
     async fn append(&self, requests: &[PushRequest]) -> Vec<Result<Option<Link>, PushRefused>> {
         // The rule may be newer than the view.
-        let lacks_rule =
-            |request: &PushRequest| request.storage.wish == Some(true) && self.stream_of(request).is_none();
-        let confirmed = if requests.iter().any(lacks_rule) { self.view.refresh(LINEARIZE_MAX).await } else { Ok(()) };
+        let lacks_rule = |request: &PushRequest| {
+            request.storage.wish == Some(true) && self.stream_of(request).is_none()
+        };
+        let confirmed = if requests.iter().any(lacks_rule) {
+            self.view.refresh(LINEARIZE_MAX).await
+        } else {
+            Ok(())
+        };
         let (mut appends, mut encoder) = (Vec::new(), Encoder::default());
         let rules = self.view.message_rules();
         let mut plan = |request| match self.stream_of(request) {
@@ -77,18 +98,36 @@ impl<V: View, L: Local> Router<V, L> {
                 Ok(true)
             }
             None if request.storage.wish != Some(true) => Ok(false),
-            None => Err(confirmed.map_or_else(PushRefused::Unavailable, |()| NotStored::NoRule.into())),
+            None => {
+                Err(confirmed.map_or_else(PushRefused::Unavailable, |()| NotStored::NoRule.into()))
+            }
         };
         let planned: Vec<Result<bool, PushRefused>> = requests.iter().map(&mut plan).collect();
         let bytes: usize = appends.iter().map(|append| append.body.len()).sum();
         let links: Vec<Result<Link, PushRefused>> = match bytes {
             0 => Vec::new(),
-            1..=REQUEST_BYTES_MAX => self.store.append(appends).await.into_iter().map(refusal).collect(),
-            _ => vec![Err(NotStored::LargeRequest { bytes, bytes_max: REQUEST_BYTES_MAX }.into()); appends.len()],
+            1..=REQUEST_BYTES_MAX => self
+                .store
+                .append(appends)
+                .await
+                .into_iter()
+                .map(refusal)
+                .collect(),
+            _ => vec![
+                Err(NotStored::LargeRequest {
+                    bytes,
+                    bytes_max: REQUEST_BYTES_MAX
+                }
+                .into());
+                appends.len()
+            ],
         };
         let mut links = links.into_iter();
         let mut next = || links.next().expect("a store answers each append");
-        planned.into_iter().map(|planned| planned?.then(&mut next).transpose()).collect()
+        planned
+            .into_iter()
+            .map(|planned| planned?.then(&mut next).transpose())
+            .collect()
     }
 }
 
@@ -97,38 +136,91 @@ impl<V: View, L: Local> Router<V, L> {
 struct Encoder<'o>(Option<(&'o Message, Bytes, Option<AppendKey>)>);
 
 impl<'o> Encoder<'o> {
-    fn append(&mut self, request: &'o PushRequest, stream: Stream, account: u32) -> Result<Append, NotStored> {
+    fn append(
+        &mut self,
+        request: &'o PushRequest,
+        stream: Stream,
+        account: u32,
+    ) -> Result<Append, NotStored> {
         if request.rate_per_s > 0 {
             return Err(NotStored::LimitedRate);
         }
         let message = &*request.message;
-        self.0.take_if(|(encoded, ..)| !std::ptr::eq(*encoded, message));
-        let (_, body, key) = self.0.get_or_insert_with(|| (message, body_of(request), key_of(request)));
+        self.0
+            .take_if(|(encoded, ..)| !std::ptr::eq(*encoded, message));
+        let (_, body, key) = self
+            .0
+            .get_or_insert_with(|| (message, body_of(request), key_of(request)));
         if body.len() > stream.retention.bytes as usize {
-            return Err(NotStored::LargeMessage { bytes: body.len(), bytes_max: stream.retention.bytes });
+            return Err(NotStored::LargeMessage {
+                bytes: body.len(),
+                bytes_max: stream.retention.bytes,
+            });
         }
-        Ok(Append { stream, body: body.clone(), key: key.clone(), account })
+        Ok(Append {
+            stream,
+            body: body.clone(),
+            key: key.clone(),
+            account,
+        })
     }
 }
 
 /// Account of a message: each pair of a rule and a key has its own.
-fn account_of(PushRequest { target, storage, .. }: &PushRequest, rules: &MessageRules) -> u32 {
+fn account_of(
+    PushRequest {
+        target, storage, ..
+    }: &PushRequest,
+    rules: &MessageRules,
+) -> u32 {
     let rule = match target {
         Target::User(user) => rules.rule(StreamKind::Inbox, user),
         Target::Topic(topic) => rules.rule(StreamKind::Topic, topic),
-        Target::Connection(_) | Target::All | Target::Topics(_) | Target::Session(_) | Target::Processes(_) => None,
+        Target::Connection(_)
+        | Target::All
+        | Target::Topics(_)
+        | Target::Session(_)
+        | Target::Processes(_) => None,
     };
-    rule.map_or(0, |rule| account(storage.sender, key::name_digest(&rule.name)))
+    rule.map_or(0, |rule| {
+        account(storage.sender, key::name_digest(&rule.name))
+    })
 }
 
-fn body_of(PushRequest { message, devices, except, .. }: &PushRequest) -> Bytes {
-    let (id, event, data) = ((*message.id).into(), message.event.clone(), message.data.clone());
-    StoredMessage { id, event, data, devices: devices.to_vec(), except: except.to_vec() }.body()
+fn body_of(
+    PushRequest {
+        message,
+        devices,
+        except,
+        ..
+    }: &PushRequest,
+) -> Bytes {
+    let (id, event, data) = (
+        (*message.id).into(),
+        message.event.clone(),
+        message.data.clone(),
+    );
+    StoredMessage {
+        id,
+        event,
+        data,
+        devices: devices.to_vec(),
+        except: except.to_vec(),
+    }
+    .body()
 }
 
-fn key_of(PushRequest { message, storage, .. }: &PushRequest) -> Option<AppendKey> {
+fn key_of(
+    PushRequest {
+        message, storage, ..
+    }: &PushRequest,
+) -> Option<AppendKey> {
     let memory_s = storage.key_memory_s;
-    let key = || AppendKey { id: (*message.id).into(), digest: key::digest(message), memory_s };
+    let key = || AppendKey {
+        id: (*message.id).into(),
+        digest: key::digest(message),
+        memory_s,
+    };
     message.is_keyed.then(key)
 }
 
@@ -147,18 +239,52 @@ fn linked(request: PushRequest, link: Link) -> PushRequest {
         ..Message::clone(&request.message)
     };
     // A broadcast waits for detached clients in any case. They must not count as online.
-    PushRequest { may_wait: request.may_wait && !request.target.is_many(), message: Arc::new(message), ..request }
+    PushRequest {
+        may_wait: request.may_wait && !request.target.is_many(),
+        message: Arc::new(message),
+        ..request
+    }
 }
 
 /// Result of a stored push. No failure of the routing undoes the append, so none is an error.
 fn report(stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
     let (report, is_routed) = match pushed {
         Ok(report) => (report, true),
-        Err(PushRefused::Offline { as_of, queued, is_stale }) => {
-            let totals = (queued > 0).then(|| Box::new(BroadcastTotals { queued, ..BroadcastTotals::default() }));
-            (PushReport { revision: as_of, totals, is_offline: true, is_stale, ..PushReport::default() }, true)
+        Err(PushRefused::Offline {
+            as_of,
+            queued,
+            is_stale,
+        }) => {
+            let totals = (queued > 0).then(|| {
+                Box::new(BroadcastTotals {
+                    queued,
+                    ..BroadcastTotals::default()
+                })
+            });
+            (
+                PushReport {
+                    revision: as_of,
+                    totals,
+                    is_offline: true,
+                    is_stale,
+                    ..PushReport::default()
+                },
+                true,
+            )
         }
-        Err(_) => (PushReport { revision, ..PushReport::default() }, false),
+        Err(_) => (
+            PushReport {
+                revision,
+                ..PushReport::default()
+            },
+            false,
+        ),
     };
-    PushReport { stored: Some(Box::new(StoredPush { is_routed, ..stored })), ..report }
+    PushReport {
+        stored: Some(Box::new(StoredPush {
+            is_routed,
+            ..stored
+        })),
+        ..report
+    }
 }

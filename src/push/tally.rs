@@ -41,12 +41,22 @@ pub struct PushTally {
 
 impl PushTally {
     /// As [`Router::push`], and counts and logs the results.
-    pub async fn push<V: View, L: Local>(&self, router: &Router<V, L>, requests: &[PushRequest]) -> Batch<PushResult> {
+    pub async fn push<V: View, L: Local>(
+        &self,
+        router: &Router<V, L>,
+        requests: &[PushRequest],
+    ) -> Batch<PushResult> {
         let results = router.push(requests).await;
         hops::finished(requests, &results);
         let now_ms = clock::wall_ms();
         for (request, pushed) in requests.iter().zip(&results) {
-            self.count(&*router.view, &request.target, request.message.ack, pushed, now_ms);
+            self.count(
+                &*router.view,
+                &request.target,
+                request.message.ack,
+                pushed,
+                now_ms,
+            );
         }
         results
     }
@@ -62,7 +72,10 @@ impl PushTally {
             unavailable: self.unavailable.get(now_ms, back),
         };
         let sessions = view.sessions().value;
-        let epochs = sessions.iter().map(|(epoch, session, _)| (&*session.gateway, *epoch)).collect();
+        let epochs = sessions
+            .iter()
+            .map(|(epoch, session, _)| (&*session.gateway, *epoch))
+            .collect();
         PushStats {
             interval_ms: INTERVAL_MS,
             intervals: (0..INTERVALS).rev().map(counts).collect(),
@@ -92,37 +105,63 @@ impl PushTally {
                 self.failures.add(faults, view.revision(), now_ms);
                 &self.failed
             }
-            Ok(PushReport { stored: Some(stored), .. }) if !stored.is_routed => {
-                unavailable(OutageCause::Directory, String::from("the message is stored, but was not routed"))
-            }
+            Ok(PushReport {
+                stored: Some(stored),
+                ..
+            }) if !stored.is_routed => unavailable(
+                OutageCause::Directory,
+                String::from("the message is stored, but was not routed"),
+            ),
             Ok(report) if report.is_offline && report.results.is_empty() => &self.offline,
             Ok(report) if is_missed(report, ack) => &self.missed,
             Ok(_) => &self.delivered,
             Err(PushRefused::Offline { .. } | PushRefused::Fenced { .. }) => &self.offline,
-            Err(PushRefused::Unavailable(why)) => unavailable(OutageCause::Directory, why.to_string()),
+            Err(PushRefused::Unavailable(why)) => {
+                unavailable(OutageCause::Directory, why.to_string())
+            }
             Err(PushRefused::NotStored(NotStored::Store(why))) => {
                 unavailable(OutageCause::MessageStore, why.to_string())
             }
             Err(PushRefused::Timeout | PushRefused::Unreached { .. }) => &self.failed,
             // These refusals concern the request, and say nothing about its receivers.
-            Err(PushRefused::Busy { .. } | PushRefused::KeyReused { .. } | PushRefused::NotStored(_)) => return,
+            Err(
+                PushRefused::Busy { .. }
+                | PushRefused::KeyReused { .. }
+                | PushRefused::NotStored(_),
+            ) => return,
         };
         series.add(now_ms);
     }
 
     /// Ends the failures of the gateways that answered a push.
-    fn note_recoveries(&self, view: &dyn View, target: &Target, report: &PushReport, faults: &[Fault]) {
+    fn note_recoveries(
+        &self,
+        view: &dyn View,
+        target: &Target,
+        report: &PushReport,
+        faults: &[Fault],
+    ) {
         let answered = match report.totals {
             // The report of a broadcast names only some of its connections.
             Some(_) => gateways_of(view, target),
             None => {
                 // A silent gateway and a silent client both have the status `timeout`.
-                let results = report.results.iter().filter(|result| result.status != TargetStatus::Timeout);
+                let results = report
+                    .results
+                    .iter()
+                    .filter(|result| result.status != TargetStatus::Timeout);
                 results.map(|result| Arc::clone(&result.gateway)).collect()
             }
         };
-        let is_sound = |gateway: &&Arc<str>| faults.binary_search_by(|(other, _)| other.cmp(gateway)).is_err();
-        answered.iter().filter(is_sound).for_each(|gateway| self.failures.end(gateway));
+        let is_sound = |gateway: &&Arc<str>| {
+            faults
+                .binary_search_by(|(other, _)| other.cmp(gateway))
+                .is_err()
+        };
+        answered
+            .iter()
+            .filter(is_sound)
+            .for_each(|gateway| self.failures.end(gateway));
     }
 }
 
@@ -132,15 +171,27 @@ fn faults(view: &dyn View, target: &Target, pushed: &PushResult) -> Vec<Fault> {
     let mut faults: Vec<Fault> = match pushed {
         Ok(report) => {
             let results = report.results.iter();
-            let failed =
-                results.filter(|result| matches!(result.status, TargetStatus::Unreachable | TargetStatus::Fenced));
-            let unanswered = report.totals.iter().flat_map(|totals| &totals.unanswered).map(unreachable);
-            failed.map(|result| (Arc::clone(&result.gateway), result.status)).chain(unanswered).collect()
+            let failed = results.filter(|result| {
+                matches!(
+                    result.status,
+                    TargetStatus::Unreachable | TargetStatus::Fenced
+                )
+            });
+            let unanswered = report
+                .totals
+                .iter()
+                .flat_map(|totals| &totals.unanswered)
+                .map(unreachable);
+            failed
+                .map(|result| (Arc::clone(&result.gateway), result.status))
+                .chain(unanswered)
+                .collect()
         }
         Err(PushRefused::Unreached { gateways, .. }) => gateways.iter().map(unreachable).collect(),
-        Err(PushRefused::Timeout) => {
-            gateways_of(view, target).into_iter().map(|gateway| (gateway, TargetStatus::Timeout)).collect()
-        }
+        Err(PushRefused::Timeout) => gateways_of(view, target)
+            .into_iter()
+            .map(|gateway| (gateway, TargetStatus::Timeout))
+            .collect(),
         Err(_) => Vec::new(),
     };
     faults.sort_by(|one, other| one.0.cmp(&other.0));
@@ -153,20 +204,36 @@ fn gateways_of(view: &dyn View, target: &Target) -> Vec<Arc<str>> {
     let sessions: Vec<_> = match target {
         Target::User(user) => {
             let found = view.user(user).now_or_never().and_then(Result::ok);
-            found.into_iter().flat_map(|at| at.value).map(|found| found.session).collect()
+            found
+                .into_iter()
+                .flat_map(|at| at.value)
+                .map(|found| found.session)
+                .collect()
         }
         Target::Connection(id) => view.session(id.epoch).value.into_iter().collect(),
         Target::Session(epoch) => view.session(*epoch).value.into_iter().collect(),
         Target::Topic(_) | Target::Topics(_) | Target::Processes(_) => {
-            let held = target.topics().iter().filter_map(|topic| view.subscribed(topic));
-            held.flat_map(|at| at.value).collect::<BTreeMap<_, _>>().into_values().collect()
+            let held = target
+                .topics()
+                .iter()
+                .filter_map(|topic| view.subscribed(topic));
+            held.flat_map(|at| at.value)
+                .collect::<BTreeMap<_, _>>()
+                .into_values()
+                .collect()
         }
         Target::All => {
             let sessions = view.sessions().value.into_iter();
-            sessions.filter(|(.., count)| *count > 0 || !view.holds_all()).map(|(_, session, _)| session).collect()
+            sessions
+                .filter(|(.., count)| *count > 0 || !view.holds_all())
+                .map(|(_, session, _)| session)
+                .collect()
         }
     };
-    sessions.iter().map(|session| Arc::clone(&session.gateway)).collect()
+    sessions
+        .iter()
+        .map(|session| Arc::clone(&session.gateway))
+        .collect()
 }
 
 /// Whether a push had receivers, and none of them has the message or can still get it.
@@ -177,6 +244,8 @@ fn is_missed(report: &PushReport, ack: Ack) -> bool {
     };
     match &report.totals {
         Some(totals) => totals.failed > 0 && totals.delivered + totals.queued == 0,
-        None => !report.results.is_empty() && !report.results.iter().any(|result| has_it(result.status)),
+        None => {
+            !report.results.is_empty() && !report.results.iter().any(|result| has_it(result.status))
+        }
     }
 }

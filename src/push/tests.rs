@@ -15,20 +15,21 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{
-    Batch, Command, ConnectionId, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession, Policy, Reason, Register,
-    Revision, Session,
+    Batch, Command, ConnectionId, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession,
+    Policy, Reason, Register, Revision, Session,
 };
 use switchboard_peer::links::Routes;
 use switchboard_runtime::net::http::Client;
 use switchboard_wire::delivery::{
-    self, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message, Payload, Receipt, Recipients,
+    self, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message, Payload, Receipt,
+    Recipients,
 };
 use switchboard_wire::peer::{Ack, TargetStatus, Who};
 
 use super::*;
 use crate::view::{
-    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LocatedConnection,
-    Reachability, View, Waiters,
+    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError,
+    LocatedConnection, Reachability, View, Waiters,
 };
 
 /// View of a process, beside the true state of the directory.
@@ -53,7 +54,13 @@ impl LaggingView {
     fn apply(&self, command: Command) {
         let mut truth = self.truth.lock().unwrap();
         let revision = truth.revision() + 1;
-        let applied = truth.apply(revision, &Entry { at_ms: 0, commands: vec![command] });
+        let applied = truth.apply(
+            revision,
+            &Entry {
+                at_ms: 0,
+                commands: vec![command],
+            },
+        );
         self.departed.note(revision, &applied.events);
         self.reachability.note(&applied.events);
     }
@@ -63,7 +70,13 @@ impl LaggingView {
     }
 
     fn open(&self, gateway: &str, peer: Option<&str>) -> Epoch {
-        self.open_at(gateway, GatewayAddresses { peer: peer.map(Into::into), ..GatewayAddresses::default() })
+        self.open_at(
+            gateway,
+            GatewayAddresses {
+                peer: peer.map(Into::into),
+                ..GatewayAddresses::default()
+            },
+        )
     }
 
     fn open_at(&self, gateway: &str, addresses: GatewayAddresses) -> Epoch {
@@ -89,18 +102,33 @@ impl LaggingView {
             remote: None,
             meta: None,
         };
-        self.apply(Command::Batch(Batch { epoch, seq: None, ops: vec![Op::Register(register)] }));
+        self.apply(Command::Batch(Batch {
+            epoch,
+            seq: None,
+            ops: vec![Op::Register(register)],
+        }));
         ConnectionId { epoch, serial }
     }
 
     fn unregister(&self, id: ConnectionId) {
-        let ops = vec![Op::Unregister { serial: id.serial, reason: Reason::Closed }];
-        self.apply(Command::Batch(Batch { epoch: id.epoch, seq: None, ops }));
+        let ops = vec![Op::Unregister {
+            serial: id.serial,
+            reason: Reason::Closed,
+        }];
+        self.apply(Command::Batch(Batch {
+            epoch: id.epoch,
+            seq: None,
+            ops,
+        }));
     }
 }
 
 fn found(live: switchboard_directory::LiveConnection<'_>) -> LocatedConnection {
-    LocatedConnection { id: live.id, connection: live.connection, session: Arc::clone(live.session) }
+    LocatedConnection {
+        id: live.id,
+        connection: live.connection,
+        session: Arc::clone(live.session),
+    }
 }
 
 impl View for LaggingView {
@@ -116,12 +144,23 @@ impl View for LaggingView {
             if let Some(stale) = *self.nobody_to_ask.lock().unwrap() {
                 return Err(stale);
             }
-            if self.crowded.lock().unwrap().is_some_and(|crowded| users.contains(&crowded)) {
+            if self
+                .crowded
+                .lock()
+                .unwrap()
+                .is_some_and(|crowded| users.contains(&crowded))
+            {
                 return Err(FreshnessError::TooMany);
             }
             let known = self.known.lock().unwrap();
             let look = |user: &&str| known.connections_of(user).into_iter().map(found).collect();
-            Ok(users.iter().map(|user| AtRevision { value: look(user), revision: known.revision() }).collect())
+            Ok(users
+                .iter()
+                .map(|user| AtRevision {
+                    value: look(user),
+                    revision: known.revision(),
+                })
+                .collect())
         })
     }
 
@@ -139,7 +178,10 @@ impl View for LaggingView {
     ) -> BoxFuture<'_, Result<AtRevision<Option<LocatedConnection>>, FreshnessError>> {
         Box::pin(async move {
             let known = self.known.lock().unwrap();
-            Ok(AtRevision { value: known.connection(id).map(found), revision: known.revision() })
+            Ok(AtRevision {
+                value: known.connection(id).map(found),
+                revision: known.revision(),
+            })
         })
     }
 
@@ -149,15 +191,25 @@ impl View for LaggingView {
 
     fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
         let known = self.known.lock().unwrap();
-        let value = known.sessions().map(|live| (live.epoch, Arc::clone(live.session), live.connections)).collect();
-        AtRevision { value, revision: known.revision() }
+        let value = known
+            .sessions()
+            .map(|live| (live.epoch, Arc::clone(live.session), live.connections))
+            .collect();
+        AtRevision {
+            value,
+            revision: known.revision(),
+        }
     }
 
     fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<view::Sessions>> {
         let known = self.known.lock().unwrap();
         let session = |epoch| Some((epoch, Arc::clone(known.session(epoch)?.session)));
         Some(AtRevision {
-            value: known.sessions_of(topic).into_iter().filter_map(session).collect(),
+            value: known
+                .sessions_of(topic)
+                .into_iter()
+                .filter_map(session)
+                .collect(),
             revision: known.revision(),
         })
     }
@@ -248,17 +300,26 @@ impl Sockets {
                 return self.broadcast(&delivery.message);
             }
             Recipients::Detached(to) => {
-                let id = if to.may_wait { Arc::<str>::from(&*delivery.message.id) } else { "missed".into() };
-                let keep = |target: &ConnectionId| match self.away.lock().unwrap().get(&target.serial) {
-                    Some(DetachedStatus::Away) => {
-                        self.kept.lock().unwrap().push((target.serial, Arc::clone(&id)));
-                        Receipt::new(*target, TargetStatus::Queued)
-                    }
-                    Some(DetachedStatus::Moved(to)) => {
-                        Receipt { moved_to: Some(*to), ..Receipt::new(*target, TargetStatus::Gone) }
-                    }
-                    None => Receipt::new(*target, TargetStatus::Gone),
+                let id = if to.may_wait {
+                    Arc::<str>::from(&*delivery.message.id)
+                } else {
+                    "missed".into()
                 };
+                let keep =
+                    |target: &ConnectionId| match self.away.lock().unwrap().get(&target.serial) {
+                        Some(DetachedStatus::Away) => {
+                            self.kept
+                                .lock()
+                                .unwrap()
+                                .push((target.serial, Arc::clone(&id)));
+                            Receipt::new(*target, TargetStatus::Queued)
+                        }
+                        Some(DetachedStatus::Moved(to)) => Receipt {
+                            moved_to: Some(*to),
+                            ..Receipt::new(*target, TargetStatus::Gone)
+                        },
+                        None => Receipt::new(*target, TargetStatus::Gone),
+                    };
                 return to.connections.iter().map(keep).collect();
             }
         };
@@ -269,10 +330,16 @@ impl Sockets {
             if *self.fenced.lock().unwrap() {
                 return TargetStatus::Fenced;
             }
-            self.sent.lock().unwrap().push((target.serial, Arc::<str>::from(&*delivery.message.id)));
+            self.sent
+                .lock()
+                .unwrap()
+                .push((target.serial, Arc::<str>::from(&*delivery.message.id)));
             TargetStatus::Written
         };
-        targets.iter().map(|target| Receipt::new(*target, status(target))).collect()
+        targets
+            .iter()
+            .map(|target| Receipt::new(*target, status(target)))
+            .collect()
     }
 }
 
@@ -283,7 +350,10 @@ impl Local for Sockets {
 
     async fn deliver(&self, deliveries: &[Delivery]) -> delivery::Batch<DeliveryResult> {
         self.frames.lock().unwrap().push(deliveries.len());
-        deliveries.iter().map(|delivery| self.take(delivery)).collect()
+        deliveries
+            .iter()
+            .map(|delivery| self.take(delivery))
+            .collect()
     }
 }
 
@@ -308,7 +378,12 @@ impl Bench {
             Arc::new(no_store::NoStore),
             "test".into(),
         );
-        Self { view, sockets, router, here }
+        Self {
+            view,
+            sockets,
+            router,
+            here,
+        }
     }
 
     async fn push(&self, request: PushRequest) -> PushResult {
@@ -340,7 +415,13 @@ impl Bench {
     }
 
     fn sent(&self) -> Vec<(u64, String)> {
-        self.sockets.sent.lock().unwrap().iter().map(|(serial, id)| (*serial, id.to_string())).collect()
+        self.sockets
+            .sent
+            .lock()
+            .unwrap()
+            .iter()
+            .map(|(serial, id)| (*serial, id.to_string()))
+            .collect()
     }
 
     fn linearized(&self) -> u32 {
@@ -351,7 +432,12 @@ impl Bench {
 fn request(target: Target, id: &str) -> PushRequest {
     PushRequest::new(
         target,
-        Message { id: id.into(), data: Payload::Json("1".into()), timeout_ms: 200, ..Message::default() },
+        Message {
+            id: id.into(),
+            data: Payload::Json("1".into()),
+            timeout_ms: 200,
+            ..Message::default()
+        },
     )
 }
 
@@ -360,7 +446,11 @@ fn to_user(user: &str, id: &str) -> PushRequest {
 }
 
 fn statuses(pushed: &PushReport) -> Vec<(u64, TargetStatus)> {
-    pushed.results.iter().map(|result| (result.id.serial, result.status)).collect()
+    pushed
+        .results
+        .iter()
+        .map(|result| (result.id.serial, result.status))
+        .collect()
 }
 
 #[tokio::test]
@@ -370,7 +460,10 @@ async fn what_is_known_is_used_without_asking() {
     bench.client(2, "a", "ios");
     bench.view.catch_up();
     let pushed = bench.push(to_user("a", "m")).await.unwrap();
-    assert_eq!(statuses(&pushed), [(1, TargetStatus::Written), (2, TargetStatus::Written)]);
+    assert_eq!(
+        statuses(&pushed),
+        [(1, TargetStatus::Written), (2, TargetStatus::Written)]
+    );
     assert_eq!((pushed.revision, bench.linearized()), (3, 0));
 }
 
@@ -385,7 +478,10 @@ async fn who_has_moved_is_found_by_one_linearizable_read() {
     let pushed = bench.push(to_user("a", "m")).await.unwrap();
     // A connection that is confirmed to be gone is no target. The other one does not get the
     // message twice.
-    assert_eq!(statuses(&pushed), [(2, TargetStatus::Written), (3, TargetStatus::Written)]);
+    assert_eq!(
+        statuses(&pushed),
+        [(2, TargetStatus::Written), (3, TargetStatus::Written)]
+    );
     assert_eq!((bench.sent().len(), bench.linearized()), (2, 1));
 }
 
@@ -396,16 +492,38 @@ async fn offline_is_said_after_a_linearizable_read_only() {
     bench.view.catch_up();
     bench.leaves(id);
     *bench.view.no_quorum.lock().unwrap() = true;
-    for request in [to_user("a", "m"), to_user("nobody", "m"), request(Target::Connection(id), "m")] {
-        assert_eq!(bench.push(request).await, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
+    for request in [
+        to_user("a", "m"),
+        to_user("nobody", "m"),
+        request(Target::Connection(id), "m"),
+    ] {
+        assert_eq!(
+            bench.push(request).await,
+            Err(PushRefused::Unavailable(FreshnessError::NoQuorum))
+        );
     }
     *bench.view.no_quorum.lock().unwrap() = false;
     *bench.view.nobody_to_ask.lock().unwrap() = Some(FreshnessError::NoQuorum);
     let unknown = bench.push(to_user("nobody", "m")).await;
-    assert_eq!(unknown, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)), "who is not in memory is not offline");
+    assert_eq!(
+        unknown,
+        Err(PushRefused::Unavailable(FreshnessError::NoQuorum)),
+        "who is not in memory is not offline"
+    );
     *bench.view.nobody_to_ask.lock().unwrap() = None;
-    for request in [to_user("a", "m"), to_user("nobody", "m"), request(Target::Connection(id), "m")] {
-        assert_eq!(bench.push(request).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
+    for request in [
+        to_user("a", "m"),
+        to_user("nobody", "m"),
+        request(Target::Connection(id), "m"),
+    ] {
+        assert_eq!(
+            bench.push(request).await,
+            Err(PushRefused::Offline {
+                as_of: 3,
+                queued: 0,
+                is_stale: false
+            })
+        );
     }
     assert_eq!(bench.sent(), []);
 }
@@ -419,7 +537,10 @@ async fn without_a_quorum_what_was_reached_is_told_with_what_was_not() {
     bench.leaves(gone);
     *bench.view.no_quorum.lock().unwrap() = true;
     let pushed = bench.push(to_user("a", "m")).await.unwrap();
-    assert_eq!(statuses(&pushed), [(1, TargetStatus::Gone), (2, TargetStatus::Written)]);
+    assert_eq!(
+        statuses(&pushed),
+        [(1, TargetStatus::Gone), (2, TargetStatus::Written)]
+    );
 }
 
 #[tokio::test]
@@ -444,17 +565,33 @@ async fn a_batch_keeps_its_order_also_when_its_target_has_to_be_found_again() {
     bench.view.catch_up();
     bench.leaves(old);
     bench.client(3, "a", "web");
-    let requests: Vec<_> = (0..20).map(|n| to_user(if n % 4 == 0 { "b" } else { "a" }, &format!("m-{n:02}"))).collect();
+    let requests: Vec<_> = (0..20)
+        .map(|n| to_user(if n % 4 == 0 { "b" } else { "a" }, &format!("m-{n:02}")))
+        .collect();
     let pushed = bench.router.push(&requests).await;
     let written = |pushed: &Result<PushReport, PushRefused>| {
-        pushed.as_ref().is_ok_and(|p| p.results[0].status == TargetStatus::Written)
+        pushed
+            .as_ref()
+            .is_ok_and(|p| p.results[0].status == TargetStatus::Written)
     };
     assert!(pushed.iter().all(written), "{pushed:?}");
     for serial in [2, 3] {
-        let of_one: Vec<String> = bench.sent().into_iter().filter(|sent| sent.0 == serial).map(|sent| sent.1).collect();
-        assert!(of_one.is_sorted() && of_one.len() == if serial == 3 { 15 } else { 5 }, "{of_one:?}");
+        let of_one: Vec<String> = bench
+            .sent()
+            .into_iter()
+            .filter(|sent| sent.0 == serial)
+            .map(|sent| sent.1)
+            .collect();
+        assert!(
+            of_one.is_sorted() && of_one.len() == if serial == 3 { 15 } else { 5 },
+            "{of_one:?}"
+        );
     }
-    assert_eq!(bench.linearized(), 1, "what waits for one target shares its read");
+    assert_eq!(
+        bench.linearized(),
+        1,
+        "what waits for one target shares its read"
+    );
 }
 
 #[tokio::test]
@@ -467,14 +604,30 @@ async fn a_batch_keeps_its_order_for_a_connection_however_that_is_named() {
             bench.view.catch_up();
         }
         bench.leaves(gone);
-        let targets = [Target::Connection(id), Target::User("a".into()), Target::Connection(gone)];
-        let requests: Vec<_> = (0..20).map(|n| request(targets[n % 3].clone(), &format!("m-{n:02}"))).collect();
+        let targets = [
+            Target::Connection(id),
+            Target::User("a".into()),
+            Target::Connection(gone),
+        ];
+        let requests: Vec<_> = (0..20)
+            .map(|n| request(targets[n % 3].clone(), &format!("m-{n:02}")))
+            .collect();
         let pushed = bench.router.push(&requests).await;
         for (n, pushed) in pushed.into_iter().enumerate() {
             match pushed {
                 Ok(pushed) => assert_eq!(statuses(&pushed), [(1, TargetStatus::Written)]),
                 Err(refused) => {
-                    assert_eq!((n % 3, refused), (2, PushRefused::Offline { as_of: 4, queued: 0, is_stale: false }));
+                    assert_eq!(
+                        (n % 3, refused),
+                        (
+                            2,
+                            PushRefused::Offline {
+                                as_of: 4,
+                                queued: 0,
+                                is_stale: false
+                            }
+                        )
+                    );
                 }
             }
         }
@@ -493,10 +646,21 @@ async fn a_gateway_that_refuses_is_unreachable_and_holds_nobody_up() {
     bench.client(2, "a", "");
     bench.view.catch_up();
     let pushed = bench.push(to_user("a", "m")).await.unwrap();
-    let mut by_gateway: Vec<_> = pushed.results.iter().map(|r| (r.gateway.to_string(), r.status)).collect();
+    let mut by_gateway: Vec<_> = pushed
+        .results
+        .iter()
+        .map(|r| (r.gateway.to_string(), r.status))
+        .collect();
     by_gateway.sort_by(|a, b| a.0.cmp(&b.0));
     let unreachable = |name: &str| (name.to_owned(), TargetStatus::Unreachable);
-    assert_eq!(by_gateway, [unreachable("dead"), ("here".to_owned(), TargetStatus::Written), unreachable("nowhere")]);
+    assert_eq!(
+        by_gateway,
+        [
+            unreachable("dead"),
+            ("here".to_owned(), TargetStatus::Written),
+            unreachable("nowhere")
+        ]
+    );
     assert_eq!(bench.linearized(), 1, "it may have moved meanwhile");
 }
 
@@ -506,18 +670,53 @@ async fn devices_exceptions_and_epochs_choose_among_the_connections() {
     let web = bench.client(1, "a", "web");
     bench.client(2, "a", "ios");
     bench.view.catch_up();
-    let devices = |device: &str| PushRequest { devices: [device.into()].into(), ..to_user("a", "m") };
-    assert_eq!(statuses(&bench.push(devices("ios")).await.unwrap()), [(2, TargetStatus::Written)]);
-    assert_eq!(bench.push(devices("tv")).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
-    let except = |except: Vec<u64>| {
-        let except = except.into_iter().map(|serial| ConnectionId { epoch: bench.here, serial }).collect();
-        PushRequest { except, ..to_user("a", "m") }
+    let devices = |device: &str| PushRequest {
+        devices: [device.into()].into(),
+        ..to_user("a", "m")
     };
-    assert_eq!(statuses(&bench.push(except(vec![2])).await.unwrap()), [(1, TargetStatus::Written)]);
-    assert_eq!(statuses(&bench.push(except(vec![1, 2])).await.unwrap()), [], "excepted is not offline");
-    let if_match = |epoch| PushRequest { if_match: Some(epoch), ..request(Target::Connection(web), "m") };
+    assert_eq!(
+        statuses(&bench.push(devices("ios")).await.unwrap()),
+        [(2, TargetStatus::Written)]
+    );
+    assert_eq!(
+        bench.push(devices("tv")).await,
+        Err(PushRefused::Offline {
+            as_of: 3,
+            queued: 0,
+            is_stale: false
+        })
+    );
+    let except = |except: Vec<u64>| {
+        let except = except
+            .into_iter()
+            .map(|serial| ConnectionId {
+                epoch: bench.here,
+                serial,
+            })
+            .collect();
+        PushRequest {
+            except,
+            ..to_user("a", "m")
+        }
+    };
+    assert_eq!(
+        statuses(&bench.push(except(vec![2])).await.unwrap()),
+        [(1, TargetStatus::Written)]
+    );
+    assert_eq!(
+        statuses(&bench.push(except(vec![1, 2])).await.unwrap()),
+        [],
+        "excepted is not offline"
+    );
+    let if_match = |epoch| PushRequest {
+        if_match: Some(epoch),
+        ..request(Target::Connection(web), "m")
+    };
     assert!(bench.push(if_match(bench.here)).await.is_ok());
-    assert_eq!(bench.push(if_match(77)).await, Err(PushRefused::Fenced { epoch: bench.here }));
+    assert_eq!(
+        bench.push(if_match(77)).await,
+        Err(PushRefused::Fenced { epoch: bench.here })
+    );
 }
 
 #[tokio::test]
@@ -525,19 +724,55 @@ async fn what_may_wait_is_kept_for_a_client_that_is_away_and_nothing_else_is() {
     let bench = Bench::new();
     let (web, _ios) = (bench.client(1, "a", "web"), bench.client(2, "a", "ios"));
     bench.leaves(web);
-    bench.sockets.away.lock().unwrap().insert(1, DetachedStatus::Away);
-    let patient = |user, id| PushRequest { may_wait: true, ..to_user(user, id) };
-    assert_eq!(statuses(&bench.push(to_user("a", "m-1")).await.unwrap()), [(2, TargetStatus::Written)]);
+    bench
+        .sockets
+        .away
+        .lock()
+        .unwrap()
+        .insert(1, DetachedStatus::Away);
+    let patient = |user, id| PushRequest {
+        may_wait: true,
+        ..to_user(user, id)
+    };
+    assert_eq!(
+        statuses(&bench.push(to_user("a", "m-1")).await.unwrap()),
+        [(2, TargetStatus::Written)]
+    );
     let both = bench.push(patient("a", "m-2")).await.unwrap();
-    assert_eq!(statuses(&both), [(2, TargetStatus::Written), (1, TargetStatus::Queued)]);
-    let named = PushRequest { may_wait: true, ..request(Target::Connection(web), "m-3") };
-    assert_eq!(statuses(&bench.push(named).await.unwrap()), [(1, TargetStatus::Queued)]);
-    let excepted = PushRequest { except: [web].into(), ..patient("a", "m-4") };
-    assert_eq!(statuses(&bench.push(excepted).await.unwrap()), [(2, TargetStatus::Written)]);
-    assert!(matches!(bench.push(patient("b", "m-5")).await, Err(PushRefused::Offline { .. })));
-    assert_eq!(*bench.sockets.kept.lock().unwrap(), [(1, "missed".into()), (1, "m-2".into()), (1, "m-3".into())]);
+    assert_eq!(
+        statuses(&both),
+        [(2, TargetStatus::Written), (1, TargetStatus::Queued)]
+    );
+    let named = PushRequest {
+        may_wait: true,
+        ..request(Target::Connection(web), "m-3")
+    };
+    assert_eq!(
+        statuses(&bench.push(named).await.unwrap()),
+        [(1, TargetStatus::Queued)]
+    );
+    let excepted = PushRequest {
+        except: [web].into(),
+        ..patient("a", "m-4")
+    };
+    assert_eq!(
+        statuses(&bench.push(excepted).await.unwrap()),
+        [(2, TargetStatus::Written)]
+    );
+    assert!(matches!(
+        bench.push(patient("b", "m-5")).await,
+        Err(PushRefused::Offline { .. })
+    ));
+    assert_eq!(
+        *bench.sockets.kept.lock().unwrap(),
+        [(1, "missed".into()), (1, "m-2".into()), (1, "m-3".into())]
+    );
     bench.push(to_user("a", "m-6")).await.unwrap();
-    assert_eq!(bench.sockets.kept.lock().unwrap().len(), 3, "the gateway hears of a miss once");
+    assert_eq!(
+        bench.sockets.kept.lock().unwrap().len(),
+        3,
+        "the gateway hears of a miss once"
+    );
 }
 
 #[tokio::test]
@@ -551,15 +786,38 @@ async fn a_message_follows_a_client_that_comes_back_and_reaches_it_once() {
     let second = bench.client(2, "a", "web");
     bench.leaves(second);
     bench.client(3, "a", "web");
-    let moved = |serial| DetachedStatus::Moved(ConnectionId { epoch: here, serial });
-    bench.sockets.away.lock().unwrap().extend([(1, moved(2)), (2, moved(3))]);
-    let request = |id| PushRequest { may_wait: true, ..to_user("a", id) };
+    let moved = |serial| {
+        DetachedStatus::Moved(ConnectionId {
+            epoch: here,
+            serial,
+        })
+    };
+    bench
+        .sockets
+        .away
+        .lock()
+        .unwrap()
+        .extend([(1, moved(2)), (2, moved(3))]);
+    let request = |id| PushRequest {
+        may_wait: true,
+        ..to_user("a", id)
+    };
     let pushed = bench
-        .reach_detached(&request("m-1"), Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false }))
+        .reach_detached(
+            &request("m-1"),
+            Err(PushRefused::Offline {
+                as_of: 1,
+                queued: 0,
+                is_stale: false,
+            }),
+        )
         .await
         .unwrap();
     assert_eq!(statuses(&pushed), [(3, TargetStatus::Written)]);
-    assert_eq!(statuses(&bench.push(request("m-2")).await.unwrap()), [(3, TargetStatus::Written)]);
+    assert_eq!(
+        statuses(&bench.push(request("m-2")).await.unwrap()),
+        [(3, TargetStatus::Written)]
+    );
     assert_eq!(bench.sent(), [(3, "m-1".to_owned()), (3, "m-2".to_owned())]);
 }
 
@@ -570,9 +828,21 @@ async fn an_old_view_is_confirmed_first_unless_the_caller_accepts_it() {
     bench.view.catch_up();
     bench.client(2, "a", "ios");
     *bench.view.age.lock().unwrap() = 2 * view::VIEW_AGE_MAX;
-    let reached = async |request| bench.push(request).await.map(|pushed| (pushed.results.len(), pushed.is_stale));
+    let reached = async |request| {
+        bench
+            .push(request)
+            .await
+            .map(|pushed| (pushed.results.len(), pushed.is_stale))
+    };
     assert_eq!(
-        (reached(PushRequest { is_cached: true, ..to_user("a", "m") }).await, bench.linearized()),
+        (
+            reached(PushRequest {
+                is_cached: true,
+                ..to_user("a", "m")
+            })
+            .await,
+            bench.linearized()
+        ),
         (Ok((1, false)), 0)
     );
     *bench.view.no_quorum.lock().unwrap() = true;

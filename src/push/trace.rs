@@ -19,14 +19,26 @@ pub const UPSTREAM_LOG: &str = "switchboard::trace::upstream";
 
 /// Trace context of a request, if its headers have any valid part of one.
 pub fn of_headers(headers: &HeaderMap) -> Option<Trace> {
-    let texts = |name| headers.get_all(name).into_iter().map(|value| value.to_str().unwrap_or_default());
-    Trace::read(texts(X_REQUEST_ID).next(), texts(TRACEPARENT), texts(TRACESTATE))
+    let texts = |name| {
+        headers
+            .get_all(name)
+            .into_iter()
+            .map(|value| value.to_str().unwrap_or_default())
+    };
+    Trace::read(
+        texts(X_REQUEST_ID).next(),
+        texts(TRACEPARENT),
+        texts(TRACESTATE),
+    )
 }
 
 /// Adds a trace context to the headers of a request.
 pub fn add_headers(trace: &Trace, headers: &mut HeaderMap) {
-    for (name, text) in [(X_REQUEST_ID, trace.request_id()), (TRACEPARENT, trace.parent()), (TRACESTATE, trace.state())]
-    {
+    for (name, text) in [
+        (X_REQUEST_ID, trace.request_id()),
+        (TRACEPARENT, trace.parent()),
+        (TRACESTATE, trace.state()),
+    ] {
         if let Some(value) = text.and_then(|text| HeaderValue::from_str(text).ok()) {
             headers.insert(name, value);
         }

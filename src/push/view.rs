@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use switchboard_directory::{
-    Connection, ConnectionId, DrainMark, Epoch, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
+    Connection, ConnectionId, DrainMark, Epoch, MessageRules, Revision, Session, StoreChoice,
+    Stream, StreamKind,
 };
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Who;
@@ -70,13 +71,28 @@ pub struct Endpoint {
 impl Endpoint {
     /// Grant that a message to the connection names. Only custom gateways need it; otherwise 0.
     pub(crate) fn granted_for_gateway(&self) -> Revision {
-        if self.session.addresses.peer.is_some() { 0 } else { self.granted }
+        if self.session.addresses.peer.is_some() {
+            0
+        } else {
+            self.granted
+        }
     }
 }
 
 impl From<LocatedConnection> for Endpoint {
-    fn from(LocatedConnection { id, connection, session }: LocatedConnection) -> Self {
-        Self { id, granted: connection.granted, device: Arc::clone(&connection.device), session }
+    fn from(
+        LocatedConnection {
+            id,
+            connection,
+            session,
+        }: LocatedConnection,
+    ) -> Self {
+        Self {
+            id,
+            granted: connection.granted,
+            device: Arc::clone(&connection.device),
+            session,
+        }
     }
 }
 
@@ -86,7 +102,10 @@ pub type Endpoints = AtRevision<Batch<Endpoint>>;
 impl<T: IntoIterator<Item = LocatedConnection>> AtRevision<T> {
     /// The same connections for a push.
     pub fn endpoints(self) -> Endpoints {
-        AtRevision { value: self.value.into_iter().map(Endpoint::from).collect(), revision: self.revision }
+        AtRevision {
+            value: self.value.into_iter().map(Endpoint::from).collect(),
+            revision: self.revision,
+        }
     }
 }
 
@@ -118,10 +137,14 @@ pub enum FreshnessError {
     #[error("the directory has no quorum, or is out of reach")]
     NoQuorum,
     /// The directory renews the lease of this gateway, and still confirms none of its reads.
-    #[error("the directory has a quorum, but the copy of this gateway does not follow it; its /readyz says why")]
+    #[error(
+        "the directory has a quorum, but the copy of this gateway does not follow it; its /readyz says why"
+    )]
     Stale,
     /// One user has too many connections for a single request.
-    #[error("the user has more connections than this process can ask for at once; ask a directory node")]
+    #[error(
+        "the user has more connections than this process can ask for at once; ask a directory node"
+    )]
     TooMany,
     /// The process did not catch up in time.
     #[error("this process did not catch up with the directory in time")]
@@ -143,8 +166,15 @@ pub trait View: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Vec<AtRevision<Vec<LocatedConnection>>>, FreshnessError>>;
 
     /// Live connections of a user, like [`View::users`].
-    fn user<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>> {
-        Box::pin(async move { self.users(&[user]).await.map(|mut found| found.pop().expect("one was asked for")) })
+    fn user<'a>(
+        &'a self,
+        user: &'a str,
+    ) -> BoxFuture<'a, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>> {
+        Box::pin(async move {
+            self.users(&[user])
+                .await
+                .map(|mut found| found.pop().expect("one was asked for"))
+        })
     }
 
     /// Connections of all these receivers at one revision, from memory. `None` if one of them is
@@ -168,7 +198,8 @@ pub trait View: Send + Sync + 'static {
     }
 
     /// At most `limit` live connections with ids above `after`, ordered by id.
-    fn scan(&self, after: Option<ConnectionId>, limit: usize) -> AtRevision<Vec<LocatedConnection>>;
+    fn scan(&self, after: Option<ConnectionId>, limit: usize)
+    -> AtRevision<Vec<LocatedConnection>>;
 
     /// Live sessions ordered by epoch, each with the number of its live connections.
     fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>>;
@@ -176,7 +207,13 @@ pub trait View: Send + Sync + 'static {
     /// Live session with this epoch.
     fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
         let AtRevision { value, revision } = self.sessions();
-        AtRevision { value: value.into_iter().find(|(of, ..)| *of == epoch).map(|(_, session, _)| session), revision }
+        AtRevision {
+            value: value
+                .into_iter()
+                .find(|(of, ..)| *of == epoch)
+                .map(|(_, session, _)| session),
+            revision,
+        }
     }
 
     /// Drained gateways, with or without a session.
@@ -248,11 +285,21 @@ pub trait View: Send + Sync + 'static {
     /// when an outage has lasted for `patience`.
     fn refresh(&self, patience: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {
         Box::pin(async move {
-            let confirmed = self.outage().deadline(patience).limit(self.linearize()).await;
-            confirmed.unwrap_or_else(|_| Err(self.obstacle())).inspect(|()| self.outage().end())
+            let confirmed = self
+                .outage()
+                .deadline(patience)
+                .limit(self.linearize())
+                .await;
+            confirmed
+                .unwrap_or_else(|_| Err(self.obstacle()))
+                .inspect(|()| self.outage().end())
         })
     }
 
     /// Waits until reads show `revision`.
-    fn reach(&self, revision: Revision, within: Duration) -> BoxFuture<'_, Result<(), FreshnessError>>;
+    fn reach(
+        &self,
+        revision: Revision,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<(), FreshnessError>>;
 }

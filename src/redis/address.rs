@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
-use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo};
+use redis::{
+    ConnectionAddr, ConnectionInfo, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo,
+};
 use switchboard_runtime::net::http::without_secrets;
 
 const FORMS: &str = "expected redis://USER:PASSWORD@HOST:PORT/DATABASE, unix:///PATH, \
@@ -63,7 +65,11 @@ impl Host {
     /// `host:port`.
     pub fn address(&self) -> String {
         let Self { name, port } = self;
-        if name.contains(':') { format!("[{name}]:{port}") } else { format!("{name}:{port}") }
+        if name.contains(':') {
+            format!("[{name}]:{port}")
+        } else {
+            format!("{name}:{port}")
+        }
     }
 }
 
@@ -72,10 +78,19 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let text = text.trim();
-        let (scheme, rest) =
-            text.split_once("://").unwrap_or((if text.starts_with('/') { "unix" } else { "redis" }, text));
+        let (scheme, rest) = text.split_once("://").unwrap_or((
+            if text.starts_with('/') {
+                "unix"
+            } else {
+                "redis"
+            },
+            text,
+        ));
         let shown = without_secrets(&format!("{scheme}://{rest}"));
-        let scheme = scheme.to_ascii_lowercase().replace("valkey", "redis").replace('-', "+");
+        let scheme = scheme
+            .to_ascii_lowercase()
+            .replace("valkey", "redis")
+            .replace('-', "+");
         let is_encrypted = scheme.starts_with("rediss");
         // The parser refuses encrypted URLs, because this process encrypts the connection.
         let parsed = match &*scheme {
@@ -86,7 +101,9 @@ impl FromStr for Address {
             "unix" | "redis+unix" => single(&format!("unix://{rest}")),
             "redis+sentinel" | "rediss+sentinel" => behind_sentinels(rest),
             "redis+cluster" | "rediss+cluster" => cluster(rest),
-            _ => Err(String::from("the scheme is redis, or rediss for an encrypted connection")),
+            _ => Err(String::from(
+                "the scheme is redis, or rediss for an encrypted connection",
+            )),
         };
         let (location, settings) = parsed.map_err(|why| match rest.rsplit_once('@') {
             // Such a password looks like a host and a path, and would be shown.
@@ -96,18 +113,34 @@ impl FromStr for Address {
             }
             _ => format!("{shown}: {why}; {FORMS}"),
         })?;
-        Ok(Self { location, is_encrypted, settings: settings.set_protocol(ProtocolVersion::RESP2), shown })
+        Ok(Self {
+            location,
+            is_encrypted,
+            settings: settings.set_protocol(ProtocolVersion::RESP2),
+            shown,
+        })
     }
 }
 
 fn single(url: &str) -> Result<(Location, RedisConnectionInfo), String> {
     let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
-    if HostListUrl::of(rest.split_once('?').map_or(rest, |(start, _)| start)).hosts.len() > 1 {
-        return Err(String::from("several hosts need redis+sentinel:// or redis+cluster://"));
+    if HostListUrl::of(rest.split_once('?').map_or(rest, |(start, _)| start))
+        .hosts
+        .len()
+        > 1
+    {
+        return Err(String::from(
+            "several hosts need redis+sentinel:// or redis+cluster://",
+        ));
     }
-    let info: ConnectionInfo = url.into_connection_info().map_err(|error| error.to_string())?;
+    let info: ConnectionInfo = url
+        .into_connection_info()
+        .map_err(|error| error.to_string())?;
     let location = match info.addr() {
-        ConnectionAddr::Tcp(name, port) => Location::Tcp(Host { name: name.clone(), port: *port }),
+        ConnectionAddr::Tcp(name, port) => Location::Tcp(Host {
+            name: name.clone(),
+            port: *port,
+        }),
         ConnectionAddr::Unix(path) => Location::Unix(path.clone()),
         _ => return Err(String::from("it names no host")),
     };
@@ -131,22 +164,33 @@ impl<'a> HostListUrl<'a> {
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (credentials, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
-        let (mut hosts, mut parameters): (Vec<_>, _) = (hosts.split(',').map(str::to_owned).collect(), Vec::new());
+        let (mut hosts, mut parameters): (Vec<_>, _) =
+            (hosts.split(',').map(str::to_owned).collect(), Vec::new());
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             match pair.split_once('=').unwrap_or((pair, "")) {
                 ("addr", host) => hosts.push(decoded(host)),
                 (name, value) => parameters.push((name, decoded(value))),
             }
         }
-        Self { credentials, hosts, path, parameters }
+        Self {
+            credentials,
+            hosts,
+            path,
+            parameters,
+        }
     }
 
     fn hosts(&self, usual_port: u16) -> Result<Vec<Host>, String> {
         let host = |host: &String| {
-            let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+            let has_port = host
+                .rsplit_once(':')
+                .is_some_and(|(_, port)| !port.ends_with(']'));
             match single(&format!("redis://{}", host.trim()))?.0 {
                 Location::Tcp(host) if has_port => Ok(host),
-                Location::Tcp(host) => Ok(Host { port: usual_port, ..host }),
+                Location::Tcp(host) => Ok(Host {
+                    port: usual_port,
+                    ..host
+                }),
                 _ => Err(String::from("it names no host")),
             }
         };
@@ -164,7 +208,11 @@ fn decoded(text: &str) -> String {
 
 fn behind_sentinels(rest: &str) -> Result<(Location, RedisConnectionInfo), String> {
     let url = HostListUrl::of(rest);
-    let (hosts, mut master, mut settings) = (url.hosts(SENTINEL_PORT)?, None, RedisConnectionInfo::default());
+    let (hosts, mut master, mut settings) = (
+        url.hosts(SENTINEL_PORT)?,
+        None,
+        RedisConnectionInfo::default(),
+    );
     for (name, value) in &url.parameters {
         match *name {
             "sentinel_username" | "sentinel_user" => settings = settings.set_username(value),
@@ -178,11 +226,19 @@ fn behind_sentinels(rest: &str) -> Result<(Location, RedisConnectionInfo), Strin
         }
     }
     let (first, second) = url.path.split_once('/').unwrap_or((url.path, ""));
-    let (master, database) = master.map_or_else(|| (decoded(first), second), |master| (master, url.path));
+    let (master, database) =
+        master.map_or_else(|| (decoded(first), second), |master| (master, url.path));
     if master.is_empty() {
         return Err(String::from("it names no master"));
     }
-    Ok((Location::Sentinels(Box::new(Sentinels { hosts, master, settings })), url.settings(database)?))
+    Ok((
+        Location::Sentinels(Box::new(Sentinels {
+            hosts,
+            master,
+            settings,
+        })),
+        url.settings(database)?,
+    ))
 }
 
 fn cluster(rest: &str) -> Result<(Location, RedisConnectionInfo), String> {
@@ -190,7 +246,10 @@ fn cluster(rest: &str) -> Result<(Location, RedisConnectionInfo), String> {
     if !url.parameters.is_empty() {
         return Err(String::from("its only parameter is addr"));
     }
-    Ok((Location::Cluster(url.hosts(SERVER_PORT)?), url.settings(url.path)?))
+    Ok((
+        Location::Cluster(url.hosts(SERVER_PORT)?),
+        url.settings(url.path)?,
+    ))
 }
 
 #[cfg(test)]
@@ -201,9 +260,21 @@ mod tests {
         match &address.location {
             Location::Tcp(host) => host.address(),
             Location::Unix(path) => path.display().to_string(),
-            Location::Cluster(hosts) => hosts.iter().map(Host::address).collect::<Vec<_>>().join(" "),
+            Location::Cluster(hosts) => hosts
+                .iter()
+                .map(Host::address)
+                .collect::<Vec<_>>()
+                .join(" "),
             Location::Sentinels(all) => {
-                format!("{} at {}", all.master, all.hosts.iter().map(Host::address).collect::<Vec<_>>().join(" "))
+                format!(
+                    "{} at {}",
+                    all.master,
+                    all.hosts
+                        .iter()
+                        .map(Host::address)
+                        .collect::<Vec<_>>()
+                        .join(" ")
+                )
             }
         }
     }
@@ -217,15 +288,43 @@ mod tests {
             ("rediss://:hush@host:7000/2", "host:7000", true),
             ("VALKEY://user:hush@[::1]:7000", "[::1]:7000", false),
             ("/run/redis.sock", "/run/redis.sock", false),
-            ("redis+unix:///run/redis.sock?db=2&pass=hush", "/run/redis.sock", false),
-            ("redis+sentinel://:hush@a,b:7000,[::1]/main", "main at a:26379 b:7000 [::1]:26379", false),
-            ("rediss-sentinel://a/main/2?sentinel_password=hush", "main at a:26379", true),
-            ("redis+sentinel://a?sentinel_master_name=main&addr=b%3A7000", "main at a:26379 b:7000", false),
-            ("valkeys+cluster://:hush,hush@a,[::1]:7000/", "a:6379 [::1]:7000", true),
-            ("redis-cluster://a:7000?addr=b:7001&addr=c", "a:7000 b:7001 c:6379", false),
+            (
+                "redis+unix:///run/redis.sock?db=2&pass=hush",
+                "/run/redis.sock",
+                false,
+            ),
+            (
+                "redis+sentinel://:hush@a,b:7000,[::1]/main",
+                "main at a:26379 b:7000 [::1]:26379",
+                false,
+            ),
+            (
+                "rediss-sentinel://a/main/2?sentinel_password=hush",
+                "main at a:26379",
+                true,
+            ),
+            (
+                "redis+sentinel://a?sentinel_master_name=main&addr=b%3A7000",
+                "main at a:26379 b:7000",
+                false,
+            ),
+            (
+                "valkeys+cluster://:hush,hush@a,[::1]:7000/",
+                "a:6379 [::1]:7000",
+                true,
+            ),
+            (
+                "redis-cluster://a:7000?addr=b:7001&addr=c",
+                "a:7000 b:7001 c:6379",
+                false,
+            ),
         ] {
             let address: Address = url.parse().unwrap();
-            assert_eq!((place(&address).as_str(), address.is_encrypted), (expected, is_encrypted), "{url}");
+            assert_eq!(
+                (place(&address).as_str(), address.is_encrypted),
+                (expected, is_encrypted),
+                "{url}"
+            );
             assert!(!address.shown.contains("hush"), "{}", address.shown);
         }
         for url in [
@@ -236,7 +335,10 @@ mod tests {
             "unix:///s?user=ann&pass=h%40sh&db=3",
         ] {
             let settings = url.parse::<Address>().unwrap().settings;
-            assert_eq!((settings.username(), settings.password(), settings.db()), (Some("ann"), Some("h@sh"), 3));
+            assert_eq!(
+                (settings.username(), settings.password(), settings.db()),
+                (Some("ann"), Some("h@sh"), 3)
+            );
         }
         for (url, why) in [
             ("", "expected redis://"),
@@ -251,7 +353,10 @@ mod tests {
             ("redis+cluster://a?password=hush", "only parameter"),
         ] {
             let refused = url.parse::<Address>().map(drop).unwrap_err();
-            assert!(refused.contains(why) && !refused.contains("hush"), "{refused}");
+            assert!(
+                refused.contains(why) && !refused.contains("hush"),
+                "{refused}"
+            );
         }
     }
 }

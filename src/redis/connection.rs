@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use redis::aio::MultiplexedConnection;
 use redis::{
-    AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisConnectionInfo, RedisError, RedisResult, Value,
+    AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisConnectionInfo, RedisError,
+    RedisResult, Value,
 };
 use switchboard_deadline::{Deadline, DeadlineExceeded};
 use tokio::task::JoinSet;
@@ -39,14 +40,21 @@ impl Connection {
     ) -> RedisResult<Self> {
         let config = AsyncConnectionConfig::new().set_response_timeout(within);
         let setup = MultiplexedConnection::new_with_config(settings, stream, config);
-        let (commands, driver) = Deadline::after(SETUP_TIMEOUT).limit(setup).await.map_err(late)??;
+        let (commands, driver) = Deadline::after(SETUP_TIMEOUT)
+            .limit(setup)
+            .await
+            .map_err(late)??;
         let (mut tasks, closed) = (JoinSet::new(), CancellationToken::new());
         let end = closed.clone();
         tasks.spawn(async move {
             end.run_until_cancelled(driver).await;
             end.cancel();
         });
-        Ok(Self { commands, closed, _driver: tasks })
+        Ok(Self {
+            commands,
+            closed,
+            _driver: tasks,
+        })
     }
 
     /// Sends a command and waits for its answer.
@@ -62,7 +70,10 @@ impl Connection {
     /// # Errors
     /// When an answer is missing.
     pub async fn send_together(&self, commands: &Pipeline) -> RedisResult<Vec<Value>> {
-        self.commands.clone().send_packed_commands(commands, 0, commands.len()).await
+        self.commands
+            .clone()
+            .send_packed_commands(commands, 0, commands.len())
+            .await
     }
 
     /// Closes the connection. Commands that wait for their answers fail.

@@ -38,7 +38,10 @@ impl fmt::Display for Dialer {
 impl Dialer {
     /// Creates a dialer that presents no certificate.
     pub fn new(address: Address) -> Self {
-        Self { address: Arc::new(address), identity: None }
+        Self {
+            address: Arc::new(address),
+            identity: None,
+        }
     }
 
     /// Servers and credentials.
@@ -52,10 +55,15 @@ impl Dialer {
     /// When the files can't be used, or the connection is not encrypted.
     pub fn with_certificate(self, certificate: PathBuf, key: PathBuf) -> Result<Self, String> {
         if !self.address.is_encrypted {
-            return Err(format!("{self} is not encrypted; a certificate needs rediss://"));
+            return Err(format!(
+                "{self} is not encrypted; a certificate needs rediss://"
+            ));
         }
         Certificate::read(&certificate, &key).map_err(|error| error.to_string())?;
-        Ok(Self { identity: Some(Arc::new((certificate, key))), ..self })
+        Ok(Self {
+            identity: Some(Arc::new((certificate, key))),
+            ..self
+        })
     }
 
     /// Opens a socket to the single server, or to the master that the Sentinels name.
@@ -66,8 +74,13 @@ impl Dialer {
         match &self.address.location {
             Location::Tcp(host) => self.dial(host).await,
             Location::Unix(path) => Ok(Either::Right(net::LocalStream::connect(path).await?)),
-            Location::Sentinels(sentinels) => self.dial(&SentinelClient::new(self, sentinels).master().await?).await,
-            Location::Cluster(_) => Err(std::io::Error::other("a Cluster has no single master").into()),
+            Location::Sentinels(sentinels) => {
+                self.dial(&SentinelClient::new(self, sentinels).master().await?)
+                    .await
+            }
+            Location::Cluster(_) => {
+                Err(std::io::Error::other("a Cluster has no single master").into())
+            }
         }
     }
 
@@ -79,8 +92,13 @@ impl Dialer {
         if !self.address.is_encrypted {
             return Ok(Either::Left(net::connect(&host.address()).await?));
         }
-        let identity = self.identity.as_deref().map(|(certificate, key)| Certificate::read(certificate, key));
+        let identity = self
+            .identity
+            .as_deref()
+            .map(|(certificate, key)| Certificate::read(certificate, key));
         let identity = identity.transpose().map_err(std::io::Error::other)?;
-        Ok(Either::Left(connect_encrypted(&host.address(), &host.name, identity.as_ref()).await?))
+        Ok(Either::Left(
+            connect_encrypted(&host.address(), &host.name, identity.as_ref()).await?,
+        ))
     }
 }

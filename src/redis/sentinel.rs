@@ -34,7 +34,11 @@ struct MasterView {
 impl<'a> SentinelClient<'a> {
     /// Creates a client without connections.
     pub fn new(dialer: &'a Dialer, sentinels: &'a Sentinels) -> Self {
-        Self { dialer, sentinels, connections: sentinels.hosts.iter().map(|_| None).collect() }
+        Self {
+            dialer,
+            sentinels,
+            connections: sentinels.hosts.iter().map(|_| None).collect(),
+        }
     }
 
     /// Master after the latest failover that a Sentinel knows.
@@ -54,31 +58,58 @@ impl<'a> SentinelClient<'a> {
         };
         let deadline = Deadline::after(OTHERS_WAIT);
         while let Ok(Some(answer)) = deadline.limit(answers.next()).await {
-            latest = answer.ok().filter(|view| view.epoch > latest.epoch).unwrap_or(latest);
+            latest = answer
+                .ok()
+                .filter(|view| view.epoch > latest.epoch)
+                .unwrap_or(latest);
         }
         Ok(latest.host)
     }
 }
 
-async fn ask(dialer: &Dialer, all: &Sentinels, host: &Host, open: &mut Option<Connection>) -> RedisResult<MasterView> {
+async fn ask(
+    dialer: &Dialer,
+    all: &Sentinels,
+    host: &Host,
+    open: &mut Option<Connection>,
+) -> RedisResult<MasterView> {
     let connection = match open.take().filter(|connection| !connection.is_closed()) {
         Some(connection) => connection,
-        None => Connection::over(dialer.dial(host).await?, &all.settings, Some(ANSWER_TIMEOUT)).await?,
+        None => {
+            Connection::over(
+                dialer.dial(host).await?,
+                &all.settings,
+                Some(ANSWER_TIMEOUT),
+            )
+            .await?
+        }
     };
     // Only the second answer has the new address while the replicas are still being reconfigured.
     let mut questions = pipe();
     questions.cmd("SENTINEL").arg("MASTER").arg(&all.master);
-    questions.cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&all.master);
+    questions
+        .cmd("SENTINEL")
+        .arg("GET-MASTER-ADDR-BY-NAME")
+        .arg(&all.master);
     let mut answers = connection.send_together(&questions).await?.into_iter();
     *open = Some(connection);
     let epoch = answers.next().and_then(epoch_of).unwrap_or(0);
-    let address = Option::<(String, u16)>::from_redis_value(answers.next().unwrap_or(Value::Nil).extract_error()?)?;
+    let address = Option::<(String, u16)>::from_redis_value(
+        answers.next().unwrap_or(Value::Nil).extract_error()?,
+    )?;
     let unknown = || std::io::Error::other(format!("Sentinel knows no master {:?}", all.master));
     let (name, port) = address.ok_or_else(unknown)?;
-    Ok(MasterView { host: Host { name, port }, epoch })
+    Ok(MasterView {
+        host: Host { name, port },
+        epoch,
+    })
 }
 
 /// Epoch in the description of a master. A user may lack the right to ask for one.
 fn epoch_of(description: Value) -> Option<u64> {
-    HashMap::<String, String>::from_redis_value(description).ok()?.get("config-epoch")?.parse().ok()
+    HashMap::<String, String>::from_redis_value(description)
+        .ok()?
+        .get("config-epoch")?
+        .parse()
+        .ok()
 }

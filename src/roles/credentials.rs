@@ -47,7 +47,11 @@ impl Credentials {
         loop {
             self.report_secrets();
             let is_due = warned.is_none_or(|at| at.elapsed() >= WARN_EVERY);
-            let comment = self.secrets.as_ref().and_then(|secrets| secrets.warning()).filter(|_| is_due);
+            let comment = self
+                .secrets
+                .as_ref()
+                .and_then(|secrets| secrets.warning())
+                .filter(|_| is_due);
             if let Some(warning) = comment {
                 tracing::warn!(process = %self.process, "{warning}");
             }
@@ -57,7 +61,9 @@ impl Credentials {
             // The wait ends with the signal or with its time.
             let _ = Deadline::after(LOOK_EVERY).limit(signal.notified()).await;
             let this = self.clone();
-            let fresh = threads::apart(move || this.reload()).await.unwrap_or_else(|error| vec![error.to_string()]);
+            let fresh = threads::apart(move || this.reload())
+                .await
+                .unwrap_or_else(|error| vec![error.to_string()]);
             // A file that stays unusable is reported once.
             for error in fresh.iter().filter(|error| !errors.contains(*error)) {
                 tracing::warn!(process = %self.process, "{error}");
@@ -69,29 +75,55 @@ impl Credentials {
     /// Reads all files again, and returns the errors.
     fn reload(&self) -> Vec<String> {
         let (mut errors, mut failed) = (Vec::new(), Vec::new());
-        let mut report = |label: &'static str, what: &str, reloaded: Result<bool, String>| match reloaded {
-            Ok(true) => tracing::info!(process = %self.process, "the {what} have changed and are used from now on"),
-            Ok(false) => {}
-            Err(error) => {
-                let goes_on = "the former contents of that file stay in use";
-                errors.push(format!("a file with {what} can't be read again, and {goes_on}: {error}"));
-                failed.push(label);
+        let mut report = |label: &'static str, what: &str, reloaded: Result<bool, String>| {
+            match reloaded {
+                Ok(true) => {
+                    tracing::info!(process = %self.process, "the {what} have changed and are used from now on")
+                }
+                Ok(false) => {}
+                Err(error) => {
+                    let goes_on = "the former contents of that file stay in use";
+                    errors.push(format!(
+                        "a file with {what} can't be read again, and {goes_on}: {error}"
+                    ));
+                    failed.push(label);
+                }
             }
         };
         if let Some(secrets) = &self.secrets {
-            report("cluster_secret", "secrets of the cluster", secrets.reload().map_err(|error| error.to_string()));
+            report(
+                "cluster_secret",
+                "secrets of the cluster",
+                secrets.reload().map_err(|error| error.to_string()),
+            );
         }
         if let Some(peers) = &self.peers {
-            let label = if peers.secrets().is_some() { "cluster_secret" } else { "peer" };
-            report(label, "credentials for other processes", peers.reload().map_err(|error| error.to_string()));
-            let closed: BTreeSet<String> = peers.close_untrusted().iter().map(ToString::to_string).collect();
+            let label = if peers.secrets().is_some() {
+                "cluster_secret"
+            } else {
+                "peer"
+            };
+            report(
+                label,
+                "credentials for other processes",
+                peers.reload().map_err(|error| error.to_string()),
+            );
+            let closed: BTreeSet<String> = peers
+                .close_untrusted()
+                .iter()
+                .map(ToString::to_string)
+                .collect();
             if !closed.is_empty() {
                 let why = "streams are closed, because their secret or authority was removed";
                 tracing::info!(process = %self.process, peers = ?closed, "{why}");
             }
         }
         if let Some(listener) = &self.listener {
-            report("listener", "certificates of the listeners", listener.reload().map_err(|error| error.to_string()));
+            report(
+                "listener",
+                "certificates of the listeners",
+                listener.reload().map_err(|error| error.to_string()),
+            );
         }
         telemetry::credentials_read(&self.process, &failed);
         errors
@@ -99,9 +131,16 @@ impl Credentials {
 
     /// Updates the metric by which processes with different secrets are found.
     fn report_secrets(&self) {
-        let secrets = self.secrets.as_ref().or_else(|| self.peers.as_ref()?.secrets());
+        let secrets = self
+            .secrets
+            .as_ref()
+            .or_else(|| self.peers.as_ref()?.secrets());
         let checksum = secrets.map(|secrets| (Vec::new(), f64::from(secrets.checksum())));
-        gauge_sets::replace(&self.process, "switchboard_cluster_secrets_checksum", checksum);
+        gauge_sets::replace(
+            &self.process,
+            "switchboard_cluster_secrets_checksum",
+            checksum,
+        );
     }
 
     /// Authorities and intermediate certificates, each with the setting that names its file.
@@ -112,21 +151,45 @@ impl Credentials {
             ("peer-cert-file", peers.map(PeerTls::issuers)),
             ("tls-cert-file", listener.map(ListenerTls::issuers)),
         ];
-        files.into_iter().flat_map(|(setting, all)| all.into_iter().flatten().map(move |it| (setting, it))).collect()
+        files
+            .into_iter()
+            .flat_map(|(setting, all)| all.into_iter().flatten().map(move |it| (setting, it)))
+            .collect()
     }
 
     /// Updates the metrics of the ends of all certificates. Returns whether one ends soon, and logs
     /// it if `warns`.
     fn report_expiry(&self, warns: bool) -> bool {
         let own = self.peers.iter().filter_map(|peers| peers.facts());
-        let own: Vec<CertificateFacts> = own.chain(self.listener.iter().flat_map(|tls| tls.facts())).collect();
-        let ends = own.iter().map(|facts| (vec![("certificate", facts.name().to_owned())], facts.until_s as f64));
-        gauge_sets::replace(&self.process, "switchboard_certificate_expiry_timestamp_seconds", ends);
+        let own: Vec<CertificateFacts> = own
+            .chain(self.listener.iter().flat_map(|tls| tls.facts()))
+            .collect();
+        let ends = own.iter().map(|facts| {
+            (
+                vec![("certificate", facts.name().to_owned())],
+                facts.until_s as f64,
+            )
+        });
+        gauge_sets::replace(
+            &self.process,
+            "switchboard_certificate_expiry_timestamp_seconds",
+            ends,
+        );
         let authorities = self.authorities();
         let ends = authorities.iter().map(|(setting, facts)| {
-            (vec![("authority", facts.subject.clone()), ("setting", (*setting).to_owned())], facts.until_s as f64)
+            (
+                vec![
+                    ("authority", facts.subject.clone()),
+                    ("setting", (*setting).to_owned()),
+                ],
+                facts.until_s as f64,
+            )
         });
-        gauge_sets::replace(&self.process, "switchboard_authority_expiry_timestamp_seconds", ends);
+        gauge_sets::replace(
+            &self.process,
+            "switchboard_authority_expiry_timestamp_seconds",
+            ends,
+        );
         let soon_s = clock::wall_ms() / 1000 + WARN_BEFORE_S;
         let all = own.iter().chain(authorities.iter().map(|(_, facts)| facts));
         let ending: Vec<_> = all.filter(|facts| facts.until_s < soon_s).collect();

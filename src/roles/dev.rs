@@ -65,13 +65,21 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     // The temporary directory is dropped after all processes that write into it have ended.
     let (data_dir, _temporary) = data_dir(&args)?;
     let secrets_dir = args.secure.then(|| data_dir.join("credentials"));
-    let credentials = secrets_dir.clone().map(DevCredentials::in_dir).transpose()?;
+    let credentials = secrets_dir
+        .clone()
+        .map(DevCredentials::in_dir)
+        .transpose()?;
     let authenticates_clients = args.secure || settings.asks_who_clients_are();
     let app_secret = credentials.as_ref().map(DevCredentials::app_secret);
     let apps = app::or_default(args.apps()?, app_secret, authenticates_clients);
 
     let mut ports = Reservations::new(args.ports);
-    let [nodes, gateways] = orders(&args, &mut ports, (&data_dir, secrets_dir.as_deref()), authenticates_clients)?;
+    let [nodes, gateways] = orders(
+        &args,
+        &mut ports,
+        (&data_dir, secrets_dir.as_deref()),
+        authenticates_clients,
+    )?;
     let (nodes, node_supervisors) = start(nodes).await?;
     let (gateways, gateway_supervisors) = start(gateways).await?;
     let cluster = Cluster::new(nodes, gateways);
@@ -79,10 +87,16 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     let link = format!("http://{}", page.address());
     let offer = playground::obstacle(&args, &settings, &link).map_or(Ok(format!("{link}/")), Err);
     if offer.is_ok() {
-        tasks.spawn(Playground::new(cluster.clone(), args.lease)?.serve(page, shutdown.stop.clone()));
+        tasks.spawn(
+            Playground::new(cluster.clone(), args.lease)?.serve(page, shutdown.stop.clone()),
+        );
     }
 
-    let who = if settings.tokens.is_some() { "token=TOKEN" } else { "user=alice" };
+    let who = if settings.tokens.is_some() {
+        "token=TOKEN"
+    } else {
+        "user=alice"
+    };
     let addresses = Addresses::new(&cluster, offer, app::first(&apps));
     let commands = addresses.commands(credentials.as_ref(), who)?;
     let mut shown = false;
@@ -93,8 +107,19 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
         }
         addresses.print(ready);
     };
-    let report = waiting::tell(String::from("the cluster"), SETTLE, move || cluster.check(), print);
-    tasks.spawn(shutdown.stop.clone().run_until_cancelled_owned(report).map(drop));
+    let report = waiting::tell(
+        String::from("the cluster"),
+        SETTLE,
+        move || cluster.check(),
+        print,
+    );
+    tasks.spawn(
+        shutdown
+            .stop
+            .clone()
+            .run_until_cancelled_owned(report)
+            .map(drop),
+    );
     let ended = wait(node_supervisors, gateway_supervisors, &shutdown).await;
     tracing::info!("the cluster has ended");
     ended
@@ -106,8 +131,11 @@ fn data_dir(args: &DevArgs) -> Result<(PathBuf, Option<tempfile::TempDir>), Comm
     if let Some(dir) = &args.data_dir {
         return Ok((dir.clone(), None));
     }
-    let temporary = tempfile::Builder::new().prefix("switchboard-dev-").tempdir();
-    let temporary = temporary.map_err(|error| failed(format!("no temporary directory: {error}; give --data-dir")))?;
+    let temporary = tempfile::Builder::new()
+        .prefix("switchboard-dev-")
+        .tempdir();
+    let temporary = temporary
+        .map_err(|error| failed(format!("no temporary directory: {error}; give --data-dir")))?;
     Ok((temporary.path().to_owned(), Some(temporary)))
 }
 
@@ -118,33 +146,71 @@ fn orders(
     (data_dir, credentials): (&Path, Option<&Path>),
     authenticates_clients: bool,
 ) -> Result<[Vec<Order>; 2], CommandError> {
-    let directory = (1..=args.directories).map(|i| ports.reserve(7200 + i)).collect::<Result<Vec<_>, _>>()?;
+    let directory = (1..=args.directories)
+        .map(|i| ports.reserve(7200 + i))
+        .collect::<Result<Vec<_>, _>>()?;
     let credentials = credentials.map(Path::to_owned);
-    let order =
-        |addresses, node| Order { addresses, directory: directory.clone(), credentials: credentials.clone(), node };
+    let order = |addresses, node| Order {
+        addresses,
+        directory: directory.clone(),
+        credentials: credentials.clone(),
+        node,
+    };
     let (mut nodes, mut gateways) = (Vec::new(), Vec::new());
     for (i, peer) in (1..).zip(directory.clone()) {
-        let addresses = Listeners { id: i.to_string(), clients: None, api: ports.reserve(7100 + i)?, peer };
+        let addresses = Listeners {
+            id: i.to_string(),
+            clients: None,
+            api: ports.reserve(7100 + i)?,
+            peer,
+        };
         let data_dir = data_dir.join(format!("directory-{i}"));
-        let node = NodeOrder { id: u64::from(i), data_dir, authenticates_clients, was_ready: false };
+        let node = NodeOrder {
+            id: u64::from(i),
+            data_dir,
+            authenticates_clients,
+            was_ready: false,
+        };
         nodes.push(order(addresses, Some(node)));
     }
     for i in 1..=args.gateways {
-        let (clients, api, peer) = (ports.reserve(8000 + i)?, ports.reserve(8100 + i)?, ports.reserve(8200 + i)?);
-        gateways.push(order(Listeners { id: format!("gw-{i}"), clients: Some(clients), api, peer }, None));
+        let (clients, api, peer) = (
+            ports.reserve(8000 + i)?,
+            ports.reserve(8100 + i)?,
+            ports.reserve(8200 + i)?,
+        );
+        gateways.push(order(
+            Listeners {
+                id: format!("gw-{i}"),
+                clients: Some(clients),
+                api,
+                peer,
+            },
+            None,
+        ));
     }
     Ok([nodes, gateways])
 }
 
 /// Starts the processes, and waits until all listen.
 async fn start(orders: Vec<Order>) -> Result<(Vec<ProcessHandle>, Vec<Supervisor>), CommandError> {
-    Ok(try_join_all(orders.into_iter().map(supervisor::start)).await?.into_iter().unzip())
+    Ok(try_join_all(orders.into_iter().map(supervisor::start))
+        .await?
+        .into_iter()
+        .unzip())
 }
 
 /// Supervises the processes until the shutdown, which a failed process starts, too. The nodes stop
 /// after the gateways, which still have to unregister their clients.
-async fn wait(nodes: Vec<Supervisor>, gateways: Vec<Supervisor>, shutdown: &Shutdown) -> Result<(), CommandError> {
-    let of_nodes = Shutdown { stop: CancellationToken::new(), ..shutdown.clone() };
+async fn wait(
+    nodes: Vec<Supervisor>,
+    gateways: Vec<Supervisor>,
+    shutdown: &Shutdown,
+) -> Result<(), CommandError> {
+    let of_nodes = Shutdown {
+        stop: CancellationToken::new(),
+        ..shutdown.clone()
+    };
     let gateways = async {
         let ended = supervise(gateways, shutdown, &shutdown.stop).await;
         shutdown.stop.cancelled().await;
@@ -156,8 +222,15 @@ async fn wait(nodes: Vec<Supervisor>, gateways: Vec<Supervisor>, shutdown: &Shut
 }
 
 /// Waits for the end of all processes. Returns the first failure, which cancels `on_failure`.
-async fn supervise(all: Vec<Supervisor>, shutdown: &Shutdown, on_failure: &CancellationToken) -> Result<(), String> {
-    let mut tasks: JoinSet<_> = all.into_iter().map(|supervisor| supervisor.run(shutdown.clone())).collect();
+async fn supervise(
+    all: Vec<Supervisor>,
+    shutdown: &Shutdown,
+    on_failure: &CancellationToken,
+) -> Result<(), String> {
+    let mut tasks: JoinSet<_> = all
+        .into_iter()
+        .map(|supervisor| supervisor.run(shutdown.clone()))
+        .collect();
     let mut result = Ok(());
     while let Some(ended) = tasks.join_next().await {
         result = result.and(ended.unwrap_or_else(|error| Err(error.to_string())));

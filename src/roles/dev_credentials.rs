@@ -48,7 +48,11 @@ impl DevCredentials {
         if !dir.join("server.pem").exists() {
             let authority = Authority::create(Lifetime::Of(VALID_FOR));
             let hosts = HOSTS.map(str::to_owned).to_vec();
-            let order = CertificateOrder { hosts, uris: Vec::new(), lifetime: Lifetime::Of(VALID_FOR) };
+            let order = CertificateOrder {
+                hosts,
+                uris: Vec::new(),
+                lifetime: Lifetime::Of(VALID_FOR),
+            };
             let issued = authority.issue(&order).map_err(failed)?;
             let pem = format!("{}{}", issued.certificate_pem(), issued.key_pem());
             keep_or_write(&dir.join("ca.pem"), &authority.certificate_pem()).map_err(failed)?;
@@ -58,11 +62,23 @@ impl DevCredentials {
         let server = dir.join("server.pem");
         let listener = ListenerTls::load(vec![(server.clone(), server)], false).map_err(failed)?;
         let key = read_text(&dir.join("key")).map_err(failed)?;
-        let first_key = ApiKey::unlimited("first", KeyHash::of(key.trim()), Role::Admin, clock::wall_ms());
+        let first_key = ApiKey::unlimited(
+            "first",
+            KeyHash::of(key.trim()),
+            Role::Admin,
+            clock::wall_ms(),
+        );
         let token_secret = read_text(&dir.join("token.secret")).map_err(failed)?;
         let app_secret = read_text(&dir.join("app.secret")).map_err(failed)?;
         let (secrets, listener) = (Arc::new(secrets), Arc::new(listener));
-        Ok(Self { dir, secrets, listener, first_key, token_secret, app_secret })
+        Ok(Self {
+            dir,
+            secrets,
+            listener,
+            first_key,
+            token_secret,
+            app_secret,
+        })
     }
 
     /// Shared secret of the cluster.
@@ -72,7 +88,9 @@ impl DevCredentials {
 
     /// Credentials of a process for streams to others.
     pub(super) fn of_process(&self, name: PeerName) -> Result<Arc<PeerTls>, CommandError> {
-        PeerTls::load(PeerCredentials::Secret(self.secrets()), name, false).map(Arc::new).map_err(failed)
+        PeerTls::load(PeerCredentials::Secret(self.secrets()), name, false)
+            .map(Arc::new)
+            .map_err(failed)
     }
 
     /// Secret of the app.
@@ -87,8 +105,13 @@ impl DevCredentials {
 
     /// Settings of the API: it speaks TLS and asks for keys.
     pub(super) fn protect(&self, api: ApiLimits) -> ApiLimits {
-        let mut api =
-            ApiLimits { access: AccessPolicy { keys: KeyPolicy::Required, ..AccessPolicy::default() }, ..api };
+        let mut api = ApiLimits {
+            access: AccessPolicy {
+                keys: KeyPolicy::Required,
+                ..AccessPolicy::default()
+            },
+            ..api
+        };
         api.listener.tls = Some(Arc::clone(&self.listener));
         api
     }
@@ -96,19 +119,30 @@ impl DevCredentials {
     /// Settings for tokens of clients.
     pub(super) fn tokens(&self) -> Result<TokenSettings, CommandError> {
         let keys = KeySet::secret(self.token_secret.as_bytes()).map_err(failed)?;
-        Ok(TokenSettings { keys, ..TokenSettings::default() })
+        Ok(TokenSettings {
+            keys,
+            ..TokenSettings::default()
+        })
     }
 
     /// Token for a client.
     pub(super) fn token(&self, user: &str) -> Result<String, CommandError> {
         let minter = Minter::secret(self.token_secret.as_bytes(), None).map_err(failed)?;
         let expires = clock::wall_ms() / 1000 + TOKEN_FOR_S;
-        let claims = Map::from_iter([("sub".to_owned(), Value::from(user)), ("exp".to_owned(), Value::from(expires))]);
+        let claims = Map::from_iter([
+            ("sub".to_owned(), Value::from(user)),
+            ("exp".to_owned(), Value::from(expires)),
+        ]);
         Ok(minter.mint(&claims))
     }
 
     /// Commands that try the cluster, for its addresses of clients and services.
-    pub(super) fn commands(&self, clients: &str, api: &str, node: &str) -> Result<String, CommandError> {
+    pub(super) fn commands(
+        &self,
+        clients: &str,
+        api: &str,
+        node: &str,
+    ) -> Result<String, CommandError> {
         let (dir, token) = (self.dir.display(), self.token("alice")?);
         let body = r#"{"event":"hello","data":"from afar"}"#;
         Ok(format!(

@@ -39,7 +39,10 @@ pub(super) async fn serve(
     shutdown: &Shutdown,
     mut print: impl FnMut(&mut ReadyLine, bool) + Send + 'static,
 ) -> Result<(), CommandError> {
-    let (id, founds_alone) = (settings.id.to_string(), settings.peers.len() + settings.nodes.len() == 1);
+    let (id, founds_alone) = (
+        settings.id.to_string(),
+        settings.peers.len() + settings.nodes.len() == 1,
+    );
     let mut tasks = JoinSet::new();
     let upkeep = Credentials {
         process: telemetry::process_name("directory", &id),
@@ -61,11 +64,25 @@ pub(super) async fn serve(
     };
     let readiness = node.readiness();
     // A script may wait for this line before it starts the other nodes.
-    let first_within = if readiness.is_member() || founds_alone { MOMENT } else { Duration::ZERO };
+    let first_within = if readiness.is_member() || founds_alone {
+        MOMENT
+    } else {
+        Duration::ZERO
+    };
     let check = move || readiness.check();
-    let report =
-        waiting::tell(format!("directory node {id}"), first_within, check, move |ready| print(&mut line, ready));
-    tasks.spawn(shutdown.stop.clone().run_until_cancelled_owned(report).map(drop));
+    let report = waiting::tell(
+        format!("directory node {id}"),
+        first_within,
+        check,
+        move |ready| print(&mut line, ready),
+    );
+    tasks.spawn(
+        shutdown
+            .stop
+            .clone()
+            .run_until_cancelled_owned(report)
+            .map(drop),
+    );
     tokio::select! {
         ended = node.wait() => ended.map_err(failed),
         () = shutdown.kill.cancelled() => Ok(()),

@@ -34,7 +34,10 @@ pub(super) async fn serve(
     shutdown: &Shutdown,
     mut print: impl FnMut(&mut ReadyLine, bool) + Send + 'static,
 ) -> Result<(), CommandError> {
-    let (id, credentials) = (settings.id.clone(), settings.pusher_only || settings.asks_who_clients_are());
+    let (id, credentials) = (
+        settings.id.clone(),
+        settings.pusher_only || settings.asks_who_clients_are(),
+    );
     let mut tasks = JoinSet::new();
     let upkeep = Credentials {
         process: telemetry::process_name("gateway", &id),
@@ -43,7 +46,9 @@ pub(super) async fn serve(
         listener: settings.api.listener.tls.clone(),
     };
     tasks.spawn(upkeep.keep_current(Arc::clone(&shutdown.reload)));
-    let gateway = Gateway::start(settings, shutdown.stop.clone(), shutdown.kill.clone()).await.map_err(failed)?;
+    let gateway = Gateway::start(settings, shutdown.stop.clone(), shutdown.kill.clone())
+        .await
+        .map_err(failed)?;
     tracing::info!(gateway = %id, clients = %gateway.clients, api = %gateway.api, peer = %gateway.peer, credentials, "this gateway listens");
     if !credentials {
         tracing::info!(gateway = %id, "clients are not authenticated; --client-token-… or --connect-url would do that");
@@ -58,8 +63,18 @@ pub(super) async fn serve(
         goim: gateway.goim.map(|address| address.to_string()),
     };
     let readiness = gateway.readiness();
-    let report =
-        waiting::tell(format!("gateway {id}"), MOMENT, move || readiness.check(), move |ready| print(&mut line, ready));
-    tasks.spawn(shutdown.stop.clone().run_until_cancelled_owned(report).map(drop));
+    let report = waiting::tell(
+        format!("gateway {id}"),
+        MOMENT,
+        move || readiness.check(),
+        move |ready| print(&mut line, ready),
+    );
+    tasks.spawn(
+        shutdown
+            .stop
+            .clone()
+            .run_until_cancelled_owned(report)
+            .map(drop),
+    );
     gateway.wait().await.map_err(failed)
 }

@@ -28,13 +28,22 @@ use switchboard_api::telemetry;
 
 impl From<ConfigError> for CommandError {
     fn from(error: ConfigError) -> Self {
-        Self { exit: Exit::Usage, message: error.0 }
+        Self {
+            exit: Exit::Usage,
+            message: error.0,
+        }
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "map_err hands the error over")]
+#[expect(
+    clippy::needless_pass_by_value,
+    reason = "map_err hands the error over"
+)]
 fn failed(message: impl ToString) -> CommandError {
-    CommandError { exit: Exit::Failed, message: message.to_string() }
+    CommandError {
+        exit: Exit::Failed,
+        message: message.to_string(),
+    }
 }
 
 /// Line on stdout with the addresses of a process and its readiness.

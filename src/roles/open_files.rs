@@ -11,8 +11,12 @@ use switchboard_runtime::net::{file_shortage, open_as_many_as_allowed};
 const INNER_NODE_FILES_MAX: usize = 4096;
 
 fn sentence(files: usize, shortages: &[String]) -> Option<String> {
-    (!shortages.is_empty())
-        .then(|| format!("the process may open {files} files, so there can be {}", shortages.join("; ")))
+    (!shortages.is_empty()).then(|| {
+        format!(
+            "the process may open {files} files, so there can be {}",
+            shortages.join("; ")
+        )
+    })
 }
 
 /// Fits the limits of a gateway.
@@ -29,16 +33,24 @@ pub fn fit_node(settings: &mut node::Settings) -> Option<String> {
 
 /// Sentences about the processes of `dev`, which fit their limits by themselves.
 pub fn shortages_of_dev(mut gateway: gateway::Settings) -> Vec<String> {
-    let mut node = node::Settings { api: gateway.api.clone(), ..node::Settings::default() };
+    let mut node = node::Settings {
+        api: gateway.api.clone(),
+        ..node::Settings::default()
+    };
 
-    let of_gateways = fit_gateway(&mut gateway).map(|shortage| format!("at each gateway, {shortage}"));
-    let of_nodes = fit_node(&mut node).map(|shortage| format!("at each directory node, {shortage}"));
+    let of_gateways =
+        fit_gateway(&mut gateway).map(|shortage| format!("at each gateway, {shortage}"));
+    let of_nodes =
+        fit_node(&mut node).map(|shortage| format!("at each directory node, {shortage}"));
     of_gateways.into_iter().chain(of_nodes).collect()
 }
 
 /// Fits the limits of both roles in one process. The node serves the watches of the gateway, and no
 /// other of its limits shows outside.
-pub fn fit_standalone(node: &mut node::Settings, gateway: &mut gateway::Settings) -> Option<String> {
+pub fn fit_standalone(
+    node: &mut node::Settings,
+    gateway: &mut gateway::Settings,
+) -> Option<String> {
     let files = open_as_many_as_allowed();
     let watches = node.api.watches_max;
     let mut of_node = (files / 8).min(INNER_NODE_FILES_MAX);
@@ -49,7 +61,12 @@ pub fn fit_standalone(node: &mut node::Settings, gateway: &mut gateway::Settings
     node.api.fit(node::Settings::api_files_max(of_node));
     let mut shortages = gateway.fit(files - of_node);
     if node.api.watches_max < gateway.api.watches_max {
-        shortages.extend(file_shortage("watches-max", "watches", watches, node.api.watches_max));
+        shortages.extend(file_shortage(
+            "watches-max",
+            "watches",
+            watches,
+            node.api.watches_max,
+        ));
     }
 
     sentence(files, &shortages)

@@ -40,7 +40,10 @@ type IsPrepared = Box<dyn Fn() -> bool + Send + Sync>;
 pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
     create_secrets(&args)?;
     let any = SocketAddr::new(args.inner_ip(), 0).to_string();
-    let (api, peer) = (Listener::bind(&any).await.map_err(failed)?, Listener::bind(&any).await.map_err(failed)?);
+    let (api, peer) = (
+        Listener::bind(&any).await.map_err(failed)?,
+        Listener::bind(&any).await.map_err(failed)?,
+    );
     let (mut of_node, mut of_gateway) = args.settings(peer.address()).await?;
     if let Some(fewer) = fit_standalone(&mut of_node, &mut of_gateway) {
         tracing::info!("{fewer}");
@@ -50,9 +53,18 @@ pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
     telemetry::show_all_roles();
-    let node_ends = Shutdown { kill: shutdown.kill.clone(), ..Shutdown::default() };
-    let gateway_ends = Shutdown { reload: Arc::default(), ..shutdown.clone() };
-    tasks.spawn(pass_on(Arc::clone(&shutdown.reload), [&node_ends, &gateway_ends].map(|it| Arc::clone(&it.reload))));
+    let node_ends = Shutdown {
+        kill: shutdown.kill.clone(),
+        ..Shutdown::default()
+    };
+    let gateway_ends = Shutdown {
+        reload: Arc::default(),
+        ..shutdown.clone()
+    };
+    tasks.spawn(pass_on(
+        Arc::clone(&shutdown.reload),
+        [&node_ends, &gateway_ends].map(|it| Arc::clone(&it.reload)),
+    ));
 
     let (started, has_started) = oneshot::channel();
     let start = async |settings, stop| start_node(settings, (api, peer), stop, started).await;
@@ -68,7 +80,11 @@ pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
             () = shutdown.stop.cancelled() => false,
             () = shutdown.kill.cancelled() => false,
         };
-        if may_start { super::gateway::serve(of_gateway, &gateway_ends, print).await } else { Ok(()) }
+        if may_start {
+            super::gateway::serve(of_gateway, &gateway_ends, print).await
+        } else {
+            Ok(())
+        }
     };
     let (of_node, of_gateway) = tokio::join!(node, gateway);
     of_node.and(of_gateway)
@@ -77,8 +93,12 @@ pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
 fn create_secrets(args: &StandaloneArgs) -> Result<(), CommandError> {
     for name in args.missing_secrets()? {
         let file = args.data_dir().join(name);
-        keep_or_write(&file, &new_secret())
-            .map_err(|error| failed(format!("--data-dir: {} can't be written: {error}", file.display())))?;
+        keep_or_write(&file, &new_secret()).map_err(|error| {
+            failed(format!(
+                "--data-dir: {} can't be written: {error}",
+                file.display()
+            ))
+        })?;
         tracing::info!(file = %file.display(), "a secret was created");
     }
     Ok(())
@@ -99,8 +119,13 @@ async fn start_node(
     stop: CancellationToken,
     started: oneshot::Sender<IsPrepared>,
 ) -> Result<Node, CommandError> {
-    let (dir, first_key) = (settings.data_dir.clone(), settings.first_key.as_ref().map(|key| key.hash));
-    let node = Node::start_on(settings, api, peer, stop).await.map_err(failed)?;
+    let (dir, first_key) = (
+        settings.data_dir.clone(),
+        settings.first_key.as_ref().map(|key| key.hash),
+    );
+    let node = Node::start_on(settings, api, peer, stop)
+        .await
+        .map_err(failed)?;
     let members = node.status().members.len();
     if members > 1 {
         return Err(failed(format!(
@@ -110,16 +135,21 @@ async fn start_node(
         )));
     }
     let (readiness, has_apps) = (node.readiness(), node.has_apps.clone());
-    let is_stored = move |key: Option<&KeyHash>| key.is_none_or(|key| readiness.knows_first_key(key));
+    let is_stored =
+        move |key: Option<&KeyHash>| key.is_none_or(|key| readiness.knows_first_key(key));
     // The receiver is gone if the process ends already.
-    let _ = started.send(Box::new(move || is_stored(first_key.as_ref()) && *has_apps.borrow()));
+    let _ = started.send(Box::new(move || {
+        is_stored(first_key.as_ref()) && *has_apps.borrow()
+    }));
     Ok(node)
 }
 
 /// Waits until the first key and the apps work, so that they do when the gateway is ready. Returns
 /// `false` if the node did not start.
 async fn wait_for_node(has_started: oneshot::Receiver<IsPrepared>) -> bool {
-    let Ok(is_prepared) = has_started.await else { return false };
+    let Ok(is_prepared) = has_started.await else {
+        return false;
+    };
     let deadline = Deadline::after(PREPARED_WITHIN);
     while !is_prepared() && !deadline.has_passed() {
         sleep(LOOK_EVERY).await;
@@ -128,7 +158,10 @@ async fn wait_for_node(has_started: oneshot::Receiver<IsPrepared>) -> bool {
 }
 
 /// Printer of the lines of the gateway as those of the process, after a text for people.
-fn reporter(args: StandaloneArgs, gateway: &gateway::Settings) -> impl FnMut(&mut ReadyLine, bool) + use<> {
+fn reporter(
+    args: StandaloneArgs,
+    gateway: &gateway::Settings,
+) -> impl FnMut(&mut ReadyLine, bool) + use<> {
     let tls = gateway.api.listener.tls.clone();
     let is_new = !is_data_dir(&standalone_node_dir(&args.data_dir()));
     let mut unprinted = Some(args);
@@ -137,7 +170,10 @@ fn reporter(args: StandaloneArgs, gateway: &gateway::Settings) -> impl FnMut(&mu
             let secure = if tls.is_some() { "s" } else { "" };
             let at = |address: &str| for_callers(address, tls.as_ref().and_then(|tls| tls.host()));
             let api = format!("http{secure}://{}", at(&line.api));
-            let clients = format!("ws{secure}://{}{CLIENT_PATH}", at(line.clients.as_deref().unwrap_or_default()));
+            let clients = format!(
+                "ws{secure}://{}{CLIENT_PATH}",
+                at(line.clients.as_deref().unwrap_or_default())
+            );
             print_line(&introduction(&args, &api, &clients, is_new));
         }
         line.role = "standalone";
@@ -150,7 +186,9 @@ fn reporter(args: StandaloneArgs, gateway: &gateway::Settings) -> impl FnMut(&mu
 fn for_callers(listener: &str, host: Option<String>) -> String {
     match (listener.parse::<SocketAddr>(), host) {
         (Ok(address), Some(host)) => format!("{host}:{}", address.port()),
-        (Ok(address), None) if address.ip().is_unspecified() => format!("{}:{}", Ipv4Addr::LOCALHOST, address.port()),
+        (Ok(address), None) if address.ip().is_unspecified() => {
+            format!("{}:{}", Ipv4Addr::LOCALHOST, address.port())
+        }
         _ => listener.to_owned(),
     }
 }

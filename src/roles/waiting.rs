@@ -35,7 +35,9 @@ pub(super) async fn tell(
     loop {
         let ready = check();
         let is_ready = ready.is_ok();
-        if (is_ready && printed != Some(true)) || (printed.is_none() && began.elapsed() >= first_within) {
+        if (is_ready && printed != Some(true))
+            || (printed.is_none() && began.elapsed() >= first_within)
+        {
             print(is_ready);
             printed = Some(is_ready);
         }
@@ -44,10 +46,17 @@ pub(super) async fn tell(
                 let why = ready.err().unwrap_or_default();
                 tracing::warn!("{process} is not ready: {why}");
             }
-            Some(WaitEvent::Ready(after)) => tracing::info!("{process} is ready after {} s", after.as_secs()),
+            Some(WaitEvent::Ready(after)) => {
+                tracing::info!("{process} is ready after {} s", after.as_secs())
+            }
             None => {}
         }
-        sleep(if printed == Some(true) { LOOK_EVERY.1 } else { LOOK_EVERY.0 }).await;
+        sleep(if printed == Some(true) {
+            LOOK_EVERY.1
+        } else {
+            LOOK_EVERY.0
+        })
+        .await;
     }
 }
 
@@ -74,10 +83,14 @@ impl WaitLog {
     fn look(&mut self, now: Instant, is_ready: bool) -> Option<WaitEvent> {
         if is_ready {
             let since = self.since.take();
-            return std::mem::take(&mut self.is_open).then(|| WaitEvent::Ready(now - since.unwrap_or(now)));
+            return std::mem::take(&mut self.is_open)
+                .then(|| WaitEvent::Ready(now - since.unwrap_or(now)));
         }
         let since = *self.since.get_or_insert(now);
-        let is_due = now - since >= LOGGED_AFTER && self.logged.is_none_or(|logged| now - logged >= LOGGED_EVERY);
+        let is_due = now - since >= LOGGED_AFTER
+            && self
+                .logged
+                .is_none_or(|logged| now - logged >= LOGGED_EVERY);
         if !is_due {
             return None;
         }
@@ -99,7 +112,13 @@ mod tests {
     async fn printed(ready_after: Duration, first_within: Duration) -> Vec<(u64, bool)> {
         let began = Instant::now();
         let lines = RefCell::new(Vec::new());
-        let check = || if began.elapsed() >= ready_after { Ok(()) } else { Err(String::from("it starts")) };
+        let check = || {
+            if began.elapsed() >= ready_after {
+                Ok(())
+            } else {
+                Err(String::from("it starts"))
+            }
+        };
         let print = |ready| lines.borrow_mut().push((began.elapsed().as_secs(), ready));
         let end = Duration::from_secs(60);
         Deadline::after(end)
@@ -112,8 +131,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_process_that_is_soon_ready_prints_one_line_and_a_later_one_two() {
         assert_eq!(printed(MOMENT / 2, MOMENT).await, [(0, true)]);
-        assert_eq!(printed(Duration::from_secs(7), MOMENT).await, [(0, false), (7, true)]);
-        assert_eq!(printed(MOMENT / 2, Duration::ZERO).await, [(0, false), (0, true)]);
+        assert_eq!(
+            printed(Duration::from_secs(7), MOMENT).await,
+            [(0, false), (7, true)]
+        );
+        assert_eq!(
+            printed(MOMENT / 2, Duration::ZERO).await,
+            [(0, false), (0, true)]
+        );
         assert_eq!(printed(Duration::from_secs(90), MOMENT).await, [(0, false)]);
     }
 
@@ -121,7 +146,12 @@ mod tests {
     /// `is_ready`.
     fn lines(seconds: u64, is_ready: impl Fn(u64) -> bool) -> Vec<(u64, WaitEvent)> {
         let (mut log, began) = (WaitLog::default(), Instant::now());
-        let look = |second| Some((second, log.look(began + Duration::from_secs(second), is_ready(second))?));
+        let look = |second| {
+            Some((
+                second,
+                log.look(began + Duration::from_secs(second), is_ready(second))?,
+            ))
+        };
         (0..seconds).filter_map(look).collect()
     }
 
@@ -129,14 +159,23 @@ mod tests {
     fn a_wait_is_logged_when_it_begins_every_30_s_and_when_it_ends() {
         let waits = [2, 32, 62].map(|second| (second, WaitEvent::Waits));
         let ready = (70, WaitEvent::Ready(Duration::from_secs(70)));
-        assert_eq!(lines(200, |second| second >= 70), waits.into_iter().chain([ready]).collect::<Vec<_>>());
+        assert_eq!(
+            lines(200, |second| second >= 70),
+            waits.into_iter().chain([ready]).collect::<Vec<_>>()
+        );
         assert_eq!(lines(200, |second| second != 50), [], "an election");
     }
 
     #[test]
     fn a_process_that_flaps_logs_no_more_often() {
         let lines = lines(300, |second| second % 5 == 4);
-        let waits = lines.iter().filter(|(_, line)| *line == WaitEvent::Waits).count();
-        assert!((8..=10).contains(&waits) && lines.len() <= 2 * waits, "{lines:?}");
+        let waits = lines
+            .iter()
+            .filter(|(_, line)| *line == WaitEvent::Waits)
+            .count();
+        assert!(
+            (8..=10).contains(&waits) && lines.len() <= 2 * waits,
+            "{lines:?}"
+        );
     }
 }

@@ -15,13 +15,19 @@ pub fn boottime() -> Duration {
         return world.boottime();
     }
     let now = clock_gettime(ClockId::Boottime);
-    Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).expect("a kernel keeps nanoseconds below 10^9"))
+    Duration::new(
+        now.tv_sec.unsigned_abs(),
+        u32::try_from(now.tv_nsec).expect("a kernel keeps nanoseconds below 10^9"),
+    )
 }
 
 /// Waits for the next multiple of `period` on a clock that all tasks share. Periodic checks then
 /// wake a thread together, and waking costs more than they do.
 pub async fn tick(period: Duration) {
-    let into = boottime().as_nanos().checked_rem(period.as_nanos()).unwrap_or_default();
+    let into = boottime()
+        .as_nanos()
+        .checked_rem(period.as_nanos())
+        .unwrap_or_default();
     tokio::time::sleep(period - Duration::from_nanos(into as u64)).await;
 }
 
@@ -32,12 +38,23 @@ pub fn wall_ms() -> u64 {
     if let Some(world) = crate::simulation::world() {
         return world.wall_ms();
     }
-    millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+    millis(
+        SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default(),
+    )
 }
 
 /// Creation time of a file in ns since 1970, if its file system records one.
 pub fn created_ns(file: &std::fs::Metadata) -> Option<u64> {
-    u64::try_from(file.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()
+    u64::try_from(
+        file.created()
+            .ok()?
+            .duration_since(UNIX_EPOCH)
+            .ok()?
+            .as_nanos(),
+    )
+    .ok()
 }
 
 /// Whole milliseconds of a duration.
@@ -48,7 +65,10 @@ pub fn millis(duration: Duration) -> u64 {
 /// RFC 3339 text of a wall clock reading, in UTC with milliseconds.
 pub fn rfc3339(wall_ms: u64) -> String {
     let ms = i64::try_from(wall_ms).unwrap_or(i64::MAX);
-    Timestamp::from_millisecond(ms).map_or_else(|_| String::from("9999-12-31T23:59:59.999Z"), |t| format!("{t:.3}"))
+    Timestamp::from_millisecond(ms).map_or_else(
+        |_| String::from("9999-12-31T23:59:59.999Z"),
+        |t| format!("{t:.3}"),
+    )
 }
 
 /// Parses a time into a wall clock reading, rounded up to milliseconds; `None` if the text is no
@@ -58,16 +78,31 @@ pub fn rfc3339(wall_ms: u64) -> String {
 /// start of that day. A time without an offset is in UTC.
 pub fn wall_ms_of(text: &str) -> Option<u64> {
     // `date` puts a space before the offset.
-    let compact = text.trim().replace(" +", "+").replace(" -", "-").replace(" Z", "Z");
-    let in_utc = || compact.parse::<DateTime>().ok()?.to_zoned(TimeZone::UTC).ok();
-    let time = compact.parse::<Timestamp>().ok().or_else(|| Some(in_utc()?.timestamp()))?;
+    let compact = text
+        .trim()
+        .replace(" +", "+")
+        .replace(" -", "-")
+        .replace(" Z", "Z");
+    let in_utc = || {
+        compact
+            .parse::<DateTime>()
+            .ok()?
+            .to_zoned(TimeZone::UTC)
+            .ok()
+    };
+    let time = compact
+        .parse::<Timestamp>()
+        .ok()
+        .or_else(|| Some(in_utc()?.timestamp()))?;
     let nanos = u128::try_from(time.as_nanosecond()).ok()?;
     u64::try_from(nanos.div_ceil(1_000_000)).ok()
 }
 
 /// Parses the date of an HTTP header, such as `Sun, 06 Nov 1994 08:49:37 GMT`.
 pub fn wall_ms_of_http_date(text: &str) -> Option<u64> {
-    let time = jiff::fmt::rfc2822::DateTimeParser::new().parse_timestamp(text).ok()?;
+    let time = jiff::fmt::rfc2822::DateTimeParser::new()
+        .parse_timestamp(text)
+        .ok()?;
     u64::try_from(time.as_millisecond()).ok()
 }
 
@@ -76,19 +111,29 @@ mod tests {
     #[test]
     fn a_wall_clock_reading_has_an_rfc_3339_text() {
         assert_eq!(super::rfc3339(0), "1970-01-01T00:00:00.000Z");
-        assert_eq!(super::rfc3339(1_700_000_000_123), "2023-11-14T22:13:20.123Z");
+        assert_eq!(
+            super::rfc3339(1_700_000_000_123),
+            "2023-11-14T22:13:20.123Z"
+        );
         assert!(super::rfc3339(u64::MAX).starts_with("9999"));
     }
 
     #[test]
     fn a_date_of_http_tells_a_wall_clock_reading() {
-        assert_eq!(super::wall_ms_of_http_date("Sun, 06 Nov 1994 08:49:37 GMT"), Some(784_111_777_000));
+        assert_eq!(
+            super::wall_ms_of_http_date("Sun, 06 Nov 1994 08:49:37 GMT"),
+            Some(784_111_777_000)
+        );
         assert_eq!(super::wall_ms_of_http_date("1994-11-06"), None);
     }
 
     #[test]
     fn a_text_tells_a_wall_clock_reading_in_any_zone() {
-        for text in ["2023-11-14T22:13:20.123Z", "2023-11-14T23:13:20.123+01:00", "2023-11-14T22:13:20.122000001Z"] {
+        for text in [
+            "2023-11-14T22:13:20.123Z",
+            "2023-11-14T23:13:20.123+01:00",
+            "2023-11-14T22:13:20.122000001Z",
+        ] {
             assert_eq!(super::wall_ms_of(text), Some(1_700_000_000_123), "{text}");
         }
     }
@@ -105,9 +150,20 @@ mod tests {
             ("2030-01-31 12:30:15 +0100", "2030-01-31T11:30:15.000Z"),
             ("2030-01-31 12:30-05:00", "2030-01-31T17:30:00.000Z"),
         ] {
-            assert_eq!(super::wall_ms_of(text).map(super::rfc3339).as_deref(), Some(expected), "{text}");
+            assert_eq!(
+                super::wall_ms_of(text).map(super::rfc3339).as_deref(),
+                Some(expected),
+                "{text}"
+            );
         }
-        for text in ["", "tomorrow", "2030-13-01", "31.01.2030", "12:30", "1969-12-31T23:59:59Z"] {
+        for text in [
+            "",
+            "tomorrow",
+            "2030-13-01",
+            "31.01.2030",
+            "12:30",
+            "1969-12-31T23:59:59Z",
+        ] {
             assert_eq!(super::wall_ms_of(text), None, "{text}");
         }
     }

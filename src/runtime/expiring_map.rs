@@ -22,7 +22,11 @@ pub struct ExpiringMap<K, V, T> {
 
 impl<K, V, T> Default for ExpiringMap<K, V, T> {
     fn default() -> Self {
-        Self { values: HashMap::default(), insertions: VecDeque::new(), obsolete: HashMap::default() }
+        Self {
+            values: HashMap::default(),
+            insertions: VecDeque::new(),
+            obsolete: HashMap::default(),
+        }
     }
 }
 
@@ -82,9 +86,14 @@ impl<K: Clone + Eq + Hash, V, T: Copy + Ord> ExpiringMap<K, V, T> {
     fn pop_oldest_if(&mut self, is_over: impl Fn(T, usize) -> bool) -> Option<(K, V)> {
         loop {
             let insertions = self.insertions.len();
-            let (_, key) = self.insertions.pop_front_if(|(expiry, _)| is_over(*expiry, insertions))?;
+            let (_, key) = self
+                .insertions
+                .pop_front_if(|(expiry, _)| is_over(*expiry, insertions))?;
             let Some(obsolete) = self.obsolete.get_mut(&key) else {
-                let value = self.values.remove(&key).expect("an insertion that is not obsolete has a value");
+                let value = self
+                    .values
+                    .remove(&key)
+                    .expect("an insertion that is not obsolete has a value");
                 return Some((key, value));
             };
             *obsolete -= 1;
@@ -113,7 +122,10 @@ mod tests {
         assert_eq!(map.pop_expired(9), None);
         assert_eq!(map.pop_expired(10), Some(("a", 10)));
         assert_eq!(map.pop_expired(20), None, "c waits for b");
-        assert_eq!([map.pop_expired(30), map.pop_expired(30)], [Some(("b", 30)), Some(("c", 20))]);
+        assert_eq!(
+            [map.pop_expired(30), map.pop_expired(30)],
+            [Some(("b", 30)), Some(("c", 20))]
+        );
         assert_eq!((map.pop_expired(30), map.len()), (None, 1));
     }
 
@@ -132,7 +144,10 @@ mod tests {
         let mut map = map(&[("a", 10), ("b", 10)]);
         assert_eq!([map.remove(&"a"), map.remove(&"a")], [Some(10), None]);
         map.insert("a", 20, 20);
-        assert_eq!([map.pop_expired(10), map.pop_expired(10)], [Some(("b", 10)), None]);
+        assert_eq!(
+            [map.pop_expired(10), map.pop_expired(10)],
+            [Some(("b", 10)), None]
+        );
         assert_eq!(map.remove(&"a"), Some(20));
         assert_eq!(map.pop_expired(20), None);
         assert!(map.insertions.is_empty() && map.obsolete.is_empty());
@@ -142,8 +157,15 @@ mod tests {
     fn the_oldest_entry_makes_room_at_the_limit() {
         let mut map = map(&[("a", 10), ("b", 10), ("a", 10), ("c", 10)]);
         assert_eq!(map.pop_if_full(5), None);
-        assert_eq!(map.pop_if_full(4), None, "the first insertion of a was obsolete");
-        assert_eq!([map.pop_if_full(2), map.pop_if_full(2)], [Some(("b", 10)), Some(("a", 10))]);
+        assert_eq!(
+            map.pop_if_full(4),
+            None,
+            "the first insertion of a was obsolete"
+        );
+        assert_eq!(
+            [map.pop_if_full(2), map.pop_if_full(2)],
+            [Some(("b", 10)), Some(("a", 10))]
+        );
         assert_eq!((map.pop_if_full(2), map.iter().count()), (None, 1));
     }
 

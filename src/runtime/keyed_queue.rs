@@ -20,7 +20,11 @@ pub struct KeyedQueue<K, T> {
 
 impl<K, T> Default for KeyedQueue<K, T> {
     fn default() -> Self {
-        Self { queues: HashMap::default(), ready: VecDeque::new(), item_count: 0 }
+        Self {
+            queues: HashMap::default(),
+            ready: VecDeque::new(),
+            item_count: 0,
+        }
     }
 }
 
@@ -58,7 +62,10 @@ impl<K: Clone + Eq + Hash, T> KeyedQueue<K, T> {
     /// Begins the turn of the next key, and takes its first item.
     pub fn pop(&mut self) -> Option<(K, T)> {
         let key = self.begin_turn_if(|_| true)?;
-        let item = self.queue_in_turn(&key).pop_front().expect("a ready key has items");
+        let item = self
+            .queue_in_turn(&key)
+            .pop_front()
+            .expect("a ready key has items");
         self.item_count -= 1;
         Some((key, item))
     }
@@ -66,7 +73,12 @@ impl<K: Clone + Eq + Hash, T> KeyedQueue<K, T> {
     /// Begins the turn of the next key if its first item is accepted. The items stay in the queue
     /// until [`Self::take_first`].
     pub fn begin_turn_if(&mut self, accepts: impl FnOnce(&T) -> bool) -> Option<K> {
-        self.ready.pop_front_if(|key| self.queues.get(key).and_then(VecDeque::front).is_some_and(accepts))
+        self.ready.pop_front_if(|key| {
+            self.queues
+                .get(key)
+                .and_then(VecDeque::front)
+                .is_some_and(accepts)
+        })
     }
 
     /// Takes the first `count` items of a key that has its turn.
@@ -92,7 +104,9 @@ impl<K: Clone + Eq + Hash, T> KeyedQueue<K, T> {
     }
 
     fn queue_in_turn(&mut self, key: &K) -> &mut VecDeque<T> {
-        self.queues.get_mut(key).expect("a key has a queue until its turn ends")
+        self.queues
+            .get_mut(key)
+            .expect("a key has a queue until its turn ends")
     }
 }
 
@@ -114,12 +128,23 @@ mod tests {
     fn keys_take_turns_and_have_one_item_in_flight() {
         let mut queue = queue(&[('a', 1), ('a', 2), ('b', 3), ('a', 4)]);
         assert_eq!(counts(&queue), (4, 2, 2));
-        assert_eq!([queue.pop(), queue.pop(), queue.pop()], [Some(('a', 1)), Some(('b', 3)), None]);
+        assert_eq!(
+            [queue.pop(), queue.pop(), queue.pop()],
+            [Some(('a', 1)), Some(('b', 3)), None]
+        );
         queue.push('b', 5);
-        assert_eq!((queue.pop(), counts(&queue)), (None, (3, 2, 0)), "a new item does not begin a second turn");
+        assert_eq!(
+            (queue.pop(), counts(&queue)),
+            (None, (3, 2, 0)),
+            "a new item does not begin a second turn"
+        );
         queue.end_turn('b');
         queue.end_turn('a');
-        assert_eq!([queue.pop(), queue.pop()], [Some(('b', 5)), Some(('a', 2))], "in the order of the ends");
+        assert_eq!(
+            [queue.pop(), queue.pop()],
+            [Some(('b', 5)), Some(('a', 2))],
+            "in the order of the ends"
+        );
     }
 
     #[test]
@@ -137,7 +162,11 @@ mod tests {
         let mut queue = queue(&[('a', 1), ('a', 2)]);
         assert_eq!(queue.pop(), Some(('a', 1)));
         queue.push_front(&'a', 1);
-        assert_eq!((queue.pop(), counts(&queue)), (None, (2, 1, 0)), "the turn goes on");
+        assert_eq!(
+            (queue.pop(), counts(&queue)),
+            (None, (2, 1, 0)),
+            "the turn goes on"
+        );
         queue.end_turn('a');
         assert_eq!(queue.pop(), Some(('a', 1)));
     }
@@ -145,10 +174,17 @@ mod tests {
     #[test]
     fn a_batch_stays_in_the_queue_until_it_is_taken() {
         let mut queue = queue(&[('a', 1), ('a', 2), ('b', 3), ('a', 4)]);
-        assert_eq!(queue.begin_turn_if(|first| *first > 1), None, "a key that is not accepted keeps its place");
+        assert_eq!(
+            queue.begin_turn_if(|first| *first > 1),
+            None,
+            "a key that is not accepted keeps its place"
+        );
         assert_eq!(queue.begin_turn_if(|first| *first == 1), Some('a'));
         assert_eq!(queue.items(&'a').copied().collect::<Vec<_>>(), [1, 2, 4]);
-        assert_eq!((queue.take_first(&'a', 2), counts(&queue)), (vec![1, 2], (2, 2, 1)));
+        assert_eq!(
+            (queue.take_first(&'a', 2), counts(&queue)),
+            (vec![1, 2], (2, 2, 1))
+        );
         queue.end_turn('a');
         assert_eq!([queue.pop(), queue.pop()], [Some(('b', 3)), Some(('a', 4))]);
         assert_eq!(queue.items(&'c').len(), 0);

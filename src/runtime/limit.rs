@@ -7,7 +7,10 @@
 /// Maximum size of a memory or a queue that delivery depends on.
 #[derive(Debug, Clone, Copy)]
 pub struct Limit {
-    #[cfg_attr(not(feature = "simulation"), expect(dead_code, reason = "only tests look a limit up"))]
+    #[cfg_attr(
+        not(feature = "simulation"),
+        expect(dead_code, reason = "only tests look a limit up")
+    )]
     name: &'static str,
     value: usize,
 }

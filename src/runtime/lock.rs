@@ -18,7 +18,9 @@ impl<T> Lock<T> {
     /// Waits for exclusive access.
     #[track_caller]
     pub fn lock(&self) -> MutexGuard<'_, T> {
-        self.0.lock().expect("no code panics while holding this lock")
+        self.0
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
@@ -36,12 +38,16 @@ impl<T> ReadMostly<T> {
     /// Waits for shared access.
     #[track_caller]
     pub fn read(&self) -> ShardedLockReadGuard<'_, T> {
-        self.0.read().expect("no code panics while holding this lock")
+        self.0
+            .read()
+            .expect("no code panics while holding this lock")
     }
 
     /// Waits for exclusive access.
     #[track_caller]
     pub fn write(&self) -> ShardedLockWriteGuard<'_, T> {
-        self.0.write().expect("no code panics while holding this lock")
+        self.0
+            .write()
+            .expect("no code panics while holding this lock")
     }
 }

@@ -99,7 +99,12 @@ mod tests {
             Poll::<()>::Pending
         }));
         let mut absorbing = pin!(absorbing(future));
-        assert!(absorbing.as_mut().poll(&mut Context::from_waker(&Arc::clone(&task).into())).is_pending());
+        assert!(
+            absorbing
+                .as_mut()
+                .poll(&mut Context::from_waker(&Arc::clone(&task).into()))
+                .is_pending()
+        );
         let before = task.0.load(Ordering::Relaxed);
         kept.take().unwrap().wake();
         (polls.get(), [before, task.0.load(Ordering::Relaxed)])
@@ -114,12 +119,17 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn no_wake_of_another_thread_is_lost() {
-        let ((there, mut asked), (back, answers)) =
-            (tokio::sync::mpsc::unbounded_channel(), std::sync::mpsc::channel());
+        let ((there, mut asked), (back, answers)) = (
+            tokio::sync::mpsc::unbounded_channel(),
+            std::sync::mpsc::channel(),
+        );
         let asker = std::thread::spawn(move || {
             for n in 0..20_000 {
                 there.send(n).unwrap();
-                assert_eq!(answers.recv_timeout(switchboard_test_support::patience()), Ok(n));
+                assert_eq!(
+                    answers.recv_timeout(switchboard_test_support::patience()),
+                    Ok(n)
+                );
             }
         });
         absorbing(pin!(async {

@@ -50,7 +50,9 @@ pub fn nonce_after<T: for<'a> From<&'a str>>(prefix: &str) -> T {
             DIGITS[(shifted >> 64) as usize]
         });
     }
-    str::from_utf8(text).expect("letters and digits follow a text").into()
+    str::from_utf8(text)
+        .expect("letters and digits follow a text")
+        .into()
 }
 
 /// Unpredictable bytes from the operating system. In a simulation they follow from the seed, too.
@@ -72,7 +74,11 @@ pub fn number() -> u64 {
 
 /// Random number below `end`; 0 if `end` is 0.
 pub fn below(end: u64) -> u64 {
-    if end == 0 { 0 } else { RNG.with_borrow_mut(|rng| rng.u64(0..end)) }
+    if end == 0 {
+        0
+    } else {
+        RNG.with_borrow_mut(|rng| rng.u64(0..end))
+    }
 }
 
 /// Shuffles a slice.

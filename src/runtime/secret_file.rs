@@ -26,7 +26,10 @@ pub fn is_filler(line: &str) -> bool {
     let is_prose = line.contains(char::is_whitespace) || !line.contains(char::is_alphanumeric);
     let is_comment = ["#", ";", "//"].iter().any(|start| line.starts_with(start)) && is_prose;
     let is_between = |(start, end): &(&str, &str)| line.starts_with(start) && line.ends_with(end);
-    is_comment || [("{{", "}}"), ("${", "}"), ("<%", "%>")].iter().any(is_between)
+    is_comment
+        || [("{{", "}}"), ("${", "}"), ("<%", "%>")]
+            .iter()
+            .any(is_between)
 }
 
 /// Text without its filler lines and the white space around them; `None` if nothing else is left. A
@@ -44,7 +47,9 @@ pub fn without_filler(text: &str) -> Option<String> {
 /// # Errors
 /// If the file can't be read, or has only filler lines.
 pub fn read_secret(path: &Path) -> Result<String, SecretFileError> {
-    without_filler(&read_text(path)?).ok_or_else(|| SecretFileError::OnlyFiller { path: path.to_owned() })
+    without_filler(&read_text(path)?).ok_or_else(|| SecretFileError::OnlyFiller {
+        path: path.to_owned(),
+    })
 }
 
 #[cfg(test)]
@@ -53,8 +58,18 @@ mod tests {
 
     #[test]
     fn comments_and_placeholders_are_no_secrets() {
-        for filler in ["# do not edit", "  ; a note", "// a note", "########", "{{ vault_secret }}", "${SECRET}"] {
-            assert_eq!(without_filler(&format!("{filler}\r\n\r\nhush\r\n{filler}")).as_deref(), Some("hush"));
+        for filler in [
+            "# do not edit",
+            "  ; a note",
+            "// a note",
+            "########",
+            "{{ vault_secret }}",
+            "${SECRET}",
+        ] {
+            assert_eq!(
+                without_filler(&format!("{filler}\r\n\r\nhush\r\n{filler}")).as_deref(),
+                Some("hush")
+            );
             assert_eq!(without_filler(&format!("{filler}\n")), None, "{filler}");
         }
         for secret in ["#7fK2pQ", "//8=", "pass phrase # 7", " hush \n", ""] {

@@ -102,7 +102,9 @@ struct SecretLines {
 impl fmt::Debug for ClusterSecrets {
     /// Omits the secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClusterSecrets").field("files", &self.files).finish_non_exhaustive()
+        f.debug_struct("ClusterSecrets")
+            .field("files", &self.files)
+            .finish_non_exhaustive()
     }
 }
 
@@ -112,7 +114,11 @@ impl ClusterSecrets {
     /// # Errors
     /// If a file can't be read, or a secret is too short.
     pub fn read(files: &[PathBuf]) -> Result<Self, SecretsError> {
-        Ok(Self { files: files.to_vec(), lines: Lock::new(read(files)?), started: Instant::now() })
+        Ok(Self {
+            files: files.to_vec(),
+            lines: Lock::new(read(files)?),
+            started: Instant::now(),
+        })
     }
 
     /// Reads the files again. Returns whether the secrets have changed. After an error the former
@@ -130,7 +136,11 @@ impl ClusterSecrets {
 
     /// Keys for `purpose`, one for each secret. The first one is in use.
     pub fn keys(&self, purpose: &str) -> Vec<DerivedKey> {
-        self.lines().secrets.iter().map(|secret| derive(secret, purpose)).collect()
+        self.lines()
+            .secrets
+            .iter()
+            .map(|secret| derive(secret, purpose))
+            .collect()
     }
 
     /// Number that differs between processes with other secrets, or with another order of them.
@@ -165,10 +175,16 @@ impl ClusterSecrets {
     /// Encrypts a text for `purpose`. The result is text, too, and different each time.
     pub fn seal(&self, purpose: &str, text: &str) -> String {
         let key = self.keys(purpose)[0];
-        let nonce: [u8; aead::NONCE_LEN] = *random::secret().first_chunk().expect("a nonce is shorter than a secret");
+        let nonce: [u8; aead::NONCE_LEN] = *random::secret()
+            .first_chunk()
+            .expect("a nonce is shorter than a secret");
         let mut sealed = text.as_bytes().to_vec();
         cipher(&key)
-            .seal_in_place_append_tag(aead::Nonce::assume_unique_for_key(nonce), aead::Aad::empty(), &mut sealed)
+            .seal_in_place_append_tag(
+                aead::Nonce::assume_unique_for_key(nonce),
+                aead::Aad::empty(),
+                &mut sealed,
+            )
             .expect("a text of ours is far below the limit of the cipher");
         sealed.splice(0..0, nonce);
         format!("{SEALED_PREFIX}{}", STANDARD_NO_PAD.encode(sealed))
@@ -177,15 +193,27 @@ impl ClusterSecrets {
     /// Decrypts a text of [`Self::seal`] with any of the secrets; `None` if none of them fits, or
     /// if the text is not sealed.
     pub fn open(&self, purpose: &str, sealed: &str) -> Option<Plaintext> {
-        let bytes = STANDARD_NO_PAD.decode(sealed.strip_prefix(SEALED_PREFIX)?).ok()?;
+        let bytes = STANDARD_NO_PAD
+            .decode(sealed.strip_prefix(SEALED_PREFIX)?)
+            .ok()?;
         let (nonce, encrypted) = bytes.split_first_chunk::<{ aead::NONCE_LEN }>()?;
         let lines = self.lines();
-        lines.secrets.iter().chain(&lines.comments).enumerate().find_map(|(position, secret)| {
-            let mut text = encrypted.to_vec();
-            let nonce = aead::Nonce::assume_unique_for_key(*nonce);
-            let opened = cipher(&derive(secret, purpose)).open_in_place(nonce, aead::Aad::empty(), &mut text).ok()?;
-            Some(Plaintext { text: String::from_utf8(opened.to_vec()).ok()?, is_current: position == 0 })
-        })
+        lines
+            .secrets
+            .iter()
+            .chain(&lines.comments)
+            .enumerate()
+            .find_map(|(position, secret)| {
+                let mut text = encrypted.to_vec();
+                let nonce = aead::Nonce::assume_unique_for_key(*nonce);
+                let opened = cipher(&derive(secret, purpose))
+                    .open_in_place(nonce, aead::Aad::empty(), &mut text)
+                    .ok()?;
+                Some(Plaintext {
+                    text: String::from_utf8(opened.to_vec()).ok()?,
+                    is_current: position == 0,
+                })
+            })
     }
 }
 
@@ -194,14 +222,21 @@ impl ClusterSecrets {
 /// # Errors
 /// `AlreadyExists` if there is a file, and those of the system.
 pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    let mut file = OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
 
 /// Random text for a secret: 64 hexadecimal digits.
 pub fn random_text() -> String {
-    random::secret().iter().map(|byte| format!("{byte:02x}")).collect()
+    random::secret()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect()
 }
 
 /// Whether a text was sealed, by this or another cluster.
@@ -221,7 +256,9 @@ pub struct Plaintext {
 impl fmt::Debug for Plaintext {
     /// Omits the text.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opened").field("is_current", &self.is_current).finish_non_exhaustive()
+        f.debug_struct("Opened")
+            .field("is_current", &self.is_current)
+            .finish_non_exhaustive()
     }
 }
 
@@ -233,14 +270,17 @@ fn read(files: &[PathBuf]) -> Result<Arc<SecretLines>, SecretsError> {
                 return Err(SecretsError::Pem { path: path.clone() });
             } else if !line.is_empty() && !is_filler(line) {
                 lines.secrets.push(checked(path, index + 1, line)?);
-            } else if line.chars().count() >= SECRET_CHARS_MIN && lines.comments.len() < SECRETS_MAX {
+            } else if line.chars().count() >= SECRET_CHARS_MIN && lines.comments.len() < SECRETS_MAX
+            {
                 lines.has_leading_comment |= lines.secrets.is_empty();
                 lines.comments.push(line.to_owned());
             }
         }
     }
     match lines.secrets.len() {
-        0 => Err(SecretsError::Empty { path: files.first().cloned().unwrap_or_default() }),
+        0 => Err(SecretsError::Empty {
+            path: files.first().cloned().unwrap_or_default(),
+        }),
         count if count > SECRETS_MAX => Err(SecretsError::TooMany(count)),
         _ => Ok(Arc::new(lines)),
     }
@@ -248,7 +288,11 @@ fn read(files: &[PathBuf]) -> Result<Arc<SecretLines>, SecretsError> {
 
 fn checked(path: &Path, line: usize, secret: &str) -> Result<String, SecretsError> {
     match secret.chars().count() {
-        chars if chars < SECRET_CHARS_MIN => Err(SecretsError::Short { path: path.to_owned(), line, chars }),
+        chars if chars < SECRET_CHARS_MIN => Err(SecretsError::Short {
+            path: path.to_owned(),
+            line,
+            chars,
+        }),
         _ => Ok(secret.into()),
     }
 }
@@ -257,13 +301,19 @@ fn derive(secret: &str, purpose: &str) -> DerivedKey {
     let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(secret.as_bytes());
     let mut key = DerivedKey::default();
     let purpose = [purpose.as_bytes()];
-    let expanded = extracted.expand(&purpose, hkdf::HKDF_SHA256).expect("the length is that of one hash");
-    expanded.fill(&mut key).expect("the length is that of one hash");
+    let expanded = extracted
+        .expand(&purpose, hkdf::HKDF_SHA256)
+        .expect("the length is that of one hash");
+    expanded
+        .fill(&mut key)
+        .expect("the length is that of one hash");
     key
 }
 
 fn cipher(key: &DerivedKey) -> aead::LessSafeKey {
-    aead::LessSafeKey::new(aead::UnboundKey::new(&aead::AES_256_GCM, key).expect("the key has 32 bytes"))
+    aead::LessSafeKey::new(
+        aead::UnboundKey::new(&aead::AES_256_GCM, key).expect("the key has 32 bytes"),
+    )
 }
 
 #[cfg(test)]
@@ -289,8 +339,18 @@ mod tests {
         let file = file(FIRST);
         let here = secrets(&file);
         let sealed = here.seal("webhooks", "hush");
-        assert!(is_sealed(&sealed) && !sealed.contains("hush") && sealed != here.seal("webhooks", "hush"));
-        assert_eq!(here.open("webhooks", &sealed), Some(Plaintext { text: String::from("hush"), is_current: true }));
+        assert!(
+            is_sealed(&sealed)
+                && !sealed.contains("hush")
+                && sealed != here.seal("webhooks", "hush")
+        );
+        assert_eq!(
+            here.open("webhooks", &sealed),
+            Some(Plaintext {
+                text: String::from("hush"),
+                is_current: true
+            })
+        );
         assert_eq!(here.open("another purpose", &sealed), None);
         assert_eq!(here.open("webhooks", "hush"), None);
         for (text, opened) in [
@@ -300,7 +360,11 @@ mod tests {
         ] {
             std::fs::write(file.path(), text).unwrap();
             assert!(here.reload().unwrap());
-            assert_eq!(here.open("webhooks", &sealed).map(|opened| opened.is_current), opened);
+            assert_eq!(
+                here.open("webhooks", &sealed)
+                    .map(|opened| opened.is_current),
+                opened
+            );
         }
         assert!(!here.reload().unwrap());
         std::fs::write(file.path(), "short").unwrap();
@@ -310,17 +374,37 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_comment_is_no_secret_and_still_opens_what_was_sealed_with_it() {
-        let lines = Lock::new(Arc::new(SecretLines { secrets: vec![COMMENT.to_owned()], ..SecretLines::default() }));
-        let released = ClusterSecrets { files: Vec::new(), lines, started: Instant::now() };
+        let lines = Lock::new(Arc::new(SecretLines {
+            secrets: vec![COMMENT.to_owned()],
+            ..SecretLines::default()
+        }));
+        let released = ClusterSecrets {
+            files: Vec::new(),
+            lines,
+            started: Instant::now(),
+        };
         let above = secrets(&file(&format!("{COMMENT}\n{FIRST}")));
         let below = secrets(&file(&format!("# short\n{FIRST}\n{COMMENT}")));
         for here in [&above, &below] {
             assert_eq!(here.keys("peers"), secrets(&file(FIRST)).keys("peers"));
             let opened = here.open("apps", &released.seal("apps", "hush"));
-            assert_eq!(opened, Some(Plaintext { text: String::from("hush"), is_current: false }));
+            assert_eq!(
+                opened,
+                Some(Plaintext {
+                    text: String::from("hush"),
+                    is_current: false
+                })
+            );
         }
-        assert_eq!(above.key_of_comment("peers"), Some(released.keys("peers")[0]));
-        assert!(above.warning().is_some() && below.warning().is_none() && below.key_of_comment("peers").is_none());
+        assert_eq!(
+            above.key_of_comment("peers"),
+            Some(released.keys("peers")[0])
+        );
+        assert!(
+            above.warning().is_some()
+                && below.warning().is_none()
+                && below.key_of_comment("peers").is_none()
+        );
         tokio::time::advance(COMMENT_TRUSTED_FOR).await;
         assert_eq!(above.key_of_comment("peers"), None);
     }
@@ -328,7 +412,11 @@ mod tests {
     #[test]
     fn a_secret_is_the_same_however_its_file_was_saved() {
         let meant = secrets(&file(FIRST)).keys("peers");
-        for text in [format!("{FIRST}\n"), format!("\u{feff}{FIRST}\r\n\r\n"), format!("\n  {FIRST}\t")] {
+        for text in [
+            format!("{FIRST}\n"),
+            format!("\u{feff}{FIRST}\r\n\r\n"),
+            format!("\n  {FIRST}\t"),
+        ] {
             assert_eq!(secrets(&file(&text)).keys("peers"), meant, "{text:?}");
         }
     }
@@ -337,10 +425,21 @@ mod tests {
     fn a_file_without_a_usable_secret_is_named_and_its_content_is_not() {
         let pem = format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{FIRST}");
         let none = "holds no secret";
-        for (text, why) in [("", none), ("\n \n", none), (COMMENT, none), ("\nhush", "line 2"), (&pem, "in PEM")] {
+        for (text, why) in [
+            ("", none),
+            ("\n \n", none),
+            (COMMENT, none),
+            ("\nhush", "line 2"),
+            (&pem, "in PEM"),
+        ] {
             let file = file(text);
-            let refused = ClusterSecrets::read(&[file.path().to_owned()]).unwrap_err().to_string();
-            assert!(refused.contains(why) && refused.contains(file.path().to_str().unwrap()), "{refused}");
+            let refused = ClusterSecrets::read(&[file.path().to_owned()])
+                .unwrap_err()
+                .to_string();
+            assert!(
+                refused.contains(why) && refused.contains(file.path().to_str().unwrap()),
+                "{refused}"
+            );
             assert!(!refused.contains("hush"), "{refused}");
         }
         assert!(!format!("{:?}", secrets(&file(FIRST))).contains("first"));

@@ -69,13 +69,24 @@ impl SigningKeys {
     pub fn of(secret: &str) -> Result<Self, BadSecret> {
         if let Some(encoded) = secret.strip_prefix(ENCODED_PREFIX) {
             let bytes = LENIENT.decode(encoded).map_err(|_| BadSecret)?;
-            return Ok(Self { key: shortened(bytes), decoded: None });
+            return Ok(Self {
+                key: shortened(bytes),
+                decoded: None,
+            });
         }
         // Libraries skip characters outside the alphabet, or refuse the secret.
-        let digits: Vec<u8> =
-            secret.bytes().filter(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/')).collect();
-        let decoded = LENIENT.decode(digits).ok().filter(|bytes| !bytes.is_empty());
-        Ok(Self { key: shortened(secret.as_bytes().to_vec()), decoded: decoded.map(shortened) })
+        let digits: Vec<u8> = secret
+            .bytes()
+            .filter(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'/'))
+            .collect();
+        let decoded = LENIENT
+            .decode(digits)
+            .ok()
+            .filter(|bytes| !bytes.is_empty());
+        Ok(Self {
+            key: shortened(secret.as_bytes().to_vec()),
+            decoded: decoded.map(shortened),
+        })
     }
 
     /// Text for storage, of at most 151 characters. It is as secret as the secret itself.
@@ -92,15 +103,27 @@ impl SigningKeys {
     /// Reads a text of [`Self::to_text`]; `None` if it is another one.
     #[must_use]
     pub fn from_text(text: &str) -> Option<Self> {
-        let (key, decoded) = text.split_once(SEPARATOR).map_or((text, None), |(key, decoded)| (key, Some(decoded)));
-        let decoded = decoded.map(|decoded| STANDARD_NO_PAD.decode(decoded)).transpose().ok()?;
-        Some(Self { key: STANDARD_NO_PAD.decode(key).ok()?, decoded })
+        let (key, decoded) = text
+            .split_once(SEPARATOR)
+            .map_or((text, None), |(key, decoded)| (key, Some(decoded)));
+        let decoded = decoded
+            .map(|decoded| STANDARD_NO_PAD.decode(decoded))
+            .transpose()
+            .ok()?;
+        Some(Self {
+            key: STANDARD_NO_PAD.decode(key).ok()?,
+            decoded,
+        })
     }
 }
 
 /// Key that gives the same signatures, and is short.
 fn shortened(key: Vec<u8>) -> Vec<u8> {
-    if key.len() > KEY_BYTES_MAX { Sha256::digest(&key).to_vec() } else { key }
+    if key.len() > KEY_BYTES_MAX {
+        Sha256::digest(&key).to_vec()
+    } else {
+        key
+    }
 }
 
 /// Signer of requests with one secret.
@@ -135,7 +158,10 @@ impl Signer {
     /// Creates a signer from the keys of a secret.
     #[must_use]
     pub fn with(keys: &SigningKeys) -> Self {
-        Self { key: key(&keys.key), decoded: keys.decoded.as_deref().map(key) }
+        Self {
+            key: key(&keys.key),
+            decoded: keys.decoded.as_deref().map(key),
+        }
     }
 
     /// Headers of a request. `id` is that of the message and the same for every attempt; `now_s` is
@@ -149,7 +175,11 @@ impl Signer {
     /// only one reading.
     fn sign_for_libraries(&self, id: &str, now_s: u64, body: &[u8]) -> Option<HeaderMap> {
         let decoded = signature(self.decoded.as_ref()?, id, now_s, body);
-        Some(headers(id, now_s, format!("{} {decoded}", signature(&self.key, id, now_s, body))))
+        Some(headers(
+            id,
+            now_s,
+            format!("{} {decoded}", signature(&self.key, id, now_s, body)),
+        ))
     }
 }
 
@@ -159,14 +189,22 @@ fn key(bytes: &[u8]) -> Key {
 
 fn signature(key: &Key, id: &str, now_s: u64, body: &[u8]) -> String {
     let mut mac = key.clone();
-    for part in [id.as_bytes(), b".", now_s.to_string().as_bytes(), b".", body] {
+    for part in [
+        id.as_bytes(),
+        b".",
+        now_s.to_string().as_bytes(),
+        b".",
+        body,
+    ] {
         mac.update(part);
     }
     format!("v1,{}", STANDARD.encode(mac.finalize().into_bytes()))
 }
 
 fn headers(id: &str, now_s: u64, signature: String) -> HeaderMap {
-    let text = |value: String| HeaderValue::try_from(value).expect("ids, numbers and base64 are header values");
+    let text = |value: String| {
+        HeaderValue::try_from(value).expect("ids, numbers and base64 are header values")
+    };
     HeaderMap::from_iter([
         (ID, text(id.to_owned())),
         (TIMESTAMP, HeaderValue::from(now_s)),
@@ -191,7 +229,10 @@ impl SignedPosts {
     /// Creates the state for a receiver that has not got any request yet.
     #[must_use]
     pub fn new(signer: Signer) -> Self {
-        Self { signer, wants_both: OnceLock::new() }
+        Self {
+            signer,
+            wants_both: OnceLock::new(),
+        }
     }
 
     /// Sends a request with `send`, which gets the signature headers and the time left of `within`.
@@ -231,7 +272,10 @@ impl SignedPosts {
 
 /// Whether a wrong signature may be the reason for this status.
 fn is_of_signature(status: StatusCode) -> bool {
-    matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+    matches!(
+        status,
+        StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN
+    )
 }
 
 #[cfg(test)]
@@ -244,7 +288,11 @@ mod tests {
     const KEY: &str = "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
     /// Signature that libraries compute for [`SENT`] with [`KEY`].
     const EXPECTED: &str = "v1,g0hM9SsE+OTPJTGt/tmIKtSyZlE3uFJELVlNIOLJ1OE=";
-    const SENT: (&str, u64, &[u8]) = ("msg_p5jXN8AQM9LWM0D4loKWxJek", 1_614_265_330, br#"{"test": 2432232314}"#);
+    const SENT: (&str, u64, &[u8]) = (
+        "msg_p5jXN8AQM9LWM0D4loKWxJek",
+        1_614_265_330,
+        br#"{"test": 2432232314}"#,
+    );
 
     #[test]
     fn a_signature_is_what_the_libraries_of_others_expect() {
@@ -253,7 +301,10 @@ mod tests {
         assert_eq!(headers[ID], "msg_p5jXN8AQM9LWM0D4loKWxJek");
         assert_eq!(headers[TIMESTAMP], "1614265330");
         assert_eq!(headers[SIGNATURE], EXPECTED);
-        assert!(signer.sign_for_libraries(SENT.0, SENT.1, SENT.2).is_none(), "everybody reads it in one way");
+        assert!(
+            signer.sign_for_libraries(SENT.0, SENT.1, SENT.2).is_none(),
+            "everybody reads it in one way"
+        );
     }
 
     #[test]
@@ -261,17 +312,30 @@ mod tests {
         let signer = Signer::new(KEY).unwrap();
         let documented = signer.sign(SENT.0, SENT.1, SENT.2)[SIGNATURE].clone();
         let both = &signer.sign_for_libraries(SENT.0, SENT.1, SENT.2).unwrap()[SIGNATURE];
-        assert_eq!(both, &format!("{} {EXPECTED}", documented.to_str().unwrap()));
-        assert_eq!(Signer::new("ä").unwrap().sign_for_libraries("a", 1, b"x"), None, "libraries read no key in it");
+        assert_eq!(
+            both,
+            &format!("{} {EXPECTED}", documented.to_str().unwrap())
+        );
+        assert_eq!(
+            Signer::new("ä").unwrap().sign_for_libraries("a", 1, b"x"),
+            None,
+            "libraries read no key in it"
+        );
     }
 
     #[test]
     fn a_secret_is_any_text_and_never_shown() {
         let (one, other) = (Signer::new("one").unwrap(), Signer::new("other").unwrap());
-        assert_ne!(one.sign("a", 1, b"x")[SIGNATURE], other.sign("a", 1, b"x")[SIGNATURE]);
+        assert_ne!(
+            one.sign("a", 1, b"x")[SIGNATURE],
+            other.sign("a", 1, b"x")[SIGNATURE]
+        );
         assert_eq!(format!("{one:?}"), "Signer");
         assert_eq!(Signer::new("whsec_%").unwrap_err(), BadSecret);
-        let (padded, bare) = (Signer::new("whsec_YQ==").unwrap(), Signer::new("whsec_YQ").unwrap());
+        let (padded, bare) = (
+            Signer::new("whsec_YQ==").unwrap(),
+            Signer::new("whsec_YQ").unwrap(),
+        );
         assert_eq!(padded.sign("a", 1, b"x"), bare.sign("a", 1, b"x"));
     }
 
@@ -279,15 +343,29 @@ mod tests {
     fn stored_keys_are_short_and_sign_like_their_secret() {
         let long = |character: &str, times: usize| character.repeat(times);
         let encoded = |bytes: usize| format!("{ENCODED_PREFIX}{}", STANDARD.encode(vec![7; bytes]));
-        let plain =
-            [long("k", 1), KEY.into(), long("k", 64), long("k", 65), long("k", 88), long("k", 256), long("ä", 128)];
+        let plain = [
+            long("k", 1),
+            KEY.into(),
+            long("k", 64),
+            long("k", 65),
+            long("k", 88),
+            long("k", 256),
+            long("ä", 128),
+        ];
         for secret in plain.into_iter().chain([24, 64, 65, 186].map(encoded)) {
             let text = SigningKeys::of(&secret).unwrap().to_text();
             assert!(text.len() <= 151, "{secret}: {text}");
-            let (signer, stored) =
-                (Signer::new(&secret).unwrap(), Signer::with(&SigningKeys::from_text(&text).unwrap()));
-            assert_eq!(signer.sign(SENT.0, SENT.1, SENT.2), stored.sign(SENT.0, SENT.1, SENT.2), "{secret}");
-            let both = [signer, stored].map(|signer| signer.sign_for_libraries(SENT.0, SENT.1, SENT.2));
+            let (signer, stored) = (
+                Signer::new(&secret).unwrap(),
+                Signer::with(&SigningKeys::from_text(&text).unwrap()),
+            );
+            assert_eq!(
+                signer.sign(SENT.0, SENT.1, SENT.2),
+                stored.sign(SENT.0, SENT.1, SENT.2),
+                "{secret}"
+            );
+            let both =
+                [signer, stored].map(|signer| signer.sign_for_libraries(SENT.0, SENT.1, SENT.2));
             assert_eq!(both[0], both[1], "{secret}");
             // HMAC of the whole secret, computed without the detour.
             let whole = match secret.strip_prefix(ENCODED_PREFIX) {
@@ -295,22 +373,42 @@ mod tests {
                 None => secret.clone().into_bytes(),
             };
             let expected = signature(&key(&whole), SENT.0, SENT.1, SENT.2);
-            assert_eq!(Signer::new(&secret).unwrap().sign(SENT.0, SENT.1, SENT.2)[SIGNATURE], expected, "{secret}");
+            assert_eq!(
+                Signer::new(&secret).unwrap().sign(SENT.0, SENT.1, SENT.2)[SIGNATURE],
+                expected,
+                "{secret}"
+            );
         }
-        assert_eq!((SigningKeys::from_text("%"), SigningKeys::from_text("YQ.%")), (None, None));
-        assert_eq!(format!("{:?}", SigningKeys::of(KEY).unwrap()), "SigningKeys");
+        assert_eq!(
+            (SigningKeys::from_text("%"), SigningKeys::from_text("YQ.%")),
+            (None, None)
+        );
+        assert_eq!(
+            format!("{:?}", SigningKeys::of(KEY).unwrap()),
+            "SigningKeys"
+        );
     }
 
     /// Number of signatures in each request to a receiver, and the status of the last answer.
-    async fn sent(posts: &SignedPosts, requests: usize, takes: impl Fn(&str) -> u16) -> (Vec<usize>, u16) {
+    async fn sent(
+        posts: &SignedPosts,
+        requests: usize,
+        takes: impl Fn(&str) -> u16,
+    ) -> (Vec<usize>, u16) {
         let (seen, mut last) = (Mutex::new(Vec::new()), 0);
         for _ in 0..requests {
             let send = |headers: HeaderMap, _| {
                 let signatures = headers[SIGNATURE].to_str().unwrap();
                 seen.lock().unwrap().push(signatures.split(' ').count());
-                ready(Ok::<_, ()>(StatusCode::from_u16(takes(signatures)).unwrap()))
+                ready(Ok::<_, ()>(
+                    StatusCode::from_u16(takes(signatures)).unwrap(),
+                ))
             };
-            last = posts.post(SENT, Duration::from_secs(5), send, |status| *status).await.unwrap().as_u16();
+            last = posts
+                .post(SENT, Duration::from_secs(5), send, |status| *status)
+                .await
+                .unwrap()
+                .as_u16();
         }
         (seen.into_inner().unwrap(), last)
     }
@@ -318,14 +416,28 @@ mod tests {
     #[tokio::test]
     async fn a_receiver_gets_the_signature_that_it_checks() {
         let posts = || SignedPosts::new(Signer::new(KEY).unwrap());
-        let library = |signatures: &str| if signatures.split(' ').any(|one| one == EXPECTED) { 200 } else { 401 };
+        let library = |signatures: &str| {
+            if signatures.split(' ').any(|one| one == EXPECTED) {
+                200
+            } else {
+                401
+            }
+        };
         assert_eq!(sent(&posts(), 3, library).await, (vec![1, 2, 2, 2], 200));
         let documented = Signer::new(KEY).unwrap().sign(SENT.0, SENT.1, SENT.2)[SIGNATURE].clone();
         let whole_header = |signatures: &str| if documented == signatures { 204 } else { 400 };
         let known = posts();
         assert_eq!(sent(&known, 2, whole_header).await, (vec![1, 1], 204));
-        assert_eq!(sent(&known, 2, |_| 403).await, (vec![1, 1], 403), "it means what it says");
-        assert_eq!(sent(&posts(), 2, |_| 500).await, (vec![1, 1], 500), "that is not about a signature");
+        assert_eq!(
+            sent(&known, 2, |_| 403).await,
+            (vec![1, 1], 403),
+            "it means what it says"
+        );
+        assert_eq!(
+            sent(&posts(), 2, |_| 500).await,
+            (vec![1, 1], 500),
+            "that is not about a signature"
+        );
         assert_eq!(sent(&posts(), 1, |_| 401).await, (vec![1, 2], 401));
     }
 }

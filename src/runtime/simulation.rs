@@ -87,17 +87,27 @@ static SHRUNKEN: OnceLock<BTreeMap<String, usize>> = OnceLock::new();
 /// # Panics
 /// If a limit has been read before.
 pub fn shrink(limits: &str) {
-    SHRUNKEN.set(read_limits(limits)).expect("no limit has been read yet");
+    SHRUNKEN
+        .set(read_limits(limits))
+        .expect("no limit has been read yet");
 }
 
 /// Value of a [limit](crate::limit::Limit), if a test has shrunk it.
 pub(crate) fn shrunken(name: &str) -> Option<usize> {
-    SHRUNKEN.get_or_init(|| read_limits(&std::env::var(LIMITS_VARIABLE).unwrap_or_default())).get(name).copied()
+    SHRUNKEN
+        .get_or_init(|| read_limits(&std::env::var(LIMITS_VARIABLE).unwrap_or_default()))
+        .get(name)
+        .copied()
 }
 
 fn read_limits(limits: &str) -> BTreeMap<String, usize> {
-    let read =
-        |limit: &str| limit.split_once('=').and_then(|(name, value)| Some((name.to_owned(), value.parse().ok()?)));
+    let read = |limit: &str| {
+        limit
+            .split_once('=')
+            .and_then(|(name, value)| Some((name.to_owned(), value.parse().ok()?)))
+    };
     let limits = limits.split(',').filter(|limit| !limit.is_empty());
-    limits.map(|limit| read(limit).expect("a test writes a limit as name=value")).collect()
+    limits
+        .map(|limit| read(limit).expect("a test writes a limit as name=value"))
+        .collect()
 }

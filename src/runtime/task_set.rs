@@ -17,7 +17,10 @@ pub struct TaskSet {
 impl TaskSet {
     /// Creates an empty set.
     pub fn new(name: &'static str) -> Self {
-        Self { name, tasks: Lock::default() }
+        Self {
+            name,
+            tasks: Lock::default(),
+        }
     }
 
     /// Runs a task. Removes those that have ended, and logs the panics among them.

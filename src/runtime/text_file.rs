@@ -41,7 +41,9 @@ pub enum TextFileError {
 /// # Errors
 /// When the file can't be read, is too large, or holds no text. The error names the file.
 pub fn read_text(path: &Path) -> Result<String, TextFileError> {
-    decode_text(&read_bytes(path)?).ok_or_else(|| TextFileError::Encoding { path: path.to_owned() })
+    decode_text(&read_bytes(path)?).ok_or_else(|| TextFileError::Encoding {
+        path: path.to_owned(),
+    })
 }
 
 /// Like [`read_text`], without blocking the caller's thread.
@@ -51,7 +53,12 @@ pub fn read_text(path: &Path) -> Result<String, TextFileError> {
 pub async fn load_text(path: &Path) -> Result<String, TextFileError> {
     let own = path.to_owned();
     let read = threads::apart(move || read_text(&own)).await;
-    read.unwrap_or_else(|error| Err(TextFileError::Read { path: path.to_owned(), error: io::Error::other(error) }))
+    read.unwrap_or_else(|error| {
+        Err(TextFileError::Read {
+            path: path.to_owned(),
+            error: io::Error::other(error),
+        })
+    })
 }
 
 /// Reads the bytes of a file that may contain more than text, such as a random secret.
@@ -60,11 +67,17 @@ pub async fn load_text(path: &Path) -> Result<String, TextFileError> {
 /// When the file can't be read or is too large. The error names the file.
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>, TextFileError> {
     let mut bytes = Vec::new();
-    let read = std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
     match read {
-        Ok(read) if read as u64 > BYTES_MAX => Err(TextFileError::TooLarge { path: path.to_owned() }),
+        Ok(read) if read as u64 > BYTES_MAX => Err(TextFileError::TooLarge {
+            path: path.to_owned(),
+        }),
         Ok(_) => Ok(bytes),
-        Err(error) => Err(TextFileError::Read { path: path.to_owned(), error }),
+        Err(error) => Err(TextFileError::Read {
+            path: path.to_owned(),
+            error,
+        }),
     }
 }
 
@@ -92,7 +105,9 @@ pub fn decode_marked(bytes: &[u8]) -> Option<String> {
 }
 
 fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<String> {
-    let (units, []) = bytes.as_chunks::<2>() else { return None };
+    let (units, []) = bytes.as_chunks::<2>() else {
+        return None;
+    };
     String::from_utf16(&units.iter().map(|bytes| unit(*bytes)).collect::<Vec<_>>()).ok()
 }
 
@@ -103,7 +118,8 @@ mod tests {
     #[test]
     fn one_text_is_read_from_every_encoding() {
         let text = "id = \"gw-é\"\r\n";
-        let units = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        let units =
+            |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         let (little, big) = (units(u16::to_le_bytes), units(u16::to_be_bytes));
         for bytes in [
             text.as_bytes().to_vec(),
@@ -115,7 +131,12 @@ mod tests {
         ] {
             assert_eq!(decode_text(&bytes).as_deref(), Some(text), "{bytes:?}");
         }
-        for no_text in [&b"\xff\xfe\0"[..], b"a\xff", b"\xef\xbb\xbf\xff", b"\xff\xfe\0\xd8"] {
+        for no_text in [
+            &b"\xff\xfe\0"[..],
+            b"a\xff",
+            b"\xef\xbb\xbf\xff",
+            b"\xff\xfe\0\xd8",
+        ] {
             assert_eq!(decode_text(no_text), None, "{no_text:?}");
         }
         assert_eq!(decode_text(b"").as_deref(), Some(""));
@@ -125,10 +146,16 @@ mod tests {
     async fn a_file_that_gives_no_text_is_named_in_the_error() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let name = file.path().display().to_string();
-        for (bytes, why) in [(vec![b'x'; (1 << 20) + 1], "more than 1048576 bytes"), (vec![0x80], "no text")] {
+        for (bytes, why) in [
+            (vec![b'x'; (1 << 20) + 1], "more than 1048576 bytes"),
+            (vec![0x80], "no text"),
+        ] {
             std::fs::write(file.path(), bytes).unwrap();
             let refused = load_text(file.path()).await.unwrap_err().to_string();
-            assert!(refused.contains(why) && refused.contains(&name), "{refused}");
+            assert!(
+                refused.contains(why) && refused.contains(&name),
+                "{refused}"
+            );
         }
         let missing = read_text(Path::new("missing")).unwrap_err().to_string();
         assert!(missing.contains("missing can't be read"), "{missing}");

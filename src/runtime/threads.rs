@@ -23,7 +23,9 @@ pub struct Threads(Option<Runtime>);
 static RUNTIMES: Mutex<Vec<Handle>> = Mutex::new(Vec::new());
 
 fn runtimes() -> MutexGuard<'static, Vec<Handle>> {
-    RUNTIMES.lock().expect("no code panics while holding this lock")
+    RUNTIMES
+        .lock()
+        .expect("no code panics while holding this lock")
 }
 
 /// Shortest time between two tidyings of a thread.
@@ -44,7 +46,10 @@ pub fn runtime() -> Builder {
     }
     let mut builder = Builder::new_multi_thread();
     builder.enable_all().on_thread_park(|| {
-        if let Some(tidy) = TIDY.get().filter(|_| boottime() >= TIDIED.get() + TIDY_EVERY) {
+        if let Some(tidy) = TIDY
+            .get()
+            .filter(|_| boottime() >= TIDIED.get() + TIDY_EVERY)
+        {
             tidy();
             TIDIED.set(boottime());
         }
@@ -55,8 +60,14 @@ pub fn runtime() -> Builder {
 /// Number of unfinished tasks in the caller's runtime and in all [`Threads`].
 pub fn alive_tasks() -> usize {
     let runtimes = runtimes();
-    let current = Handle::try_current().ok().filter(|current| runtimes.iter().all(|known| known.id() != current.id()));
-    runtimes.iter().chain(&current).map(|runtime| runtime.metrics().num_alive_tasks()).sum()
+    let current = Handle::try_current()
+        .ok()
+        .filter(|current| runtimes.iter().all(|known| known.id() != current.id()));
+    runtimes
+        .iter()
+        .chain(&current)
+        .map(|runtime| runtime.metrics().num_alive_tasks())
+        .sum()
 }
 
 /// Runs blocking `work` on a separate thread, so that it holds up no async worker, and waits for
@@ -64,7 +75,9 @@ pub fn alive_tasks() -> usize {
 ///
 /// # Errors
 /// When the work panicked, or the process is ending.
-pub async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+pub async fn apart<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, JoinError> {
     #[cfg(feature = "simulation")]
     if crate::simulation::world().is_some() {
         return Ok(work());
@@ -74,8 +87,13 @@ pub async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
 
 /// Runs `work`, which may block, after another thread has taken over the other tasks of this one.
 pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
-    let has_threads = Handle::try_current().is_ok_and(|of| of.runtime_flavor() == RuntimeFlavor::MultiThread);
-    if has_threads { tokio::task::block_in_place(work) } else { work() }
+    let has_threads =
+        Handle::try_current().is_ok_and(|of| of.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_threads {
+        tokio::task::block_in_place(work)
+    } else {
+        work()
+    }
 }
 
 impl Threads {
@@ -95,7 +113,9 @@ impl Threads {
 
     /// Handle for spawning tasks on these threads.
     pub fn handle(&self) -> Handle {
-        self.0.as_ref().map_or_else(Handle::current, |runtime| runtime.handle().clone())
+        self.0
+            .as_ref()
+            .map_or_else(Handle::current, |runtime| runtime.handle().clone())
     }
 }
 

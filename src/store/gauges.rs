@@ -17,15 +17,23 @@ const EVERY: Duration = Duration::from_secs(2);
 
 /// Keeps the gauges up to date. They begin with the first message rule. After the removal of the
 /// last one no push needs the store, and no state is shown.
-pub(crate) async fn keep<F>(process: Arc<str>, engine: &'static str, view: Arc<dyn View>, usage: impl Fn() -> F)
-where
+pub(crate) async fn keep<F>(
+    process: Arc<str>,
+    engine: &'static str,
+    view: Arc<dyn View>,
+    usage: impl Fn() -> F,
+) where
     F: Future<Output = Result<Option<Usage>, StoreError>>,
 {
     let mut is_shown = false;
     loop {
         if view.message_rules().apps().any(|app| !app.rules.is_empty()) {
             let usage = usage().await;
-            let ratio = usage.as_ref().ok().and_then(Option::as_ref).and_then(used_ratio);
+            let ratio = usage
+                .as_ref()
+                .ok()
+                .and_then(Option::as_ref)
+                .and_then(used_ratio);
             show(&process, engine, Some(state_of(&usage)), ratio);
             is_shown = true;
         } else if std::mem::take(&mut is_shown) {
@@ -37,7 +45,9 @@ where
 
 /// Used part of the limit, if there is one.
 pub(crate) fn used_ratio(usage: &Usage) -> Option<f64> {
-    usage.bytes_max.map(|bytes_max| usage.bytes as f64 / bytes_max as f64)
+    usage
+        .bytes_max
+        .map(|bytes_max| usage.bytes as f64 / bytes_max as f64)
 }
 
 fn show(process: &Arc<str>, engine: &'static str, current: Option<StoreState>, ratio: Option<f64>) {

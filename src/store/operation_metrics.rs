@@ -22,15 +22,21 @@ impl OperationMetrics {
         let results = ["ok", "key_reused", "unavailable", "unknown", "full"].map(|result| {
             counter!("switchboard_store_requests_total", "process" => process(), "operation" => operation, "result" => result)
         });
-        let duration =
-            histogram!("switchboard_store_request_duration_seconds", "process" => process(), "operation" => operation);
-        Self { operation, results, duration, failures: LogThrottle::default() }
+        let duration = histogram!("switchboard_store_request_duration_seconds", "process" => process(), "operation" => operation);
+        Self {
+            operation,
+            results,
+            duration,
+            failures: LogThrottle::default(),
+        }
     }
 
     /// Records a call with its results: one, or one for each appended message.
     pub(crate) fn record<T>(&self, began: Instant, results: &[Result<T, StoreError>]) {
         self.duration.record(began.elapsed());
-        results.iter().for_each(|result| self.count(result.as_ref().err()));
+        results
+            .iter()
+            .for_each(|result| self.count(result.as_ref().err()));
     }
 
     fn count(&self, error: Option<&StoreError>) {

@@ -71,7 +71,12 @@ pub struct SelectedStore {
 impl SelectedStore {
     /// Creates the store, within a runtime. It connects when the cluster has chosen a store.
     pub fn new(selected: &StoreEngine, user: StoreUser) -> Self {
-        let StoreUser { process, view, directory, node } = user;
+        let StoreUser {
+            process,
+            view,
+            directory,
+            node,
+        } = user;
         let (routes, hello) = (directory.routes().clone(), directory.hello(Purpose::Ask));
         let choice = Arc::new(ClusterChoice { view, directory });
         let (mut tasks, mut embedded) = (JoinSet::new(), None);
@@ -82,19 +87,37 @@ impl SelectedStore {
             }
             StoreEngine::Redis(address) => {
                 let view = Arc::clone(&choice.view);
-                let store =
-                    Arc::new(RedisStore::new(RedisAddress::clone(address)).with_rules(move || view.message_rules()));
-                tasks.spawn(connect_when_chosen(Arc::clone(&store), Arc::clone(&choice.view)));
+                let store = Arc::new(
+                    RedisStore::new(RedisAddress::clone(address))
+                        .with_rules(move || view.message_rules()),
+                );
+                tasks.spawn(connect_when_chosen(
+                    Arc::clone(&store),
+                    Arc::clone(&choice.view),
+                ));
                 store
             }
         };
-        let [appends, reads, deletes] = ["append", "read", "delete"].map(|name| OperationMetrics::new(&process, name));
-        let (is_external, asked, view) = (selected.is_external(), Arc::clone(&engine), Arc::clone(&choice.view));
+        let [appends, reads, deletes] =
+            ["append", "read", "delete"].map(|name| OperationMetrics::new(&process, name));
+        let (is_external, asked, view) = (
+            selected.is_external(),
+            Arc::clone(&engine),
+            Arc::clone(&choice.view),
+        );
         let name = if is_external { "redis" } else { "embedded" };
         tasks.spawn(gauges::keep(process, name, Arc::clone(&view), move || {
             usage(Arc::clone(&asked), view.store_choice(), is_external)
         }));
-        Self { engine, embedded, choice, appends, reads, deletes, _tasks: tasks }
+        Self {
+            engine,
+            embedded,
+            choice,
+            appends,
+            reads,
+            deletes,
+            _tasks: tasks,
+        }
     }
 
     /// Sends a request about a copy to the node with the embedded store.
@@ -103,8 +126,13 @@ impl SelectedStore {
     /// If that node does not answer, pauses, or runs an earlier release.
     pub async fn copy(&self, request: CopyRequest) -> Result<CopyState, StoreError> {
         self.generation()?;
-        let of_redis = || StoreError::Unavailable(String::from("the cluster keeps its messages in Redis"));
-        self.embedded.as_ref().ok_or_else(of_redis)?.copy(request).await
+        let of_redis =
+            || StoreError::Unavailable(String::from("the cluster keeps its messages in Redis"));
+        self.embedded
+            .as_ref()
+            .ok_or_else(of_redis)?
+            .copy(request)
+            .await
     }
 
     /// Stop of the embedded store that calls wait for.
@@ -173,13 +201,19 @@ fn rename(stream: &mut Stream, generation: u32) {
 
 /// Start of the keys of a generation.
 pub(crate) fn prefix(generation: u32) -> String {
-    if generation > 0 { format!("g{generation}/") } else { String::new() }
+    if generation > 0 {
+        format!("g{generation}/")
+    } else {
+        String::new()
+    }
 }
 
 /// Generation of a key in a store, and the key before [`rename`].
 pub(crate) fn split_generation(key: &str) -> (u32, &str) {
     let parts = key.strip_prefix('g').and_then(|rest| rest.split_once('/'));
-    parts.and_then(|(number, rest)| Some((number.parse().ok()?, rest))).unwrap_or((0, key))
+    parts
+        .and_then(|(number, rest)| Some((number.parse().ok()?, rest)))
+        .unwrap_or((0, key))
 }
 
 impl MessageStore for SelectedStore {
@@ -188,7 +222,9 @@ impl MessageStore for SelectedStore {
             let began = Instant::now();
             let results = match self.generation() {
                 Ok(generation) => {
-                    appends.iter_mut().for_each(|append| rename(&mut append.stream, generation));
+                    appends
+                        .iter_mut()
+                        .for_each(|append| rename(&mut append.stream, generation));
                     self.engine.append(appends).await
                 }
                 Err(error) => vec![Err(error); appends.len()],
@@ -201,7 +237,10 @@ impl MessageStore for SelectedStore {
     fn read(&self, mut read: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
         Box::pin(async move {
             let began = Instant::now();
-            let result = match self.generation().map(|generation| rename(&mut read.stream, generation)) {
+            let result = match self
+                .generation()
+                .map(|generation| rename(&mut read.stream, generation))
+            {
                 Ok(()) => self.engine.read(read).await,
                 Err(error) => Err(error),
             };
@@ -213,18 +252,36 @@ impl MessageStore for SelectedStore {
     fn survey(&self, query: SurveyQuery) -> BoxFuture<'_, Result<Survey, StoreError>> {
         Box::pin(async move {
             let prefix = prefix(self.generation()?);
-            let query = SurveyQuery { prefix: format!("{prefix}{}", query.prefix), ..query };
-            let Survey { apps, mut largest, next } = self.engine.survey(query).await?;
+            let query = SurveyQuery {
+                prefix: format!("{prefix}{}", query.prefix),
+                ..query
+            };
+            let Survey {
+                apps,
+                mut largest,
+                next,
+            } = self.engine.survey(query).await?;
             let bare = |key: &str| key.strip_prefix(&prefix).unwrap_or(key).to_owned();
-            largest.iter_mut().for_each(|stream| stream.key = bare(&stream.key));
-            Ok(Survey { apps: apps.into_iter().map(|(app, size)| (bare(&app), size)).collect(), largest, next })
+            largest
+                .iter_mut()
+                .for_each(|stream| stream.key = bare(&stream.key));
+            Ok(Survey {
+                apps: apps
+                    .into_iter()
+                    .map(|(app, size)| (bare(&app), size))
+                    .collect(),
+                largest,
+                next,
+            })
         })
     }
 
     fn export(&self, export: Export) -> BoxFuture<'_, Result<ExportPage, StoreError>> {
         Box::pin(async move {
             if self.generation()? != export.generation {
-                return Err(StoreError::Unavailable(String::from("the cluster has begun another message store")));
+                return Err(StoreError::Unavailable(String::from(
+                    "the cluster has begun another message store",
+                )));
             }
             self.engine.export(export).await
         })
@@ -233,7 +290,9 @@ impl MessageStore for SelectedStore {
     fn import(&self, mut imports: Vec<Import>) -> BoxFuture<'_, Result<ImportCounts, StoreError>> {
         Box::pin(async move {
             let generation = self.generation()?;
-            imports.iter_mut().for_each(|import| rename(&mut import.stream, generation));
+            imports
+                .iter_mut()
+                .for_each(|import| rename(&mut import.stream, generation));
             self.engine.import(imports).await
         })
     }
@@ -241,7 +300,10 @@ impl MessageStore for SelectedStore {
     fn delete(&self, mut stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
             let began = Instant::now();
-            let result = match self.generation().map(|generation| rename(&mut stream, generation)) {
+            let result = match self
+                .generation()
+                .map(|generation| rename(&mut stream, generation))
+            {
                 Ok(()) => self.engine.delete(stream).await,
                 Err(error) => Err(error),
             };
@@ -251,14 +313,22 @@ impl MessageStore for SelectedStore {
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Option<Usage>, StoreError>> {
-        Box::pin(usage(Arc::clone(&self.engine), self.choice.view.store_choice(), self.embedded.is_none()))
+        Box::pin(usage(
+            Arc::clone(&self.engine),
+            self.choice.view.store_choice(),
+            self.embedded.is_none(),
+        ))
     }
 
     fn pause(&self) -> Option<Pause> {
         self.engine.pause()
     }
 
-    fn first_append(&self, mut stream: Stream, stopped: u64) -> BoxFuture<'_, Result<FirstAppend, StoreError>> {
+    fn first_append(
+        &self,
+        mut stream: Stream,
+        stopped: u64,
+    ) -> BoxFuture<'_, Result<FirstAppend, StoreError>> {
         Box::pin(async move {
             rename(&mut stream, self.generation()?);
             self.engine.first_append(stream, stopped).await
@@ -281,15 +351,30 @@ mod tests {
 
     #[test]
     fn a_process_that_disagrees_with_the_cluster_is_told_what_to_set() {
-        let choice = |is_external| Some(StoreChoice { node: 1, is_external, generation: 4 });
-        assert_eq!((generation(choice(true), true), generation(choice(false), false)), (Ok(4), Ok(4)));
+        let choice = |is_external| {
+            Some(StoreChoice {
+                node: 1,
+                is_external,
+                generation: 4,
+            })
+        };
+        assert_eq!(
+            (
+                generation(choice(true), true),
+                generation(choice(false), false)
+            ),
+            (Ok(4), Ok(4))
+        );
         for (choice, is_external, advice) in [
             (choice(false), true, "--message-store embedded"),
             (choice(true), false, "--message-store URL"),
             (None, false, "first message rule"),
         ] {
             let refused = generation(choice, is_external);
-            assert!(matches!(&refused, Err(StoreError::Unavailable(why)) if why.contains(advice)), "{refused:?}");
+            assert!(
+                matches!(&refused, Err(StoreError::Unavailable(why)) if why.contains(advice)),
+                "{refused:?}"
+            );
         }
     }
 }

@@ -75,29 +75,59 @@ macro_rules! run_suite {
 pub(crate) use run_suite;
 
 /// Limits that no test reaches.
-pub(crate) const WIDE: Retention = Retention { count: 10_000, age_s: 3600, bytes: 64 << 20 };
+pub(crate) const WIDE: Retention = Retention {
+    count: 10_000,
+    age_s: 3600,
+    bytes: 64 << 20,
+};
 
 pub(crate) fn stream(key: &str) -> Stream {
-    Stream { key: key.into(), retention: WIDE }
+    Stream {
+        key: key.into(),
+        retention: WIDE,
+    }
 }
 
 pub(crate) fn message(stream: &Stream, body: impl AsRef<[u8]>) -> Append {
-    Append { stream: stream.clone(), body: Bytes::copy_from_slice(body.as_ref()), key: None, account: 0 }
+    Append {
+        stream: stream.clone(),
+        body: Bytes::copy_from_slice(body.as_ref()),
+        key: None,
+        account: 0,
+    }
 }
 
 pub(crate) fn keyed(stream: &Stream, body: &str, id: &str, digest: u64) -> Append {
-    Append { key: Some(AppendKey { id: id.into(), digest, memory_s: 600 }), ..message(stream, body) }
+    Append {
+        key: Some(AppendKey {
+            id: id.into(),
+            digest,
+            memory_s: 600,
+        }),
+        ..message(stream, body)
+    }
 }
 
 pub(crate) fn request(stream: &Stream, from: ReadFrom) -> Read {
-    Read { stream: stream.clone(), from, count_max: 1000, bytes_max: 1 << 20 }
+    Read {
+        stream: stream.clone(),
+        from,
+        count_max: 1000,
+        bytes_max: 1 << 20,
+    }
 }
 
 pub(crate) fn bodies(page: &Page) -> Vec<&str> {
-    page.entries.iter().map(|entry| std::str::from_utf8(&entry.body).unwrap()).collect()
+    page.entries
+        .iter()
+        .map(|entry| std::str::from_utf8(&entry.body).unwrap())
+        .collect()
 }
 
-pub(crate) async fn try_append(store: &dyn MessageStore, append: Append) -> Result<Link, StoreError> {
+pub(crate) async fn try_append(
+    store: &dyn MessageStore,
+    append: Append,
+) -> Result<Link, StoreError> {
     let [result] = store.append(vec![append]).await.try_into().unwrap();
     result
 }
@@ -105,7 +135,12 @@ pub(crate) async fn try_append(store: &dyn MessageStore, append: Append) -> Resu
 /// Appends one message for each word, in one call.
 pub(crate) async fn append(store: &dyn MessageStore, stream: &Stream, words: &str) -> Vec<Link> {
     let appends = words.split(' ').map(|word| message(stream, word)).collect();
-    store.append(appends).await.into_iter().map(Result::unwrap).collect()
+    store
+        .append(appends)
+        .await
+        .into_iter()
+        .map(Result::unwrap)
+        .collect()
 }
 
 pub(crate) async fn read(store: &dyn MessageStore, stream: &Stream, from: ReadFrom) -> Page {
@@ -125,6 +160,9 @@ pub(crate) async fn wait_until(what: &str, mut is_true: impl AsyncFnMut() -> boo
 pub(crate) async fn wait_until_up(store: &dyn MessageStore) {
     for probe in 0..12 {
         let read = request(&stream(&format!("probe-{probe}")), ReadFrom::Last(1));
-        wait_until("the store answers", async || store.read(read.clone()).await.is_ok()).await;
+        wait_until("the store answers", async || {
+            store.read(read.clone()).await.is_ok()
+        })
+        .await;
     }
 }

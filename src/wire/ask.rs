@@ -355,7 +355,11 @@ pub struct Subscriber {
 
 impl From<Member> for Subscriber {
     fn from(member: Member) -> Self {
-        Self { member, status: None, replaces: None }
+        Self {
+            member,
+            status: None,
+            replaces: None,
+        }
     }
 }
 

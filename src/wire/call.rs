@@ -153,17 +153,32 @@ struct ErrorFields<'a> {
 impl CallAnswer {
     /// Creates the answer with these fields of a frame. An error goes before a reply.
     pub fn of(reply: Option<&RawValue>, error: Option<&RawValue>) -> Self {
-        let Some(error) = error else { return Self::Reply(reply.map_or("null", RawValue::get).into()) };
-        let ErrorFields { code, message, data } = match error.get().as_bytes().first() {
-            Some(b'"') => ErrorFields { message: Some(error), ..ErrorFields::default() },
+        let Some(error) = error else {
+            return Self::Reply(reply.map_or("null", RawValue::get).into());
+        };
+        let ErrorFields {
+            code,
+            message,
+            data,
+        } = match error.get().as_bytes().first() {
+            Some(b'"') => ErrorFields {
+                message: Some(error),
+                ..ErrorFields::default()
+            },
             Some(b'{') => serde_json::from_str(error.get()).unwrap_or_default(),
             _ => ErrorFields::default(),
         };
         // An error of another form is passed on whole.
         let data = data.or((code.is_none() && message.is_none()).then_some(error));
-        let text = |value: &RawValue| serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned());
+        let text = |value: &RawValue| {
+            serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned())
+        };
         let (code, message): (Option<String>, Option<String>) = (code.map(text), message.map(text));
-        Self::error(code.as_deref().unwrap_or(FAILED), message.as_deref().unwrap_or_default(), data)
+        Self::error(
+            code.as_deref().unwrap_or(FAILED),
+            message.as_deref().unwrap_or_default(),
+            data,
+        )
     }
 
     /// Creates an error.
@@ -175,7 +190,15 @@ impl CallAnswer {
             #[serde(skip_serializing_if = "Option::is_none")]
             data: Option<&'a RawValue>,
         }
-        Self::Error(serde_json::to_string(&Fields { code, message, data }).expect("texts have a JSON form").into())
+        Self::Error(
+            serde_json::to_string(&Fields {
+                code,
+                message,
+                data,
+            })
+            .expect("texts have a JSON form")
+            .into(),
+        )
     }
 
     /// Name of its field in the response, and its outcome in metrics.
@@ -194,17 +217,29 @@ mod tests {
     #[test]
     fn an_error_of_any_form_gets_a_code_and_a_message() {
         for (sent, passed) in [
-            (r#""no \"power\"""#, r#"{"code":"failed","message":"no \"power\""}"#),
+            (
+                r#""no \"power\"""#,
+                r#"{"code":"failed","message":"no \"power\""}"#,
+            ),
             (
                 r#"{"code":"busy","message":"later","data":[1],"x":2}"#,
                 r#"{"code":"busy","message":"later","data":[1]}"#,
             ),
             (r#"{"code":-32601}"#, r#"{"code":"-32601","message":""}"#),
-            (r#"{"why":"full"}"#, r#"{"code":"failed","message":"","data":{"why":"full"}}"#),
+            (
+                r#"{"why":"full"}"#,
+                r#"{"code":"failed","message":"","data":{"why":"full"}}"#,
+            ),
             ("true", r#"{"code":"failed","message":"","data":true}"#),
         ] {
-            let (reply, error) = (serde_json::from_str("1").unwrap(), serde_json::from_str(sent).unwrap());
-            assert_eq!(CallAnswer::of(reply, error), CallAnswer::Error(passed.into()));
+            let (reply, error) = (
+                serde_json::from_str("1").unwrap(),
+                serde_json::from_str(sent).unwrap(),
+            );
+            assert_eq!(
+                CallAnswer::of(reply, error),
+                CallAnswer::Error(passed.into())
+            );
         }
         assert_eq!(CallAnswer::of(None, None), CallAnswer::Reply("null".into()));
     }

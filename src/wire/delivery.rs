@@ -77,7 +77,10 @@ pub enum PusherOrigin {
 impl Message {
     /// Client that has published the message; `None` for a message of a service.
     pub fn publisher(&self) -> Option<Publisher<'_>> {
-        Some(Publisher { connection: self.sender_connection?.to_string(), user: self.sender.as_deref()? })
+        Some(Publisher {
+            connection: self.sender_connection?.to_string(),
+            user: self.sender.as_deref()?,
+        })
     }
 }
 
@@ -260,19 +263,29 @@ pub enum DeliveryFailure {
 
 impl From<DeliveryFailure> for DeliveryResult {
     fn from(failure: DeliveryFailure) -> Self {
-        Self { failure: Some(failure), ..Self::default() }
+        Self {
+            failure: Some(failure),
+            ..Self::default()
+        }
     }
 }
 
 impl From<BroadcastTotals> for DeliveryResult {
     fn from(totals: BroadcastTotals) -> Self {
-        Self { totals: Some(Box::new(totals)), ..Self::default() }
+        Self {
+            totals: Some(Box::new(totals)),
+            ..Self::default()
+        }
     }
 }
 
 impl FromIterator<Receipt> for DeliveryResult {
     fn from_iter<I: IntoIterator<Item = Receipt>>(receipts: I) -> Self {
-        Self { receipts: receipts.into_iter().collect(), totals: None, failure: None }
+        Self {
+            receipts: receipts.into_iter().collect(),
+            totals: None,
+            failure: None,
+        }
     }
 }
 
@@ -301,7 +314,13 @@ pub struct Receipt {
 impl Receipt {
     /// Creates a receipt with nothing but a status.
     pub fn new(id: ConnectionId, status: TargetStatus) -> Self {
-        Self { id, status, reply: None, moved_to: None, gateway: Arc::default() }
+        Self {
+            id,
+            status,
+            reply: None,
+            moved_to: None,
+            gateway: Arc::default(),
+        }
     }
 
     /// Whether the socket or the client has got the message.

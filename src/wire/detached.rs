@@ -54,9 +54,9 @@ pub struct UserFilter(Vec<u8>);
 impl UserFilter {
     /// Hash of a user: FNV-1a with the finalizer of SplitMix64. It is part of the protocol.
     pub fn hash(user: &str) -> u64 {
-        let fnv = user
-            .bytes()
-            .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+        let fnv = user.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+            (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
+        });
         let mixed = (fnv ^ (fnv >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
@@ -64,7 +64,9 @@ impl UserFilter {
 
     /// Makes the filter of the users with these hashes. It fits into a frame.
     pub fn of(hashes: &[u64]) -> Self {
-        let bytes = (hashes.len() * BYTES_PER_USER).next_multiple_of(64).min(FRAME_BYTES_MAX / 2);
+        let bytes = (hashes.len() * BYTES_PER_USER)
+            .next_multiple_of(64)
+            .min(FRAME_BYTES_MAX / 2);
         let mut filter = vec![0; bytes];
         for (byte, mask) in hashes.iter().flat_map(|hash| bits(*hash, bytes)) {
             filter[byte] |= mask;
@@ -102,11 +104,19 @@ mod tests {
 
     #[test]
     fn a_filter_contains_its_users_and_few_others() {
-        let hashes: Vec<u64> = (0..20_000).map(|n| UserFilter::hash(&format!("user-{n}"))).collect();
+        let hashes: Vec<u64> = (0..20_000)
+            .map(|n| UserFilter::hash(&format!("user-{n}")))
+            .collect();
         let (own, others) = hashes.split_at(10_000);
         let filter = UserFilter::of(own);
         assert!(own.iter().all(|hash| filter.may_contain(*hash)));
-        assert!(others.iter().filter(|hash| filter.may_contain(**hash)).count() < 20);
+        assert!(
+            others
+                .iter()
+                .filter(|hash| filter.may_contain(**hash))
+                .count()
+                < 20
+        );
         assert!(!UserFilter::of(&[]).may_contain(own[0]));
     }
 }

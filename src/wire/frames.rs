@@ -17,13 +17,13 @@ pub use super::legacy::forms::DeliverFrame;
 #[doc(hidden)]
 pub use super::legacy::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use super::peer::{
-    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader, Response, Stamp,
-    Term, WatchFrame,
+    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader,
+    Response, Stamp, Term, WatchFrame,
 };
 use super::store_link::{StoreRequest, StoreResponse};
 use super::watch::{
-    ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, RULES_FRAME, Revocations,
-    RuleChanges, WatchAnswer, WatchRequest,
+    ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, RULES_FRAME,
+    Revocations, RuleChanges, WatchAnswer, WatchRequest,
 };
 
 /// Implements [`Frame`] for types whose frames are their plain postcard form.
@@ -70,12 +70,18 @@ impl Frame for Reply {
 
     fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
         let bytes = to_extend(&self.response, bytes)?;
-        self.term.iter().try_fold(bytes, |bytes, term| to_extend(term, bytes))
+        self.term
+            .iter()
+            .try_fold(bytes, |bytes, term| to_extend(term, bytes))
     }
 
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
         let (response, rest) = take_from_bytes(bytes)?;
-        let (term, rest) = if rest.is_empty() { (None, rest) } else { take_as(Some, rest)? };
+        let (term, rest) = if rest.is_empty() {
+            (None, rest)
+        } else {
+            take_as(Some, rest)?
+        };
         Ok((Self { response, term }, rest))
     }
 }

@@ -49,7 +49,12 @@ impl Hello {
     /// Creates a hello with the versions of this release.
     #[must_use]
     pub fn new(cluster: impl Into<String>, from: impl Into<String>, purpose: Purpose) -> Self {
-        Self { cluster: cluster.into(), from: from.into(), purpose, speaks: SPEAKS }
+        Self {
+            cluster: cluster.into(),
+            from: from.into(),
+            purpose,
+            speaks: SPEAKS,
+        }
     }
 }
 

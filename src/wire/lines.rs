@@ -2,15 +2,25 @@
 
 /// Characters that JSON allows in strings, and at which Python's `splitlines` ends a line. JSON
 /// forbids its other separators there, which are control characters.
-const SEPARATORS: [(&[u8], &[u8]); 3] =
-    [("\u{85}".as_bytes(), br"\u0085"), ("\u{2028}".as_bytes(), br"\u2028"), ("\u{2029}".as_bytes(), br"\u2029")];
+const SEPARATORS: [(&[u8], &[u8]); 3] = [
+    ("\u{85}".as_bytes(), br"\u0085"),
+    ("\u{2028}".as_bytes(), br"\u2028"),
+    ("\u{2029}".as_bytes(), br"\u2029"),
+];
 
 /// Appends JSON, with escapes in place of Unicode's line separators. The value stays the same.
 pub fn append_json(bytes: &mut Vec<u8>, json: &[u8]) {
     let mut copied = 0;
     if !json.is_ascii() {
-        for (at, _) in json.iter().enumerate().filter(|(_, first)| matches!(first, 0xc2 | 0xe2)) {
-            if let Some((raw, escape)) = SEPARATORS.iter().find(|(raw, _)| json[at..].starts_with(raw)) {
+        for (at, _) in json
+            .iter()
+            .enumerate()
+            .filter(|(_, first)| matches!(first, 0xc2 | 0xe2))
+        {
+            if let Some((raw, escape)) = SEPARATORS
+                .iter()
+                .find(|(raw, _)| json[at..].starts_with(raw))
+            {
                 bytes.extend_from_slice(&json[copied..at]);
                 bytes.extend_from_slice(escape);
                 copied = at + raw.len();
@@ -28,7 +38,10 @@ mod tests {
     fn only_line_separators_become_escapes() {
         let (text, mut bytes) = ("\u{2028}\u{2029}Å…\\\u{85}\u{2027}¨\u{2028}", Vec::new());
         append_json(&mut bytes, &serde_json::to_vec(text).unwrap());
-        assert_eq!(String::from_utf8_lossy(&bytes), "\"\\u2028\\u2029Å…\\\\\\u0085\u{2027}¨\\u2028\"");
+        assert_eq!(
+            String::from_utf8_lossy(&bytes),
+            "\"\\u2028\\u2029Å…\\\\\\u0085\u{2027}¨\\u2028\""
+        );
         assert_eq!(serde_json::from_slice::<String>(&bytes).unwrap(), text);
     }
 }

@@ -12,22 +12,24 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub use super::ask::ResumeTarget as Onward;
 pub use super::ask::{
-    ClientPost, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, MissedPushes, PRESENCE_MEMBERS_MAX,
-    PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed, Subscriber, TopicDecision, TopicDecisions,
+    ClientPost, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, MissedPushes,
+    PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed,
+    Subscriber, TopicDecision, TopicDecisions,
 };
 pub use super::delivery::{Payload, RESULTS_MAX};
 pub use super::hello::{
-    ClusterMark, DEFAULT_CLUSTER, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, Versions, common_version,
+    ClusterMark, DEFAULT_CLUSTER, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, Versions,
+    common_version,
 };
 pub use super::legacy::forms::{
-    CachedEvent, ClientState, Deliver, Delivered, Delivery, KEYED_PREFIX, Message, Missed, Pick, Reached, Targets,
-    Whereabouts,
+    CachedEvent, ClientState, Deliver, Delivered, Delivery, KEYED_PREFIX, Message, Missed, Pick,
+    Reached, Targets, Whereabouts,
 };
 pub use super::legacy::requests::{Request, RequestBody};
 pub use super::receipt::{Ack, ReplyError, TargetStatus};
 use switchboard_directory::{
-    Attachment, BatchDone, BatchRefused, Connection, ConnectionId, DrainMark, DrainRefused, Epoch, Event, Release,
-    Revision, Session, WebhookRefused,
+    Attachment, BatchDone, BatchRefused, Connection, ConnectionId, DrainMark, DrainRefused, Epoch,
+    Event, Release, Revision, Session, WebhookRefused,
 };
 
 /// Maximum length of a frame, in bytes. Snapshot chunks and batches are far smaller.

@@ -5,13 +5,15 @@ use std::sync::Arc;
 use postcard::{Error, Result, take_from_bytes, to_extend};
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{
-    ApiKey, App, AttachmentCommand, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, MessageRule, OpenSession,
-    Reason, Revision, Revocation, Webhook,
+    ApiKey, App, AttachmentCommand, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, MessageRule,
+    OpenSession, Reason, Revision, Revocation, Webhook,
 };
 use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{GroupChange, Who};
-use super::versions::{APPS, KEPT_STORES, KEYS, REVOKES, SESSION_STREAMS, STORE_MOVES, STORED_MESSAGES};
+use super::versions::{
+    APPS, KEPT_STORES, KEYS, REVOKES, SESSION_STREAMS, STORE_MOVES, STORED_MESSAGES,
+};
 
 /// Variants whose numbers stand on the wire as they are. The others follow [`LATER_REQUEST`], and
 /// count from 0 again.
@@ -168,8 +170,12 @@ impl DirectoryRequest {
     pub fn sent(self, version: u8) -> Self {
         match self {
             _ if version >= KEPT_STORES => self,
-            Self::Rule(RuleRequest::MoveKeepingStore(node)) => Self::Rule(RuleRequest::MoveStore(node)),
-            Self::Change(GroupChange::RemoveKeepingStore { id }) => Self::Change(GroupChange::Remove { id }),
+            Self::Rule(RuleRequest::MoveKeepingStore(node)) => {
+                Self::Rule(RuleRequest::MoveStore(node))
+            }
+            Self::Change(GroupChange::RemoveKeepingStore { id }) => {
+                Self::Change(GroupChange::Remove { id })
+            }
             other => other,
         }
     }
@@ -200,7 +206,9 @@ impl Frame for RequestFrame {
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
         let (id, body) = take_from_bytes(bytes)?;
         let (request, left) = match body {
-            [..FIRST_VARIANTS, ..] => take_from_bytes(body).map(|(request, rest)| (request, rest.len()))?,
+            [..FIRST_VARIANTS, ..] => {
+                take_from_bytes(body).map(|(request, rest)| (request, rest.len()))?
+            }
             // A variant's number has one byte up to 127.
             [LATER_REQUEST, later, fields @ ..] if *later <= LATER_REQUEST - FIRST_VARIANTS => {
                 let plain = [&[FIRST_VARIANTS + later], fields].concat();

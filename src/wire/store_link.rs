@@ -73,9 +73,10 @@ impl StoreOperation {
     /// Form for a stream to a node of this version; `None` if that version lacks the operation.
     pub fn sent(self, version: u8) -> Option<Self> {
         match self {
-            Self::Append(appends) if version >= STORE_SHARES => {
-                Some(Self::AppendFor(appends.iter().map(|append| append.account).collect(), appends))
-            }
+            Self::Append(appends) if version >= STORE_SHARES => Some(Self::AppendFor(
+                appends.iter().map(|append| append.account).collect(),
+                appends,
+            )),
             Self::Survey(_) if version < STORE_SHARES => None,
             Self::Export(_) | Self::Import(_) if version < STORE_BACKUPS => None,
             Self::Usage if version < STORE_USAGE => Some(Self::Check),
@@ -86,8 +87,13 @@ impl StoreOperation {
 
     /// Operation as it was before [`Self::sent`].
     pub fn received(self) -> Self {
-        let Self::AppendFor(accounts, mut appends) = self else { return self };
-        appends.iter_mut().zip(accounts).for_each(|(append, account)| append.account = account);
+        let Self::AppendFor(accounts, mut appends) = self else {
+            return self;
+        };
+        appends
+            .iter_mut()
+            .zip(accounts)
+            .for_each(|(append, account)| append.account = account);
         Self::Append(appends)
     }
 }

@@ -36,13 +36,20 @@ impl FromStr for Position {
 
     fn from_str(text: &str) -> Result<Self, NotAPosition> {
         let (offset, tag) = text.trim().split_once('-').ok_or(NotAPosition)?;
-        let offset = u64::from_str_radix(offset, 16).ok().filter(|offset| *offset < 1 << 53);
-        Ok(Self { offset: offset.ok_or(NotAPosition)?, tag: tag_of(tag).ok_or(NotAPosition)? })
+        let offset = u64::from_str_radix(offset, 16)
+            .ok()
+            .filter(|offset| *offset < 1 << 53);
+        Ok(Self {
+            offset: offset.ok_or(NotAPosition)?,
+            tag: tag_of(tag).ok_or(NotAPosition)?,
+        })
     }
 }
 
 pub(crate) fn tag_of(text: &str) -> Option<u32> {
-    u32::from_str_radix(text, 16).ok().filter(|_| text.len() == 8)
+    u32::from_str_radix(text, 16)
+        .ok()
+        .filter(|_| text.len() == 8)
 }
 
 /// Position of a message, and the tag of the position before it.
@@ -57,12 +64,18 @@ pub struct Link {
 impl Link {
     /// Position right before the message.
     pub fn previous(&self) -> Position {
-        Position { offset: self.position.offset.saturating_sub(1), tag: self.previous_tag }
+        Position {
+            offset: self.position.offset.saturating_sub(1),
+            tag: self.previous_tag,
+        }
     }
 
     /// Id of the stored message. Custom gateways and earlier releases have the link only there.
     pub fn message_id(&self, plain_id: &str) -> String {
-        format!("{plain_id}{ID_SEPARATOR}{}{ID_SEPARATOR}{:08x}", self.position, self.previous_tag)
+        format!(
+            "{plain_id}{ID_SEPARATOR}{}{ID_SEPARATOR}{:08x}",
+            self.position, self.previous_tag
+        )
     }
 }
 
@@ -189,16 +202,37 @@ mod tests {
 
     #[test]
     fn a_link_survives_the_id_of_its_message() {
-        let link = Link { position: Position { offset: 1_798_000_000_000_000, tag: 7 }, previous_tag: u32::MAX };
-        assert_eq!(Link::of_message_id(&link.message_id("m-k-00ff")), Some(link));
+        let link = Link {
+            position: Position {
+                offset: 1_798_000_000_000_000,
+                tag: 7,
+            },
+            previous_tag: u32::MAX,
+        };
+        assert_eq!(
+            Link::of_message_id(&link.message_id("m-k-00ff")),
+            Some(link)
+        );
         assert_eq!(Link::of_message_id("m-k-00ff"), None);
         assert_eq!(Link::of_message_id(&link.message_id("m-1@user")), None);
-        assert_eq!(format!(" {}\r\n", link.position).to_uppercase().parse(), Ok(link.position));
+        assert_eq!(
+            format!(" {}\r\n", link.position).to_uppercase().parse(),
+            Ok(link.position)
+        );
     }
 
     #[test]
     fn a_cut_or_foreign_position_is_refused() {
-        for text in ["", "0", "12", "6-", "-00000007", "6-0000007", "é-00000007", "20000000000000-00000007"] {
+        for text in [
+            "",
+            "0",
+            "12",
+            "6-",
+            "-00000007",
+            "6-0000007",
+            "é-00000007",
+            "20000000000000-00000007",
+        ] {
             assert_eq!(text.parse::<Position>(), Err(NotAPosition), "{text}");
         }
     }

@@ -66,21 +66,35 @@ pub fn app_part(key: &str) -> &str {
 impl Survey {
     /// Counts a stream, and lists it if it is among the `count_max` largest.
     pub fn add(&mut self, stream: StreamSize, count_max: u32) {
-        let size = AppSize { streams: 1, messages: stream.messages, bytes: stream.bytes };
-        self.apps.entry(app_part(&stream.key).to_owned()).or_default().add(size);
+        let size = AppSize {
+            streams: 1,
+            messages: stream.messages,
+            bytes: stream.bytes,
+        };
+        self.apps
+            .entry(app_part(&stream.key).to_owned())
+            .or_default()
+            .add(size);
         self.rank(stream, count_max);
     }
 
     /// Adds the next step.
     pub fn merge(&mut self, step: Self, count_max: u32) {
-        step.apps.into_iter().for_each(|(app, size)| self.apps.entry(app).or_default().add(size));
-        step.largest.into_iter().for_each(|stream| self.rank(stream, count_max));
+        step.apps
+            .into_iter()
+            .for_each(|(app, size)| self.apps.entry(app).or_default().add(size));
+        step.largest
+            .into_iter()
+            .for_each(|stream| self.rank(stream, count_max));
         self.next = step.next;
     }
 
     fn rank(&mut self, stream: StreamSize, count_max: u32) {
         let wanted = (Reverse(stream.bytes), &stream.key);
-        if let Err(place) = self.largest.binary_search_by(|other| (Reverse(other.bytes), &other.key).cmp(&wanted)) {
+        if let Err(place) = self
+            .largest
+            .binary_search_by(|other| (Reverse(other.bytes), &other.key).cmp(&wanted))
+        {
             self.largest.insert(place, stream);
             self.largest.truncate(count_max as usize);
         }

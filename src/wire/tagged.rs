@@ -31,11 +31,20 @@ pub(crate) fn append<T: Serialize>(value: &T, mut bytes: Vec<u8>) -> Result<Vec<
 
 /// Reads a whole frame.
 pub(crate) fn read<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
-    let mut from = rmp_serde::Deserializer::from_read_ref(frame.strip_prefix(&[TAGGED]).ok_or(Error::SerdeDeCustom)?);
+    let mut from = rmp_serde::Deserializer::from_read_ref(
+        frame.strip_prefix(&[TAGGED]).ok_or(Error::SerdeDeCustom)?,
+    );
     from.set_max_depth(DEPTH_MAX);
     let value = T::deserialize(&mut from).map_err(|_| Error::SerdeDeCustom)?;
-    let is_whole = matches!(IgnoredAny::deserialize(&mut from), Err(InvalidMarkerRead(_)));
-    if is_whole { Ok(value) } else { Err(Error::DeserializeBadEncoding) }
+    let is_whole = matches!(
+        IgnoredAny::deserialize(&mut from),
+        Err(InvalidMarkerRead(_))
+    );
+    if is_whole {
+        Ok(value)
+    } else {
+        Err(Error::DeserializeBadEncoding)
+    }
 }
 
 /// Whether a field can be left out.
@@ -44,6 +53,8 @@ pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// Reads a shared value with one allocation. Serde alone takes two.
-pub(crate) fn shared<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> std::result::Result<Arc<T>, D::Error> {
+pub(crate) fn shared<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+    from: D,
+) -> std::result::Result<Arc<T>, D::Error> {
     T::deserialize(from).map(Arc::new)
 }

@@ -45,24 +45,39 @@ impl Trace {
         parents: impl IntoIterator<Item = &'a str>,
         states: impl IntoIterator<Item = &'a str>,
     ) -> Option<Self> {
-        let request_id = request_id.filter(|id| is_request_id(id.as_bytes())).map(Arc::from);
+        let request_id = request_id
+            .filter(|id| is_request_id(id.as_bytes()))
+            .map(Arc::from);
         let mut parents = parents.into_iter();
         // Several values do not say which one is the parent.
-        let parent = parents.next().filter(|_| parents.next().is_none()).and_then(read_parent);
+        let parent = parents
+            .next()
+            .filter(|_| parents.next().is_none())
+            .and_then(read_parent);
         let state = parent.as_ref().and_then(|_| read_state(states));
-        (request_id.is_some() || parent.is_some()).then_some(Self { request_id, parent, state })
+        (request_id.is_some() || parent.is_some()).then_some(Self {
+            request_id,
+            parent,
+            state,
+        })
     }
 
     /// Gives the context this request id, unless it has one.
     #[must_use]
     pub fn or_request_id(self, id: &str) -> Self {
-        Self { request_id: self.request_id.or_else(|| Some(id.into())), ..self }
+        Self {
+            request_id: self.request_id.or_else(|| Some(id.into())),
+            ..self
+        }
     }
 
     /// Replaces `traceparent` and `tracestate` by those of `other`.
     #[must_use]
     pub fn with_parent_of(self, other: &Self) -> Self {
-        Self { request_id: self.request_id, ..other.clone() }
+        Self {
+            request_id: self.request_id,
+            ..other.clone()
+        }
     }
 
     /// Value of `X-Request-Id`.
@@ -87,12 +102,18 @@ impl Trace {
 
     /// Whether `traceparent` says that the caller does not record this trace.
     pub fn is_unsampled(&self) -> bool {
-        self.parent().and_then(|parent| parent.rsplit('-').next()).is_some_and(|flags| !is_sampled(flags))
+        self.parent()
+            .and_then(|parent| parent.rsplit('-').next())
+            .is_some_and(|flags| !is_sampled(flags))
     }
 
     /// Length of all texts, in bytes.
     pub fn bytes(&self) -> usize {
-        [self.request_id(), self.parent(), self.state()].into_iter().flatten().map(str::len).sum()
+        [self.request_id(), self.parent(), self.state()]
+            .into_iter()
+            .flatten()
+            .map(str::len)
+            .sum()
     }
 }
 
@@ -108,20 +129,32 @@ fn read_parent(text: &str) -> Option<Arc<str>> {
     let (known, rest) = text.split_at_checked(PARENT_BYTES)?;
     let mut fields = known.split('-');
     let mut field = |digits: usize| {
-        let is_hex = |field: &str| field.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
-        fields.next().filter(|field| field.len() == digits && is_hex(field))
+        let is_hex = |field: &str| {
+            field
+                .bytes()
+                .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
+        };
+        fields
+            .next()
+            .filter(|field| field.len() == digits && is_hex(field))
     };
     let (version, trace_id, parent_id, flags) = (field(2)?, field(32)?, field(16)?, field(2)?);
-    if version == "ff" || [trace_id, parent_id].iter().any(|id| id.bytes().all(|digit| digit == b'0')) {
+    if version == "ff"
+        || [trace_id, parent_id]
+            .iter()
+            .any(|id| id.bytes().all(|digit| digit == b'0'))
+    {
         return None;
     }
     if version == "00" {
         return rest.is_empty().then(|| known.into());
     }
     // A comma shows that a proxy has joined several headers.
-    let is_extension = rest.starts_with('-') && !rest.contains(',') && text.len() <= LATER_PARENT_BYTES_MAX;
+    let is_extension =
+        rest.starts_with('-') && !rest.contains(',') && text.len() <= LATER_PARENT_BYTES_MAX;
     let sampled = u8::from(is_sampled(flags));
-    (rest.is_empty() || is_extension).then(|| format!("00-{trace_id}-{parent_id}-0{sampled}").into())
+    (rest.is_empty() || is_extension)
+        .then(|| format!("00-{trace_id}-{parent_id}-0{sampled}").into())
 }
 
 fn is_sampled(flags: &str) -> bool {
@@ -132,15 +165,23 @@ fn is_sampled(flags: &str) -> bool {
 /// key, the first is the newest.
 fn read_state<'a>(values: impl IntoIterator<Item = &'a str>) -> Option<Arc<str>> {
     let (mut entries, mut keys) = (Vec::new(), Vec::new());
-    for entry in values.into_iter().flat_map(|value| value.split(',')).map(|entry| entry.trim_matches(BLANKS)) {
-        if let Some(key) = key_of(entry).filter(|key| keys.len() < ENTRIES_MAX && !keys.contains(key)) {
+    for entry in values
+        .into_iter()
+        .flat_map(|value| value.split(','))
+        .map(|entry| entry.trim_matches(BLANKS))
+    {
+        if let Some(key) =
+            key_of(entry).filter(|key| keys.len() < ENTRIES_MAX && !keys.contains(key))
+        {
             keys.push(key);
             entries.push(entry);
         }
     }
     // Each entry but the last has a comma.
     while entries.iter().map(|entry| entry.len() + 1).sum::<usize>() > STATE_BYTES_MAX + 1 {
-        let long = entries.iter().rposition(|entry| entry.len() > LONG_ENTRY_BYTES);
+        let long = entries
+            .iter()
+            .rposition(|entry| entry.len() > LONG_ENTRY_BYTES);
         entries.remove(long.unwrap_or(entries.len() - 1));
     }
     (!entries.is_empty()).then(|| entries.join(",").into())
@@ -150,8 +191,12 @@ fn read_state<'a>(values: impl IntoIterator<Item = &'a str>) -> Option<Arc<str>>
 fn key_of(entry: &str) -> Option<&str> {
     let (key, value) = entry.split_once('=')?;
     let is_start = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let is_key = key.starts_with(is_start) && key.chars().all(|c| is_start(c) || "_-*/@".contains(c));
-    let is_value = !value.is_empty() && value.bytes().all(|byte| matches!(byte, b' '..=b'~') && byte != b'=');
+    let is_key =
+        key.starts_with(is_start) && key.chars().all(|c| is_start(c) || "_-*/@".contains(c));
+    let is_value = !value.is_empty()
+        && value
+            .bytes()
+            .all(|byte| matches!(byte, b' '..=b'~') && byte != b'=');
     (is_key && is_value && key.len().max(value.len()) <= PART_BYTES_MAX).then_some(key)
 }
 
@@ -162,12 +207,17 @@ mod tests {
     const IDS: &str = "5b8efff798038103d269b633813fc60c-eee19b7ec3c1b174";
 
     fn parent(values: &[&str]) -> Option<String> {
-        Trace::read(None, values.iter().copied(), ["a=1"])?.parent().map(str::to_owned)
+        Trace::read(None, values.iter().copied(), ["a=1"])?
+            .parent()
+            .map(str::to_owned)
     }
 
     fn state(values: &[&str]) -> Option<String> {
         let parent = format!("00-{IDS}-01");
-        Trace::read(None, [&*parent], values.iter().copied()).unwrap().state().map(str::to_owned)
+        Trace::read(None, [&*parent], values.iter().copied())
+            .unwrap()
+            .state()
+            .map(str::to_owned)
     }
 
     #[test]
@@ -179,9 +229,17 @@ mod tests {
             (format!("01-{IDS}-09"), "01"),
             (format!("fe-{IDS}-08-more Fields"), "00"),
         ] {
-            assert_eq!(parent(&[&given]), Some(format!("00-{IDS}-{flags}")), "{given}");
+            assert_eq!(
+                parent(&[&given]),
+                Some(format!("00-{IDS}-{flags}")),
+                "{given}"
+            );
             let trace = Trace::read(None, [&*given], []).unwrap();
-            assert_eq!((trace.trace_id(), trace.is_unsampled()), (Some(&IDS[..32]), flags == "00"), "{given}");
+            assert_eq!(
+                (trace.trace_id(), trace.is_unsampled()),
+                (Some(&IDS[..32]), flags == "00"),
+                "{given}"
+            );
         }
     }
 
@@ -209,26 +267,59 @@ mod tests {
         }
         assert_eq!(parent(&[&good, &good]), None);
         let trace = Trace::read(Some("r-1"), ["x"], ["a=1"]).unwrap();
-        assert_eq!((trace.request_id(), trace.state(), trace.is_unsampled()), (Some("r-1"), None, false));
+        assert_eq!(
+            (trace.request_id(), trace.state(), trace.is_unsampled()),
+            (Some("r-1"), None, false)
+        );
     }
 
     #[test]
     fn a_state_keeps_its_valid_entries_in_order() {
-        assert_eq!(state(&["b=1 , 7@x/y= \"2\"", "", ",\ta=3,b=4"]).unwrap(), "b=1,7@x/y= \"2\",a=3");
-        let (long_key, long_value) = (format!("{}=1", "k".repeat(257)), format!("k={}", "v".repeat(257)));
-        for bad in ["", "a", "a=", "=1", "A=1", "@a=1", "a b=1", "a=1=2", "a=ä", "a=1\r\nb: 2", &long_key, &long_value]
-        {
-            assert_eq!((state(&[bad]), state(&[bad, "z=1"])), (None, Some(String::from("z=1"))), "{bad}");
+        assert_eq!(
+            state(&["b=1 , 7@x/y= \"2\"", "", ",\ta=3,b=4"]).unwrap(),
+            "b=1,7@x/y= \"2\",a=3"
+        );
+        let (long_key, long_value) = (
+            format!("{}=1", "k".repeat(257)),
+            format!("k={}", "v".repeat(257)),
+        );
+        for bad in [
+            "",
+            "a",
+            "a=",
+            "=1",
+            "A=1",
+            "@a=1",
+            "a b=1",
+            "a=1=2",
+            "a=ä",
+            "a=1\r\nb: 2",
+            &long_key,
+            &long_value,
+        ] {
+            assert_eq!(
+                (state(&[bad]), state(&[bad, "z=1"])),
+                (None, Some(String::from("z=1"))),
+                "{bad}"
+            );
         }
     }
 
     #[test]
     fn a_long_state_loses_whole_entries_and_long_ones_first() {
         let entries = |count: usize, bytes: usize| -> Vec<String> {
-            (0..count).map(|n| format!("k{n:02}={}", "v".repeat(bytes - 4))).collect()
+            (0..count)
+                .map(|n| format!("k{n:02}={}", "v".repeat(bytes - 4)))
+                .collect()
         };
-        assert_eq!(state(&[&entries(40, 5).join(",")]).unwrap(), entries(32, 5).join(","));
-        let (long, full) = (format!("long={}", "v".repeat(124)), entries(9, 56).join(","));
+        assert_eq!(
+            state(&[&entries(40, 5).join(",")]).unwrap(),
+            entries(32, 5).join(",")
+        );
+        let (long, full) = (
+            format!("long={}", "v".repeat(124)),
+            entries(9, 56).join(","),
+        );
         assert_eq!((full.len(), state(&[&full]).unwrap()), (512, full.clone()));
         assert_eq!(state(&[&long, &entries(10, 56).join(",")]).unwrap(), full);
         assert_eq!(state(&[&long]).unwrap(), long);
@@ -236,7 +327,13 @@ mod tests {
 
     #[test]
     fn a_request_id_is_short_and_visible() {
-        for (id, is_valid) in [("r\"1", true), ("", false), ("a b", false), ("ä", false), (&"x".repeat(129), false)] {
+        for (id, is_valid) in [
+            ("r\"1", true),
+            ("", false),
+            ("a b", false),
+            ("ä", false),
+            (&"x".repeat(129), false),
+        ] {
             assert_eq!(Trace::read(Some(id), [], []).is_some(), is_valid, "{id}");
         }
     }

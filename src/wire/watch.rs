@@ -5,7 +5,9 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use switchboard_directory::{ApiKey, AppChange, Connection, ConnectionId, Epoch, Revision, Revocation, RuleChange};
+use switchboard_directory::{
+    ApiKey, AppChange, Connection, ConnectionId, Epoch, Revision, Revocation, RuleChange,
+};
 
 use super::peer::{FoundUsers, Who};
 

@@ -5,7 +5,10 @@
 //! install snapshots. Filtered feeds, and full and partial replicas follow these nodes, are
 //! interrupted, and continue at another node. `SWITCHBOARD_SEED=n` repeats one run.
 
-#![expect(clippy::unwrap_used, reason = "a test ends where what it believes is wrong")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test ends where what it believes is wrong"
+)]
 
 mod feeds;
 mod log;
@@ -65,7 +68,10 @@ struct Run {
 
 #[tokio::test(start_paused = true)]
 async fn replicas_and_feeds_show_what_the_log_says() {
-    let fresh = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().subsec_nanos();
+    let fresh = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .subsec_nanos();
     let seeds = match std::env::var("SWITCHBOARD_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
         Err(_) => (1..=effort(1, 5)).chain([u64::from(fresh)]).collect(),
@@ -88,18 +94,42 @@ async fn replicas_and_feeds_show_what_the_log_says() {
         channels,
         topics_not_held,
     } = seen;
-    let all =
-        [lines, marks, compacted, histories, online, offline, not_held, loading, topics, channels, topics_not_held];
+    let all = [
+        lines,
+        marks,
+        compacted,
+        histories,
+        online,
+        offline,
+        not_held,
+        loading,
+        topics,
+        channels,
+        topics_not_held,
+    ];
     assert!(all.iter().all(|count| *count > effort(0, 20)), "{seen:?}");
 }
 
 impl Run {
     fn new(seed: u64, seen: Coverage) -> Self {
         let mut log = RandomLog::new(seed);
-        let node = || LaggingNode { node: LoneNode::new(RETAINED), applied: 0, installed: 0 };
+        let node = || LaggingNode {
+            node: LoneNode::new(RETAINED),
+            applied: 0,
+            installed: 0,
+        };
         let feeds = (0..8).map(|_| FeedRun::new(&mut log)).collect();
-        let replicas = [None, None, Some(3), Some(6)].into_iter().map(ReplicaRun::new).collect();
-        Self { nodes: [node(), node()], feeds, replicas, log, seen }
+        let replicas = [None, None, Some(3), Some(6)]
+            .into_iter()
+            .map(ReplicaRun::new)
+            .collect();
+        Self {
+            nodes: [node(), node()],
+            feeds,
+            replicas,
+            log,
+            seen,
+        }
     }
 
     async fn run(mut self) -> Coverage {
@@ -110,7 +140,9 @@ impl Run {
             let which = self.log.rng.usize(0..2);
             self.advance(which).await;
             let which = self.log.rng.usize(0..self.feeds.len());
-            self.feeds[which].step(&mut self.log, &self.nodes, &mut self.seen).await;
+            self.feeds[which]
+                .step(&mut self.log, &self.nodes, &mut self.seen)
+                .await;
             let which = self.log.rng.usize(0..self.replicas.len());
             self.replicas[which].step(&mut self.log, &self.nodes, &mut self.seen);
         }
@@ -120,7 +152,8 @@ impl Run {
             self.advance(1).await;
         }
         for feed in &mut self.feeds {
-            feed.catch_up(&mut self.log, &self.nodes, &mut self.seen).await;
+            feed.catch_up(&mut self.log, &self.nodes, &mut self.seen)
+                .await;
         }
         for replica in &mut self.replicas {
             replica.catch_up(&mut self.log, &self.nodes, &mut self.seen);
@@ -130,7 +163,11 @@ impl Run {
 
     /// Applies some entries of the log to a node, or installs a snapshot of the whole log.
     async fn advance(&mut self, which: usize) {
-        let LaggingNode { node, applied, installed } = &mut self.nodes[which];
+        let LaggingNode {
+            node,
+            applied,
+            installed,
+        } = &mut self.nodes[which];
         node.confirm();
         if *applied > 0 && self.log.rng.usize(0..60) == 0 {
             node.install(self.log.state().clone());

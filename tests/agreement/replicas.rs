@@ -59,12 +59,22 @@ impl Watch {
 
 impl ReplicaRun {
     pub(super) fn new(users_max: Option<usize>) -> Self {
-        Self { replica: LoneReplica::new(users_max), users_max, watch: None, pin: None }
+        Self {
+            replica: LoneReplica::new(users_max),
+            users_max,
+            watch: None,
+            pin: None,
+        }
     }
 
     /// Follows the watch for a while, interrupts it or starts another one. Also looks users up, and
     /// delays requests and answers.
-    pub(super) fn step(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2], seen: &mut Coverage) {
+    pub(super) fn step(
+        &mut self,
+        log: &mut RandomLog,
+        nodes: &[LaggingNode; 2],
+        seen: &mut Coverage,
+    ) {
         if log.rng.u8(0..10) == 0 {
             self.watch = None;
         }
@@ -80,11 +90,21 @@ impl ReplicaRun {
     }
 
     /// Follows until the replica shows the end of the log.
-    pub(super) fn catch_up(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2], seen: &mut Coverage) {
+    pub(super) fn catch_up(
+        &mut self,
+        log: &mut RandomLog,
+        nodes: &[LaggingNode; 2],
+        seen: &mut Coverage,
+    ) {
         let end = log.state().revision();
         for turn in 0.. {
-            assert!(turn < 10_000, "a replica does not get to {end}: {:?}", self.replica.revision());
-            let has_all = self.users_max.is_some() || (self.replica.holds_all() && self.replica.holds_all_topics());
+            assert!(
+                turn < 10_000,
+                "a replica does not get to {end}: {:?}",
+                self.replica.revision()
+            );
+            let has_all = self.users_max.is_some()
+                || (self.replica.holds_all() && self.replica.holds_all_topics());
             let has_pin = self.pin.as_ref().is_none_or(|(_, was_held)| *was_held);
             if self.replica.revision() == Some(end) && has_all && has_pin {
                 return;
@@ -106,21 +126,44 @@ impl ReplicaRun {
         if watch.sent.is_empty() {
             watch.send_changes(node, log.rng.usize(1..5), seen);
         }
-        if watch.sent.pop_front().is_some_and(|item| !self.replica.take(item)) {
+        if watch
+            .sent
+            .pop_front()
+            .is_some_and(|item| !self.replica.take(item))
+        {
             self.watch = None;
         }
     }
 
     /// Passes the next request to the node, which answers after its changes. Returns whether there
     /// was one.
-    fn request(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2], seen: &mut Coverage) -> bool {
-        let Some(watch) = self.watch.as_mut().filter(|watch| watch.version >= WATCH_REQUESTS) else { return false };
-        let (node, applied) = (&nodes[watch.node], nodes[watch.node].node.directory.revision());
+    fn request(
+        &mut self,
+        log: &mut RandomLog,
+        nodes: &[LaggingNode; 2],
+        seen: &mut Coverage,
+    ) -> bool {
+        let Some(watch) = self
+            .watch
+            .as_mut()
+            .filter(|watch| watch.version >= WATCH_REQUESTS)
+        else {
+            return false;
+        };
+        let (node, applied) = (
+            &nodes[watch.node],
+            nodes[watch.node].node.directory.revision(),
+        );
         if node.installed != watch.installed || applied < watch.cursor {
             return false;
         }
-        let Some(request) = self.replica.next_request() else { return false };
-        for answer in node.node.take(&mut watch.filter, request, log.rng.usize(1..4)) {
+        let Some(request) = self.replica.next_request() else {
+            return false;
+        };
+        for answer in node
+            .node
+            .take(&mut watch.filter, request, log.rng.usize(1..4))
+        {
             while watch.cursor < applied && watch.send_changes(node, 4, seen) {}
             watch.sent.push_back(WatchItem::Answer(answer));
         }
@@ -128,15 +171,32 @@ impl ReplicaRun {
     }
 
     fn begin(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2]) -> Option<Watch> {
-        let earlier = [WATCH_REQUESTS - 1, TOPIC_REQUESTS - 1].get(log.rng.usize(0..16)).copied();
+        let earlier = [WATCH_REQUESTS - 1, TOPIC_REQUESTS - 1]
+            .get(log.rng.usize(0..16))
+            .copied();
         let (node, version) = (log.rng.usize(0..2), earlier.unwrap_or(TOPIC_REQUESTS));
         let of = &nodes[node];
         let (cursor, frames) = match self.replica.begin() {
             WatchFrom::After(revision) => (revision, Vec::new()),
-            from => (0, of.node.snapshot(from == WatchFrom::Snapshot, earlier.is_some())),
+            from => (
+                0,
+                of.node
+                    .snapshot(from == WatchFrom::Snapshot, earlier.is_some()),
+            ),
         };
-        let (installed, filter, sent) = (of.installed, of.node.filter(earlier.is_none()), VecDeque::new());
-        let mut watch = Watch { node, installed, version, filter, cursor, sent };
+        let (installed, filter, sent) = (
+            of.installed,
+            of.node.filter(earlier.is_none()),
+            VecDeque::new(),
+        );
+        let mut watch = Watch {
+            node,
+            installed,
+            version,
+            filter,
+            cursor,
+            sent,
+        };
         watch.send(frames);
         self.replica.open(version, "gw-0").then_some(watch)
     }
@@ -157,7 +217,11 @@ impl ReplicaRun {
     /// Asks for a random topic or channel, pins it, or ends the pin.
     fn ask_topic(&mut self, log: &mut RandomLog) {
         let channel = scope::scoped(APP, CHANNELS[log.rng.usize(0..CHANNELS.len())]);
-        let topic = if log.rng.bool() { &*channel } else { log.user() };
+        let topic = if log.rng.bool() {
+            &*channel
+        } else {
+            log.user()
+        };
         match log.rng.u8(0..12) {
             0 => self.pin = Some((self.replica.pin_topic(topic), false)),
             1 => self.pin = None,
@@ -176,32 +240,66 @@ impl ReplicaRun {
                 seen.topics_not_held += 1;
                 continue;
             };
-            assert_eq!(shown.value, log.subscribed(topic, shown.revision), "topic {topic} at {revision}");
-            (held, seen.topics) = (held + lacks_some, seen.topics + lacks_some * usize::from(!shown.value.is_empty()));
+            assert_eq!(
+                shown.value,
+                log.subscribed(topic, shown.revision),
+                "topic {topic} at {revision}"
+            );
+            (held, seen.topics) = (
+                held + lacks_some,
+                seen.topics + lacks_some * usize::from(!shown.value.is_empty()),
+            );
         }
         for channel in CHANNELS {
-            let list = |members: &Members| members.topics_of_channel(APP, channel).collect::<Vec<_>>();
+            let list =
+                |members: &Members| members.topics_of_channel(APP, channel).collect::<Vec<_>>();
             let shown = list(&self.replica.members());
-            if self.replica.subscribed(&scope::scoped(APP, channel)).is_some() {
-                assert_eq!(shown, list(log.members(revision)), "channel {channel} at {revision}");
-                (held, seen.channels) =
-                    (held + lacks_some, seen.channels + lacks_some * usize::from(!shown.is_empty()));
+            if self
+                .replica
+                .subscribed(&scope::scoped(APP, channel))
+                .is_some()
+            {
+                assert_eq!(
+                    shown,
+                    list(log.members(revision)),
+                    "channel {channel} at {revision}"
+                );
+                (held, seen.channels) = (
+                    held + lacks_some,
+                    seen.channels + lacks_some * usize::from(!shown.is_empty()),
+                );
             } else {
-                assert!(self.users_max.is_none() || shown.is_empty(), "channel {channel} is not held: {shown:?}");
+                assert!(
+                    self.users_max.is_none() || shown.is_empty(),
+                    "channel {channel} is not held: {shown:?}"
+                );
             }
         }
-        assert!(self.users_max.is_none_or(|max| held <= max + 1), "{held} topics");
+        assert!(
+            self.users_max.is_none_or(|max| held <= max + 1),
+            "{held} topics"
+        );
         if let Some((pin, was_held)) = &mut self.pin {
             let is_held = self.replica.subscribed(&pin.name).is_some();
-            assert!(is_held >= std::mem::replace(was_held, is_held), "the pinned topic {} has vanished", pin.name);
+            assert!(
+                is_held >= std::mem::replace(was_held, is_held),
+                "the pinned topic {} has vanished",
+                pin.name
+            );
         }
     }
 
     /// Checks that the replica shows the state at its revision, and that a partial one holds only
     /// the allowed number of users.
     fn check(&mut self, log: &RandomLog, seen: &mut Coverage) {
-        let Some(revision) = self.replica.revision() else { return };
-        assert_eq!(*self.replica.drains(), log.drains(revision), "at {revision}");
+        let Some(revision) = self.replica.revision() else {
+            return;
+        };
+        assert_eq!(
+            *self.replica.drains(),
+            log.drains(revision),
+            "at {revision}"
+        );
         let mut held = 0;
         self.check_topics(log, revision, seen);
         for user in USERS {
@@ -210,19 +308,30 @@ impl ReplicaRun {
             if self.users_max.is_some() && user.len() + revision as usize % 4 == 5 {
                 continue;
             }
-            let Some(shown) = self.replica.look(user) else { continue };
+            let Some(shown) = self.replica.look(user) else {
+                continue;
+            };
             held += 1;
-            assert_eq!(shown.value, log.connections(user, shown.revision), "{user} at {revision}");
+            assert_eq!(
+                shown.value,
+                log.connections(user, shown.revision),
+                "{user} at {revision}"
+            );
         }
         match self.users_max {
-            None if self.replica.holds_all() => assert_eq!(held, USERS.len(), "a full replica holds everybody"),
+            None if self.replica.holds_all() => {
+                assert_eq!(held, USERS.len(), "a full replica holds everybody")
+            }
             None => {
                 assert_eq!(held, 0, "a replica that loads knows no user for certain");
                 seen.loading += 1;
             }
             Some(max) => {
                 let (users, connections) = self.replica.held();
-                assert!(users <= max as u64 && connections <= 5 * max, "{users} users, {connections} connections");
+                assert!(
+                    users <= max as u64 && connections <= 5 * max,
+                    "{users} users, {connections} connections"
+                );
             }
         }
     }

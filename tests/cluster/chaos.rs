@@ -23,12 +23,17 @@ const CLIENTS: usize = 8;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a long run: .ci/full long"]
 async fn after_random_failures_everything_adds_up() {
-    let seed = std::env::var("SWITCHBOARD_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or_else(|| fastrand::u64(..));
+    let seed = std::env::var("SWITCHBOARD_SEED")
+        .ok()
+        .and_then(|s| s.parse().ok())
+        .unwrap_or_else(|| fastrand::u64(..));
     println!("SWITCHBOARD_SEED={seed}");
     let mut rng = fastrand::Rng::with_seed(seed);
     let mut cluster = Cluster::start(3, 3).await;
     let nodes: Vec<String> = cluster.nodes.values().map(|node| node.api()).collect();
-    let start = cluster.user(&nodes[0], "nobody").await["revision"].as_u64().unwrap();
+    let start = cluster.user(&nodes[0], "nobody").await["revision"]
+        .as_u64()
+        .unwrap();
     let (until, goal) = watch::channel(None);
     let watcher = tokio::spawn(follow(nodes.clone(), start, goal));
     let load = Load::start(&nodes, 2);
@@ -51,12 +56,21 @@ async fn after_random_failures_everything_adds_up() {
     let expected = listed(&cluster, &nodes[0]).await;
     assert!(expected.len() >= users.len() + CLIENTS);
     for api in cluster.apis() {
-        assert_eq!(listed(&cluster, &api).await, expected, "{api} lists something else");
+        assert_eq!(
+            listed(&cluster, &api).await,
+            expected,
+            "{api} lists something else"
+        );
     }
-    let end = cluster.user(&nodes[0], "nobody").await["revision"].as_u64().unwrap();
+    let end = cluster.user(&nodes[0], "nobody").await["revision"]
+        .as_u64()
+        .unwrap();
     until.send_replace(Some(end));
     let seen = in_time("the watcher's end", watcher).await.unwrap();
-    assert_eq!(seen.connections, expected, "what was watched adds up to something else");
+    assert_eq!(
+        seen.connections, expected,
+        "what was watched adds up to something else"
+    );
 }
 
 /// Causes one random failure, and ends it.
@@ -109,7 +123,10 @@ async fn trouble(cluster: &mut Cluster, rng: &mut fastrand::Rng) {
 
 async fn wait(time: Duration) {
     let began = Instant::now();
-    eventually("some time goes by", async || (began.elapsed() >= time).then_some(())).await;
+    eventually("some time goes by", async || {
+        (began.elapsed() >= time).then_some(())
+    })
+    .await;
 }
 
 /// Clients that reconnect at the next gateway after each loss of their socket.
@@ -122,10 +139,17 @@ struct Clients {
 
 impl Clients {
     fn start(cluster: &Cluster, count: usize) -> Self {
-        let gateways: Vec<String> =
-            cluster.gateways.values().map(|gateway| gateway.address("clients").to_owned()).collect();
+        let gateways: Vec<String> = cluster
+            .gateways
+            .values()
+            .map(|gateway| gateway.address("clients").to_owned())
+            .collect();
         let stop = Arc::new(AtomicBool::new(false));
-        let mut clients = Self { tasks: JoinSet::new(), ids: Vec::new(), stop };
+        let mut clients = Self {
+            tasks: JoinSet::new(),
+            ids: Vec::new(),
+            stop,
+        };
         for client in 0..count {
             let (tell, id) = watch::channel(String::new());
             clients.ids.push(id);
@@ -136,17 +160,27 @@ impl Clients {
 
     /// Waits until the directory shows every client under its known id, and a push reaches it.
     async fn settle(&self, cluster: &Cluster) {
-        assert!(!self.stop.load(Ordering::Relaxed) && self.tasks.len() == self.ids.len(), "no client has given up");
+        assert!(
+            !self.stop.load(Ordering::Relaxed) && self.tasks.len() == self.ids.len(),
+            "no client has given up"
+        );
         let api = cluster.node(1).api();
         for (client, id) in self.ids.iter().enumerate() {
-            eventually(&format!("client {client} is where it believes to be"), async || {
-                let user = cluster.user(&api, &format!("client-{client}")).await;
-                let connections = user["connections"].as_array()?;
-                (connections.len() == 1 && connections[0]["id"] == id.borrow().as_str()).then_some(())
-            })
+            eventually(
+                &format!("client {client} is where it believes to be"),
+                async || {
+                    let user = cluster.user(&api, &format!("client-{client}")).await;
+                    let connections = user["connections"].as_array()?;
+                    (connections.len() == 1 && connections[0]["id"] == id.borrow().as_str())
+                        .then_some(())
+                },
+            )
             .await;
             let body = json!({ "data": "are you there?" });
-            let pushed = cluster.http.post(&api, &format!("/v1/users/client-{client}/push"), body).await;
+            let pushed = cluster
+                .http
+                .post(&api, &format!("/v1/users/client-{client}/push"), body)
+                .await;
             assert_eq!(pushed.body["outcome"], "delivered", "{}", pushed.body);
         }
     }
@@ -177,34 +211,61 @@ struct WatchedState {
 
 impl WatchedState {
     fn add(&mut self, line: &Value) {
-        let mark = (line["revision"].as_u64().unwrap(), line["n"].as_u64().unwrap());
+        let mark = (
+            line["revision"].as_u64().unwrap(),
+            line["n"].as_u64().unwrap(),
+        );
         assert!(self.last < Some(mark), "{line} comes after {:?}", self.last);
         self.last = Some(mark);
         let text = |name: &str| line[name].as_str().unwrap_or_default().to_owned();
         match line["type"].as_str().unwrap() {
             "connection.opened" => {
-                assert_eq!(self.connections.insert(text("connection"), text("user")), None, "{line}");
+                assert_eq!(
+                    self.connections.insert(text("connection"), text("user")),
+                    None,
+                    "{line}"
+                );
             }
             "connection.closed" => {
-                assert_eq!(self.connections.remove(&text("connection")), Some(text("user")), "{line}");
+                assert_eq!(
+                    self.connections.remove(&text("connection")),
+                    Some(text("user")),
+                    "{line}"
+                );
             }
-            "user.online" => assert!(self.online.insert(text("user")), "{line}: was online already"),
-            "user.offline" => assert!(self.online.remove(&text("user")), "{line}: was offline already"),
+            "user.online" => assert!(
+                self.online.insert(text("user")),
+                "{line}: was online already"
+            ),
+            "user.offline" => assert!(
+                self.online.remove(&text("user")),
+                "{line}: was offline already"
+            ),
             _ => {}
         }
         if line["type"] == "user.offline" {
-            assert!(!self.connections.values().any(|user| *user == text("user")), "{line}: is still connected");
+            assert!(
+                !self.connections.values().any(|user| *user == text("user")),
+                "{line}: is still connected"
+            );
         }
     }
 }
 
 /// Watches the changes at one node after the other, until the given revision.
-async fn follow(nodes: Vec<String>, start: u64, goal: watch::Receiver<Option<u64>>) -> WatchedState {
+async fn follow(
+    nodes: Vec<String>,
+    start: u64,
+    goal: watch::Receiver<Option<u64>>,
+) -> WatchedState {
     let http = crate::harness::Http::default();
     let mut seen = WatchedState::default();
     let mut resume = start.to_string();
     for node in nodes.iter().cycle() {
-        let Ok(mut lines) = http.try_lines(node, &format!("/v1/watch?from_revision={resume}")).await else {
+        let Ok(mut lines) = http
+            .try_lines(node, &format!("/v1/watch?from_revision={resume}"))
+            .await
+        else {
             pause().await;
             continue;
         };
@@ -217,7 +278,10 @@ async fn follow(nodes: Vec<String>, start: u64, goal: watch::Receiver<Option<u64
                 seen.add(&line);
                 resume = format!("{}.{}", line["revision"], line["n"]);
             }
-            if goal.borrow().is_some_and(|goal| line["revision"].as_u64() >= Some(goal)) {
+            if goal
+                .borrow()
+                .is_some_and(|goal| line["revision"].as_u64() >= Some(goal))
+            {
                 return seen;
             }
         }
@@ -230,7 +294,11 @@ async fn listed(cluster: &Cluster, api: &str) -> BTreeMap<String, String> {
     let mut all = BTreeMap::new();
     let mut cursor = String::new();
     loop {
-        let page = cluster.http.get(api, &format!("/v1/connections?limit=1000{cursor}")).await.body;
+        let page = cluster
+            .http
+            .get(api, &format!("/v1/connections?limit=1000{cursor}"))
+            .await
+            .body;
         for connection in page["connections"].as_array().unwrap() {
             let text = |name: &str| connection[name].as_str().unwrap().to_owned();
             all.insert(text("id"), text("user"));

@@ -32,7 +32,10 @@ struct Churn {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a long run: .ci/full long"]
 async fn members_come_and_go_and_die_and_nothing_acknowledged_is_lost() {
-    let seed = std::env::var("SWITCHBOARD_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or_else(|| fastrand::u64(..));
+    let seed = std::env::var("SWITCHBOARD_SEED")
+        .ok()
+        .and_then(|s| s.parse().ok())
+        .unwrap_or_else(|| fastrand::u64(..));
     println!("SWITCHBOARD_SEED={seed}");
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_steady_gateways(1).await;
@@ -40,7 +43,13 @@ async fn members_come_and_go_and_die_and_nothing_acknowledged_is_lost() {
     // The writers use the gateway, which only knows the single founder from its settings.
     let load = Load::start(&[cluster.gateway("gw-1").api()], 2);
     let rng = fastrand::Rng::with_seed(seed);
-    let mut churn = Churn { cluster, rng, voters: [1].into(), next_id: 2, removed: Vec::new() };
+    let mut churn = Churn {
+        cluster,
+        rng,
+        voters: [1].into(),
+        next_id: 2,
+        removed: Vec::new(),
+    };
     while churn.voters.len() < VOTERS_MAX {
         churn.grow().await;
     }
@@ -53,29 +62,55 @@ async fn members_come_and_go_and_die_and_nothing_acknowledged_is_lost() {
     }
     load.more(20).await;
     let users = load.finish().await;
-    let Churn { cluster, voters, removed, .. } = churn;
+    let Churn {
+        cluster,
+        voters,
+        removed,
+        ..
+    } = churn;
     cluster.wait_ready().await;
     cluster.assert_all_online(&users).await;
     let leader = cluster.leader().await;
     assert!(voters.contains(&leader));
     for id in &voters {
         eventually("every member knows the same members", async || {
-            let group = cluster.http.try_get(&cluster.node(*id).api(), "/v1/cluster").await?.body;
-            let of = |member: &Value| (member["role"] == "voter").then(|| member["id"].as_u64()).flatten();
-            let known: Option<BTreeSet<u64>> = group["members"].as_array()?.iter().map(of).collect();
-            (known.as_ref() == Some(&voters) && group["changing"] == false && group["leader"] == leader).then_some(())
+            let group = cluster
+                .http
+                .try_get(&cluster.node(*id).api(), "/v1/cluster")
+                .await?
+                .body;
+            let of = |member: &Value| {
+                (member["role"] == "voter")
+                    .then(|| member["id"].as_u64())
+                    .flatten()
+            };
+            let known: Option<BTreeSet<u64>> =
+                group["members"].as_array()?.iter().map(of).collect();
+            (known.as_ref() == Some(&voters)
+                && group["changing"] == false
+                && group["leader"] == leader)
+                .then_some(())
         })
         .await;
     }
     let api = cluster.node(leader).api();
     for id in removed {
-        let body = json!({ "id": id, "peer": cluster.peer(voters.iter().next().copied().unwrap()) });
+        let body =
+            json!({ "id": id, "peer": cluster.peer(voters.iter().next().copied().unwrap()) });
         let again = cluster.http.post(&api, "/v1/cluster/members", body).await;
-        assert_eq!((again.status, &again.body["error"]["code"]), (409, &json!("conflict")), "{id}: {}", again.body);
+        assert_eq!(
+            (again.status, &again.body["error"]["code"]),
+            (409, &json!("conflict")),
+            "{id}: {}",
+            again.body
+        );
     }
     let user = cluster.user(&api, "stays").await;
     assert_eq!(user["online"], true, "{user}");
-    assert_eq!(user["connections"][0]["id"], client.id, "its session lived through it");
+    assert_eq!(
+        user["connections"][0]["id"], client.id,
+        "its session lived through it"
+    );
 }
 
 impl Churn {
@@ -119,12 +154,23 @@ impl Churn {
     /// entries of the change.
     async fn shrink_as_the_leader_dies(&mut self) {
         let leader = self.cluster.leader().await;
-        let id = self.voters.iter().copied().find(|id| *id != leader).unwrap();
-        println!("node {id} of {:?} is removed as node {leader} dies", self.voters);
+        let id = self
+            .voters
+            .iter()
+            .copied()
+            .find(|id| *id != leader)
+            .unwrap();
+        println!(
+            "node {id} of {:?} is removed as node {leader} dies",
+            self.voters
+        );
         let mut process = self.cluster.nodes.remove(&leader).unwrap();
         let api = self.cluster.node(id).api();
         let path = format!("/v1/cluster/members/{id}");
-        let asked = self.cluster.http.send(Method::DELETE, &api, &path, &[], None);
+        let asked = self
+            .cluster
+            .http
+            .send(Method::DELETE, &api, &path, &[], None);
         let pauses = self.rng.u8(0..4);
         let killed = async {
             for _ in 0..pauses {
@@ -162,12 +208,18 @@ impl Churn {
     /// Kills a node, possibly during a transfer of the leadership, and restarts it.
     async fn kill_one_for_a_moment(&mut self) {
         let (id, to) = (self.any_voter(), self.any_voter());
-        println!("node {id} of {:?} is killed, perhaps as leadership goes to node {to}", self.voters);
+        println!(
+            "node {id} of {:?} is killed, perhaps as leadership goes to node {to}",
+            self.voters
+        );
         let mut process = self.cluster.nodes.remove(&id).unwrap();
         if to != id {
             let body = json!({ "to": to });
             let api = self.cluster.apis()[0].clone();
-            let asked = self.cluster.http.try_post(&api, "/v1/cluster/transfer-leader", &body);
+            let asked = self
+                .cluster
+                .http
+                .try_post(&api, "/v1/cluster/transfer-leader", &body);
             let killed = async {
                 tokio::task::yield_now().await;
                 process.kill();

@@ -9,9 +9,16 @@ use crate::harness::{Cluster, Load, effort, eventually, scaled};
 
 /// Asserts that the last message after a failed disk names the place, the error and the remedy.
 fn assert_says(log: &str, place: &str, what: &str) {
-    let last = log.lines().rev().find(|line| line.starts_with("switchboard: ")).unwrap_or_default();
+    let last = log
+        .lines()
+        .rev()
+        .find(|line| line.starts_with("switchboard: "))
+        .unwrap_or_default();
     for word in [place, what, "start this node again"] {
-        assert!(last.contains(word), "{word:?} is missing in what it said last: {last:?}");
+        assert!(
+            last.contains(word),
+            "{word:?} is missing in what it said last: {last:?}"
+        );
     }
 }
 
@@ -30,7 +37,10 @@ async fn a_disk_that_fails_once_ends_its_node_and_nothing_acknowledged_is_lost()
     let mut client = cluster.connect("gw-1", "stays").await;
     let nodes: Vec<String> = cluster.nodes.values().map(|node| node.api()).collect();
     let load = Load::start(&nodes, 4);
-    let (broken, full) = ("Input/output error", "No space left on device (os error 28). Free some space there");
+    let (broken, full) = (
+        "Input/output error",
+        "No space left on device (os error 28). Free some space there",
+    );
     let faults = [
         (FaultyNode::Leader, "write enospc", full),
         (FaultyNode::Follower, "fsync eio", broken),
@@ -58,8 +68,18 @@ async fn a_disk_that_fails_once_ends_its_node_and_nothing_acknowledged_is_lost()
     cluster.assert_all_online(&load.finish().await).await;
 
     let user = cluster.user(&cluster.gateway("gw-1").api(), "stays").await;
-    assert_eq!(user["connections"][0]["id"], client.id, "the gateway was not fenced");
-    cluster.http.post(&nodes[0], "/v1/users/stays/push", json!({ "data": "still here" })).await;
+    assert_eq!(
+        user["connections"][0]["id"], client.id,
+        "the gateway was not fenced"
+    );
+    cluster
+        .http
+        .post(
+            &nodes[0],
+            "/v1/users/stays/push",
+            json!({ "data": "still here" }),
+        )
+        .await;
     assert_eq!(client.expect_push().await, "still here");
 }
 
@@ -69,7 +89,10 @@ async fn a_disk_that_fails_for_snapshots_ends_its_node_too() {
     cluster.start_all(&["--snapshot-every", "100"], 0).await;
     let nodes: Vec<String> = cluster.nodes.values().map(|node| node.api()).collect();
     let load = Load::start(&nodes, 4);
-    let faults = [("fsync eio in snapshots", FaultyNode::Follower), ("write eio in snapshots", FaultyNode::Leader)];
+    let faults = [
+        ("fsync eio in snapshots", FaultyNode::Follower),
+        ("write eio in snapshots", FaultyNode::Leader),
+    ];
     for (rule, whose) in faults.into_iter().take(effort(1, usize::MAX)) {
         let id = match whose {
             FaultyNode::Leader => cluster.leader().await,
@@ -78,13 +101,21 @@ async fn a_disk_that_fails_for_snapshots_ends_its_node_too() {
         cluster.disk(id).obey(rule);
         let node = cluster.nodes.get_mut(&id).unwrap();
         assert_eq!(node.ended().await, 1, "{rule}");
-        assert_says(&node.log(), &format!("node-{id}/snapshots"), "Input/output error");
+        assert_says(
+            &node.log(),
+            &format!("node-{id}/snapshots"),
+            "Input/output error",
+        );
         // The other nodes purge the missing entries in the meantime, so the node needs a snapshot
         // from them.
         load.more(2000).await;
         // The node may end before it prints its addresses.
         assert_eq!(node.run_again().await, 1, "{rule}, of one that is received");
-        assert_says(&node.log(), &format!("node-{id}/snapshots"), "Input/output error");
+        assert_says(
+            &node.log(),
+            &format!("node-{id}/snapshots"),
+            "Input/output error",
+        );
         cluster.disk(id).heal();
         cluster.nodes.get_mut(&id).unwrap().restart().await;
         cluster.wait_ready().await;
@@ -101,37 +132,79 @@ async fn slow_disks_delay_commits_and_neither_heartbeats_nor_renewals() {
     let load = Load::start(&nodes, 2);
     load.more(50).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let term = cluster.http.get(&nodes[0], "/v1/cluster").await.body["term"].as_u64().unwrap();
-    let delays = [(vec![1, 2, 3], 700), (vec![leader], 700), (vec![follower], 700), (vec![1, 2, 3], 1500)];
+    let term = cluster.http.get(&nodes[0], "/v1/cluster").await.body["term"]
+        .as_u64()
+        .unwrap();
+    let delays = [
+        (vec![1, 2, 3], 700),
+        (vec![leader], 700),
+        (vec![follower], 700),
+        (vec![1, 2, 3], 1500),
+    ];
     for (whose, slow) in delays.into_iter().take(effort(1, usize::MAX)) {
         // The delay is longer than an election timeout, which is scaled, too.
         let slow = scaled(Duration::from_millis(slow));
-        whose.iter().for_each(|id| cluster.disk(*id).obey(&format!("fsync delay {}", slow.as_millis())));
+        whose.iter().for_each(|id| {
+            cluster
+                .disk(*id)
+                .obey(&format!("fsync delay {}", slow.as_millis()))
+        });
         // Both gateways renew five times per lease, so ten renewals take one lease.
         let before = cluster.renewals().await;
         let began = Instant::now();
-        eventually("leases are renewed", async || (cluster.renewals().await >= before + 10.0).then_some(())).await;
-        assert!(began.elapsed() < scaled(Duration::from_secs(7)), "in twice their time: {:?}", began.elapsed());
+        eventually("leases are renewed", async || {
+            (cluster.renewals().await >= before + 10.0).then_some(())
+        })
+        .await;
+        assert!(
+            began.elapsed() < scaled(Duration::from_secs(7)),
+            "in twice their time: {:?}",
+            began.elapsed()
+        );
         if whose.len() == 3 {
             // An entry is acknowledged only after it is on disk.
             let began = Instant::now();
-            let session =
-                json!({ "gateway": format!("gw-slow-{}", slow.as_millis()), "nonce": "n", "lease_ms": 60_000 });
+            let session = json!({ "gateway": format!("gw-slow-{}", slow.as_millis()), "nonce": "n", "lease_ms": 60_000 });
             cluster.http.post(&nodes[0], "/v1/sessions", session).await;
-            assert!(began.elapsed() >= slow, "acknowledged after {:?}", began.elapsed());
+            assert!(
+                began.elapsed() >= slow,
+                "acknowledged after {:?}",
+                began.elapsed()
+            );
         }
         whose.iter().for_each(|id| cluster.disk(*id).heal());
         load.more(20).await;
     }
     let group = cluster.http.get(&nodes[0], "/v1/cluster").await.body;
-    assert_eq!((&group["leader"], &group["term"]), (&json!(leader), &json!(term)), "nobody stood for election");
+    assert_eq!(
+        (&group["leader"], &group["term"]),
+        (&json!(leader), &json!(term)),
+        "nobody stood for election"
+    );
     for gateway in cluster.gateways.values() {
-        assert_eq!(cluster.metric(&gateway.api(), "switchboard_gateway_self_fenced_total").await, 0.0);
+        assert_eq!(
+            cluster
+                .metric(&gateway.api(), "switchboard_gateway_self_fenced_total")
+                .await,
+            0.0
+        );
     }
     for node in &nodes {
-        assert_eq!(cluster.metric(node, "switchboard_session_expirations_total").await, 0.0);
+        assert_eq!(
+            cluster
+                .metric(node, "switchboard_session_expirations_total")
+                .await,
+            0.0
+        );
     }
-    cluster.http.post(&nodes[0], "/v1/users/stays/push", json!({ "data": "still here" })).await;
+    cluster
+        .http
+        .post(
+            &nodes[0],
+            "/v1/users/stays/push",
+            json!({ "data": "still here" }),
+        )
+        .await;
     assert_eq!(client.expect_push().await, "still here");
     cluster.assert_all_online(&load.finish().await).await;
 }

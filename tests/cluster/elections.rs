@@ -20,15 +20,30 @@ const BLIND_RELEASE: &str = "15d2877";
 
 /// Changes the leader until the term exceeds the length of every peer address.
 async fn grow_old(cluster: &Cluster) {
-    while cluster.metric(&cluster.node(1).api(), "switchboard_raft_term").await < 25.0 {
+    while cluster
+        .metric(&cluster.node(1).api(), "switchboard_raft_term")
+        .await
+        < 25.0
+    {
         cluster.transfer_leader(cluster.follower().await).await;
     }
 }
 
 async fn assert_pushed(cluster: &Cluster, through: &str, user: &str, client: &mut Socket) {
     let path = format!("/v1/users/{user}/push");
-    let pushed = cluster.http.post(&cluster.gateway(through).api(), &path, json!({ "data": through })).await;
-    assert_eq!(pushed.body["outcome"], "delivered", "through {through}: {}", pushed.body);
+    let pushed = cluster
+        .http
+        .post(
+            &cluster.gateway(through).api(),
+            &path,
+            json!({ "data": through }),
+        )
+        .await;
+    assert_eq!(
+        pushed.body["outcome"], "delivered",
+        "through {through}: {}",
+        pushed.body
+    );
     assert_eq!(client.expect_push().await, through);
 }
 
@@ -37,7 +52,13 @@ async fn assert_sees(cluster: &Cluster, gateway: &str, other: &str) {
     let user = format!("new-at-{other}");
     let mut client = cluster.connect(other, &user).await;
     let (api, path) = (cluster.gateway(gateway).api(), format!("/v1/users/{user}"));
-    let finds = async || cluster.http.try_get(&api, &path).await.filter(|found| found.body["online"] == true);
+    let finds = async || {
+        cluster
+            .http
+            .try_get(&api, &path)
+            .await
+            .filter(|found| found.body["online"] == true)
+    };
     eventually(&format!("{gateway} finds a new client"), finds).await;
     assert_pushed(cluster, gateway, &user, &mut client).await;
 }
@@ -52,7 +73,9 @@ async fn gateways_see_new_clients_after_many_elections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_released_cluster_that_has_gone_blind_is_upgraded_while_its_clients_stay() {
-    let Some(released) = released_program(BLIND_RELEASE) else { return };
+    let Some(released) = released_program(BLIND_RELEASE) else {
+        return;
+    };
     let mut cluster = Cluster::found(3);
     cluster.program = released;
     cluster.start_all(&[], 2).await;
@@ -61,7 +84,13 @@ async fn a_released_cluster_that_has_gone_blind_is_upgraded_while_its_clients_st
     grow_old(&cluster).await;
     // Each new watch of that release may echo a stamp before it fails, and one that began after
     // the last election may last until the next.
-    let status = async || cluster.http.get(&cluster.gateway("gw-2").api(), "/v1/users/alice").await.status;
+    let status = async || {
+        cluster
+            .http
+            .get(&cluster.gateway("gw-2").api(), "/v1/users/alice")
+            .await
+            .status
+    };
     let mut elected = Instant::now();
     eventually("the gateway is blind", async || {
         if elected.elapsed() > Duration::from_secs(10) {
@@ -96,15 +125,21 @@ async fn proxy(listener: TcpListener, node: String, garbles: Arc<AtomicBool>) {
     }
 }
 
-async fn pass_on(mut caller: TcpStream, node: String, garbles: Arc<AtomicBool>) -> std::io::Result<()> {
+async fn pass_on(
+    mut caller: TcpStream,
+    node: String,
+    garbles: Arc<AtomicBool>,
+) -> std::io::Result<()> {
     let mut node = TcpStream::connect(node).await?;
     let mut preamble = [0; PREAMBLE.len()];
     caller.read_exact(&mut preamble).await?;
     let hello = frame(&mut caller).await?;
     node.write_all(&[&preamble[..], &hello].concat()).await?;
-    let is_watch = framed::decode(&hello[4..]).is_ok_and(|hello: Hello| matches!(hello.purpose, Purpose::Watch(_)));
+    let is_watch = framed::decode(&hello[4..])
+        .is_ok_and(|hello: Hello| matches!(hello.purpose, Purpose::Watch(_)));
     caller.write_all(&frame(&mut node).await?).await?;
-    let ((mut from_caller, mut to_caller), (mut from_node, mut to_node)) = (caller.split(), node.split());
+    let ((mut from_caller, mut to_caller), (mut from_node, mut to_node)) =
+        (caller.split(), node.split());
     let back = async {
         loop {
             let mut frame = frame(&mut from_node).await?;
@@ -131,16 +166,26 @@ async fn frame(from: &mut (impl AsyncReadExt + Unpin)) -> std::io::Result<Vec<u8
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_can_not_decode_its_watch_says_so_and_blames_no_quorum() {
     let mut cluster = Cluster::found(1);
-    let (listener, garbles) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::<AtomicBool>::default());
+    let (listener, garbles) = (
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        Arc::<AtomicBool>::default(),
+    );
     let (address, mut tasks) = (listener.local_addr().unwrap().to_string(), JoinSet::new());
     tasks.spawn(proxy(listener, cluster.peer(1), Arc::clone(&garbles)));
     let mut arguments = cluster.node_arguments(1);
     *arguments.last_mut().unwrap() = format!("1={address}");
-    cluster.nodes.insert(1, Process::start(&arguments, &cluster.file("node.log")).await);
-    let arguments = switchboard_test_kit::arguments::gateway("gw-1", &cluster.gateway_ip("gw-1"), &[address]);
+    cluster.nodes.insert(
+        1,
+        Process::start(&arguments, &cluster.file("node.log")).await,
+    );
+    let arguments =
+        switchboard_test_kit::arguments::gateway("gw-1", &cluster.gateway_ip("gw-1"), &[address]);
     let mut gateway = Process::start(&arguments, &cluster.file("gateway.log")).await;
     gateway.allow_undecodable_frames();
-    let (api, clients) = (gateway.api(), format!("http://{}", gateway.address("clients")));
+    let (api, clients) = (
+        gateway.api(),
+        format!("http://{}", gateway.address("clients")),
+    );
     cluster.gateways.insert("gw-1".to_owned(), gateway);
     cluster.wait_ready().await;
 
@@ -156,12 +201,23 @@ async fn a_gateway_that_can_not_decode_its_watch_says_so_and_blames_no_quorum() 
         };
         eventually(&format!("{listener}{path} names the cause"), names_cause).await;
     }
-    assert!(cluster.metric(&api, "switchboard_undecodable_frames_total").await >= 1.0);
-    eventually("it is a metric", async || (cluster.metric(&api, "switchboard_cache_stale").await == 1.0).then_some(()))
-        .await;
+    assert!(
+        cluster
+            .metric(&api, "switchboard_undecodable_frames_total")
+            .await
+            >= 1.0
+    );
+    eventually("it is a metric", async || {
+        (cluster.metric(&api, "switchboard_cache_stale").await == 1.0).then_some(())
+    })
+    .await;
     let log = cluster.gateway("gw-1").log();
     for warning in ["a frame can't be decoded", "does not follow it"] {
-        assert!(log.lines().any(|line| line.contains("WARN") && line.contains(warning)), "{warning}: {log}");
+        assert!(
+            log.lines()
+                .any(|line| line.contains("WARN") && line.contains(warning)),
+            "{warning}: {log}"
+        );
     }
 
     garbles.store(false, Ordering::Relaxed);

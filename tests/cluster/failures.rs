@@ -37,7 +37,14 @@ async fn the_leader_is_killed_under_load_and_nothing_acknowledged_is_lost() {
     // Neither failover fenced the gateway, and its client noticed nothing.
     let user = cluster.user(&cluster.gateway("gw-1").api(), "stays").await;
     assert_eq!(user["connections"][0]["id"], client.id);
-    cluster.http.post(&nodes[0], "/v1/users/stays/push", json!({ "data": "still here" })).await;
+    cluster
+        .http
+        .post(
+            &nodes[0],
+            "/v1/users/stays/push",
+            json!({ "data": "still here" }),
+        )
+        .await;
     assert_eq!(client.expect_push().await, "still here");
 }
 
@@ -68,7 +75,14 @@ async fn all_nodes_are_killed(engine: &str) {
     // The client kept its socket, even if the gateway lost its lease, and can be reached again.
     let api = cluster.gateway("gw-1").api();
     eventually("the client is registered", async || {
-        let answer = cluster.http.post(&api, "/v1/users/stays/push", json!({ "data": "still here" })).await;
+        let answer = cluster
+            .http
+            .post(
+                &api,
+                "/v1/users/stays/push",
+                json!({ "data": "still here" }),
+            )
+            .await;
         (answer.status == 200 && answer.body["outcome"] == "delivered").then_some(())
     })
     .await;
@@ -84,7 +98,9 @@ async fn all_nodes_are_killed(engine: &str) {
 async fn a_killed_gateway_takes_its_entries_with_it_and_no_others() {
     let mut cluster = Cluster::start(3, 0).await;
     for gateway in ["gw-1", "gw-2"] {
-        cluster.start_gateway_with(gateway, &["--lease", "60s"]).await;
+        cluster
+            .start_gateway_with(gateway, &["--lease", "60s"])
+            .await;
     }
     cluster.wait_ready().await;
     let mut lost = Vec::new();
@@ -97,11 +113,23 @@ async fn a_killed_gateway_takes_its_entries_with_it_and_no_others() {
 
     // Until the session's end is in the log, the user's state is unknown, and the answer is never
     // `offline`.
-    let answer = cluster.http.post(&api, "/v1/users/lost-0/push", json!({ "data": 1 })).await;
+    let answer = cluster
+        .http
+        .post(&api, "/v1/users/lost-0/push", json!({ "data": 1 }))
+        .await;
     if answer.status == 200 {
-        assert_eq!(answer.body["results"][0]["status"], "unreachable", "{}", answer.body);
+        assert_eq!(
+            answer.body["results"][0]["status"], "unreachable",
+            "{}",
+            answer.body
+        );
     } else {
-        assert_eq!((answer.status, &answer.body["error"]["code"]), (404, &json!("offline")), "{}", answer.body);
+        assert_eq!(
+            (answer.status, &answer.body["error"]["code"]),
+            (404, &json!("offline")),
+            "{}",
+            answer.body
+        );
     }
 
     for api in cluster.apis() {
@@ -110,9 +138,15 @@ async fn a_killed_gateway_takes_its_entries_with_it_and_no_others() {
         })
         .await;
         let stats = cluster.http.get(&api, "/v1/stats").await.body;
-        assert_eq!(stats["connections"], 1, "all of them went together: {stats}");
+        assert_eq!(
+            stats["connections"], 1,
+            "all of them went together: {stats}"
+        );
     }
-    cluster.http.post(&api, "/v1/users/kept/push", json!({ "data": 1 })).await;
+    cluster
+        .http
+        .post(&api, "/v1/users/kept/push", json!({ "data": 1 }))
+        .await;
     assert_eq!(kept.expect_push().await, 1);
 
     // The gateway returns with the same name, and accepts clients.
@@ -132,7 +166,12 @@ async fn a_gateway_that_is_restarted_at_once_replaces_its_former_self() {
     cluster.wait_ready().await;
     cluster.connect("gw-1", "after").await;
     let node = cluster.node(1).api();
-    assert_eq!(cluster.user(&node, "before").await["online"], false, "{:?}", restarted.elapsed());
+    assert_eq!(
+        cluster.user(&node, "before").await["online"],
+        false,
+        "{:?}",
+        restarted.elapsed()
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -155,13 +194,25 @@ async fn a_frozen_gateway_loses_its_entries_and_registers_its_clients_again_when
         let rebound = client.frame("rebound").await;
         let id = rebound["connection"].as_str().unwrap();
         assert_ne!(id, client.id);
-        assert_eq!(id, format!("c-{}-{}", rebound["epoch"], id.rsplit('-').next().unwrap()));
+        assert_eq!(
+            id,
+            format!("c-{}-{}", rebound["epoch"], id.rsplit('-').next().unwrap())
+        );
         client.id = id.to_owned();
     }
     let user = cluster.user(&node, "cold-0").await;
-    assert_eq!(user["connections"][0]["id"], clients[0].id, "it is registered under the new session");
-    assert_eq!(cluster.http.get(&before, "/v1/stats").await.body["connections"], 20);
-    let answer = cluster.http.post(&node, "/v1/users/cold-19/push", json!({ "data": "warm" })).await;
+    assert_eq!(
+        user["connections"][0]["id"], clients[0].id,
+        "it is registered under the new session"
+    );
+    assert_eq!(
+        cluster.http.get(&before, "/v1/stats").await.body["connections"],
+        20
+    );
+    let answer = cluster
+        .http
+        .post(&node, "/v1/users/cold-19/push", json!({ "data": "warm" }))
+        .await;
     assert_eq!(answer.body["outcome"], "delivered", "{}", answer.body);
     assert_eq!(clients[19].expect_push().await, "warm");
 }
@@ -178,21 +229,45 @@ async fn without_a_quorum_what_is_known_is_told_and_what_is_not_is_never_called_
     }
 
     // Cached reads and pushes to known connections still work. Cached answers state their age.
-    let cached = cluster.http.get(&api, "/v1/users/here?consistency=cached").await;
+    let cached = cluster
+        .http
+        .get(&api, "/v1/users/here?consistency=cached")
+        .await;
     assert_eq!((cached.status, &cached.body["online"]), (200, &json!(true)));
-    let age: u64 = cached.headers["x-staleness-ms"].to_str().unwrap().parse().unwrap();
+    let age: u64 = cached.headers["x-staleness-ms"]
+        .to_str()
+        .unwrap()
+        .parse()
+        .unwrap();
     assert!(age < 60_000);
-    let answer = cluster.http.post(&api, "/v1/users/here/push", json!({ "data": "known" })).await;
+    let answer = cluster
+        .http
+        .post(&api, "/v1/users/here/push", json!({ "data": "known" }))
+        .await;
     assert_eq!(answer.body["outcome"], "delivered", "{}", answer.body);
     assert_eq!(client.expect_push().await, "known");
 
     // Requests that need a quorum are refused with the reason.
     let read = cluster.http.get(&api, "/v1/users/here").await;
-    assert_eq!((read.status, &read.body["error"]["code"]), (503, &json!("unavailable")));
-    let push = cluster.http.post(&api, "/v1/users/nobody/push", json!({ "data": 1 })).await;
-    assert_eq!((push.status, &push.body["error"]["code"]), (503, &json!("unavailable")), "{}", push.body);
+    assert_eq!(
+        (read.status, &read.body["error"]["code"]),
+        (503, &json!("unavailable"))
+    );
+    let push = cluster
+        .http
+        .post(&api, "/v1/users/nobody/push", json!({ "data": 1 }))
+        .await;
+    assert_eq!(
+        (push.status, &push.body["error"]["code"]),
+        (503, &json!("unavailable")),
+        "{}",
+        push.body
+    );
     let stale = eventually("the bound is exceeded", async || {
-        let answer = cluster.http.get(&api, "/v1/users/here?consistency=cached&max_stale_ms=1000").await;
+        let answer = cluster
+            .http
+            .get(&api, "/v1/users/here?consistency=cached&max_stale_ms=1000")
+            .await;
         (answer.status == 503).then_some(answer)
     })
     .await;
@@ -219,7 +294,10 @@ async fn without_a_quorum_what_is_known_is_told_and_what_is_not_is_never_called_
     }
     cluster.wait_ready().await;
     eventually("the client is reached again", async || {
-        let answer = cluster.http.post(&api, "/v1/users/here/push", json!({ "data": "back" })).await;
+        let answer = cluster
+            .http
+            .post(&api, "/v1/users/here/push", json!({ "data": "back" }))
+            .await;
         (answer.status == 200 && answer.body["outcome"] == "delivered").then_some(())
     })
     .await;
@@ -235,11 +313,18 @@ async fn without_a_quorum_what_is_known_is_told_and_what_is_not_is_never_called_
 async fn a_node_that_was_away_catches_up_by_log_and_by_snapshot() {
     let mut cluster = Cluster::found(3);
     for id in 1..=3 {
-        cluster.start_node_with(id, &["--snapshot-every", "100"]).await;
+        cluster
+            .start_node_with(id, &["--snapshot-every", "100"])
+            .await;
     }
     cluster.wait_ready().await;
     let away = cluster.follower().await;
-    let others: Vec<String> = cluster.nodes.iter().filter(|(id, _)| **id != away).map(|(_, node)| node.api()).collect();
+    let others: Vec<String> = cluster
+        .nodes
+        .iter()
+        .filter(|(id, _)| **id != away)
+        .map(|(_, node)| node.api())
+        .collect();
     let mut all = Vec::new();
     // After a few entries the node catches up from the log. After many more than are retained
     // behind a snapshot, it needs the snapshot.
@@ -255,14 +340,31 @@ async fn a_node_that_was_away_catches_up_by_log_and_by_snapshot() {
     // There may be several, because the leader may take a newer snapshot and purge the entries
     // after the first.
     eventually("the second time it was a snapshot", async || {
-        let installed = cluster.metric(&cluster.node(away).api(), "switchboard_raft_snapshots_installed_total").await;
+        let installed = cluster
+            .metric(
+                &cluster.node(away).api(),
+                "switchboard_raft_snapshots_installed_total",
+            )
+            .await;
         (installed > 0.0).then_some(())
     })
     .await;
     // The node can't show changes that it skipped.
-    let gone = cluster.http.get(&cluster.node(away).api(), "/v1/watch?from_revision=1").await;
-    assert_eq!((gone.status, &gone.body["error"]["code"]), (410, &json!("compacted")), "{}", gone.body);
-    assert!(gone.body["oldest_revision"].as_u64() > Some(1), "{}", gone.body);
+    let gone = cluster
+        .http
+        .get(&cluster.node(away).api(), "/v1/watch?from_revision=1")
+        .await;
+    assert_eq!(
+        (gone.status, &gone.body["error"]["code"]),
+        (410, &json!("compacted")),
+        "{}",
+        gone.body
+    );
+    assert!(
+        gone.body["oldest_revision"].as_u64() > Some(1),
+        "{}",
+        gone.body
+    );
     // The node has stored the received state on its own disk.
     cluster.nodes.values_mut().for_each(|node| node.kill());
     for node in cluster.nodes.values_mut() {
@@ -279,7 +381,10 @@ async fn two_processes_under_one_gateway_id_do_not_fight() {
     let mut client = cluster.connect("gw-1", "there").await;
     let open = json!({ "gateway": "gw-1", "lease_ms": 60_000 });
     let answer = cluster.http.post(&node, "/v1/sessions", open.clone()).await;
-    assert_eq!((answer.status, &answer.body["error"]["code"]), (409, &json!("conflict")));
+    assert_eq!(
+        (answer.status, &answer.body["error"]["code"]),
+        (409, &json!("conflict"))
+    );
 
     // The gateway loses its session to another process. It closes its clients and ends with the
     // reason.
@@ -287,9 +392,16 @@ async fn two_processes_under_one_gateway_id_do_not_fight() {
     let epoch = gateways["gateways"][0]["epoch"].as_u64().unwrap();
     cluster.gateway("gw-1").freeze();
     let path = format!("/v1/sessions/s-{epoch}");
-    let ended = cluster.http.send(Method::DELETE, &node, &path, &[], None).await.unwrap();
+    let ended = cluster
+        .http
+        .send(Method::DELETE, &node, &path, &[], None)
+        .await
+        .unwrap();
     assert_eq!(ended.status, 204);
-    assert_eq!(cluster.http.post(&node, "/v1/sessions", open).await.status, 201);
+    assert_eq!(
+        cluster.http.post(&node, "/v1/sessions", open).await.status,
+        201
+    );
     cluster.gateway("gw-1").thaw();
     client.expect_close(4203).await;
     let mut cluster = cluster;
@@ -303,23 +415,36 @@ async fn a_frozen_leader_is_replaced_and_its_gateways_notice_nothing() {
     let cluster = Cluster::start(3, 1).await;
     let mut client = cluster.connect("gw-1", "calm").await;
     let frozen = cluster.leader().await;
-    let others: Vec<String> =
-        cluster.nodes.iter().filter(|(id, _)| **id != frozen).map(|(_, node)| node.api()).collect();
+    let others: Vec<String> = cluster
+        .nodes
+        .iter()
+        .filter(|(id, _)| **id != frozen)
+        .map(|(_, node)| node.api())
+        .collect();
     let load = Load::start(&others, 2);
     load.more(100).await;
     cluster.node(frozen).freeze();
     load.more(200).await;
     // Longer than every lease that the frozen leader knew.
     let froze = Instant::now();
-    eventually("a lease and more goes by", async || (froze.elapsed() > scaled(LEASE * 4 / 3)).then_some(())).await;
+    eventually("a lease and more goes by", async || {
+        (froze.elapsed() > scaled(LEASE * 4 / 3)).then_some(())
+    })
+    .await;
     cluster.node(frozen).thaw();
     load.more(100).await;
     cluster.wait_ready().await;
     cluster.assert_all_online(&load.finish().await).await;
 
     let user = cluster.user(&cluster.node(frozen).api(), "calm").await;
-    assert_eq!(user["connections"][0]["id"], client.id, "its session lived through it");
-    let pushed = cluster.http.post(&others[0], "/v1/users/calm/push", json!({ "data": 1 })).await;
+    assert_eq!(
+        user["connections"][0]["id"], client.id,
+        "its session lived through it"
+    );
+    let pushed = cluster
+        .http
+        .post(&others[0], "/v1/users/calm/push", json!({ "data": 1 }))
+        .await;
     assert_eq!(pushed.body["outcome"], "delivered", "{}", pushed.body);
     assert_eq!(client.expect_push().await, 1);
 }
@@ -345,16 +470,26 @@ async fn nodes_are_restarted_one_after_the_other_and_nobody_notices() {
     cluster.assert_all_online(&load.finish().await).await;
     for gateway in ["gw-1", "gw-2"] {
         let api = cluster.gateway(gateway).api();
-        let fenced = cluster.metric(&api, "switchboard_gateway_self_fenced_total").await;
+        let fenced = cluster
+            .metric(&api, "switchboard_gateway_self_fenced_total")
+            .await;
         assert_eq!(fenced, 0.0, "{gateway} kept its lease");
     }
     for api in &nodes {
-        let expired = cluster.metric(api, "switchboard_session_expirations_total").await;
+        let expired = cluster
+            .metric(api, "switchboard_session_expirations_total")
+            .await;
         assert_eq!(expired, 0.0, "no session was ended at {api}");
     }
     let user = cluster.user(&nodes[0], "calm").await;
-    assert_eq!(user["connections"][0]["id"], client.id, "its session lived through it");
-    cluster.http.post(&nodes[2], "/v1/users/calm/push", json!({ "data": 1 })).await;
+    assert_eq!(
+        user["connections"][0]["id"], client.id,
+        "its session lived through it"
+    );
+    cluster
+        .http
+        .post(&nodes[2], "/v1/users/calm/push", json!({ "data": 1 }))
+        .await;
     assert_eq!(client.expect_push().await, 1);
 }
 
@@ -378,10 +513,24 @@ async fn a_node_that_lost_its_disk_stays_out_and_says_so() {
     })
     .await;
     assert!(told.contains("new id"), "{told}");
-    let lookup = cluster.http.get(&api, &format!("/v1/users/{}", users[0])).await;
-    assert_eq!(lookup.status, 503, "it does not answer from an empty directory: {}", lookup.body);
-    let lookup = cluster.http.get(&api, &format!("/v1/users/{}?consistency=cached", users[0])).await;
-    assert_eq!(lookup.status, 503, "nor from one that was never confirmed: {}", lookup.body);
+    let lookup = cluster
+        .http
+        .get(&api, &format!("/v1/users/{}", users[0]))
+        .await;
+    assert_eq!(
+        lookup.status, 503,
+        "it does not answer from an empty directory: {}",
+        lookup.body
+    );
+    let lookup = cluster
+        .http
+        .get(&api, &format!("/v1/users/{}?consistency=cached", users[0]))
+        .await;
+    assert_eq!(
+        lookup.status, 503,
+        "nor from one that was never confirmed: {}",
+        lookup.body
+    );
 
     // The other nodes continue without it.
     cluster.nodes.get_mut(&lost).unwrap().kill();
@@ -395,9 +544,16 @@ async fn stall_all_nodes(nodes: u64) {
     let cluster = Cluster::start(nodes, 2).await;
     let mut client = cluster.connect("gw-1", "calm").await;
     let _lost = cluster.connect("gw-2", "silent").await;
-    cluster.nodes.values().chain(cluster.gateways.values()).for_each(|process| process.freeze());
+    cluster
+        .nodes
+        .values()
+        .chain(cluster.gateways.values())
+        .for_each(|process| process.freeze());
     let froze = Instant::now();
-    eventually("two leases go by", async || (froze.elapsed() > scaled(LEASE * 2)).then_some(())).await;
+    eventually("two leases go by", async || {
+        (froze.elapsed() > scaled(LEASE * 2)).then_some(())
+    })
+    .await;
     cluster.gateway("gw-1").thaw();
     cluster.nodes.values().for_each(|node| node.thaw());
     let thawed = Instant::now();
@@ -407,15 +563,27 @@ async fn stall_all_nodes(nodes: u64) {
         (answer.status == 200 && answer.body["online"] == false).then_some(())
     })
     .await;
-    assert!(thawed.elapsed() < scaled(CLEAN_UP), "it took {:?}", thawed.elapsed());
+    assert!(
+        thawed.elapsed() < scaled(CLEAN_UP),
+        "it took {:?}",
+        thawed.elapsed()
+    );
     let user = cluster.user(&api, "calm").await;
-    assert_eq!(user["connections"][0]["id"], client.id, "its session lived through it");
-    let pushed = cluster.http.post(&api, "/v1/users/calm/push", json!({ "data": 1 })).await;
+    assert_eq!(
+        user["connections"][0]["id"], client.id,
+        "its session lived through it"
+    );
+    let pushed = cluster
+        .http
+        .post(&api, "/v1/users/calm/push", json!({ "data": 1 }))
+        .await;
     assert_eq!(pushed.body["outcome"], "delivered", "{}", pushed.body);
     assert_eq!(client.expect_push().await, 1);
     let (mut expired, nodes) = (0.0, cluster.nodes.values());
     for node in nodes {
-        expired += cluster.metric(&node.api(), "switchboard_session_expirations_total").await;
+        expired += cluster
+            .metric(&node.api(), "switchboard_session_expirations_total")
+            .await;
     }
     assert_eq!(expired, 1.0, "the silent gateway's session alone was ended");
     cluster.gateway("gw-2").thaw();
@@ -440,18 +608,30 @@ async fn a_frozen_gateway_holds_up_no_push_to_the_others() {
     let revision = awake.greeting["revision"].clone();
     let push = async |n: u32| {
         let path = format!("/v1/users/wide/push?min_revision={revision}");
-        cluster.http.post(&api, &path, json!({ "data": n, "timeout_ms": 200 })).await.body
+        cluster
+            .http
+            .post(&api, &path, json!({ "data": n, "timeout_ms": 200 }))
+            .await
+            .body
     };
     assert_eq!(push(0).await["delivered"], 2);
     assert_eq!(awake.expect_push().await, 0);
     cluster.gateway("gw-1").freeze();
     for n in 1..=3 {
         let answer = push(n).await;
-        assert_eq!((&answer["outcome"], &answer["delivered"]), (&json!("partial"), &json!(1)), "{answer}");
+        assert_eq!(
+            (&answer["outcome"], &answer["delivered"]),
+            (&json!("partial"), &json!(1)),
+            "{answer}"
+        );
         // The result of the first push is unknown. Then the link is closed, and a new one can't be
         // opened.
         let expected = if n == 1 { "timeout" } else { "unreachable" };
-        let told = answer["results"].as_array().unwrap().iter().any(|result| result["status"] == expected);
+        let told = answer["results"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|result| result["status"] == expected);
         assert!(told, "{expected} was to be told: {answer}");
         assert_eq!(awake.expect_push().await, n);
     }

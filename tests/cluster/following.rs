@@ -18,7 +18,9 @@ async fn a_client_is_told_when_users_come_and_go_anywhere_also_by_the_death_of_t
     alice.welcome().await;
     let mut bob = Socket::open(cluster.gateway("gw-2"), "/ws?user=bob").await;
     bob.welcome().await;
-    alice.send(json!({ "type": "follow", "id": 1, "users": ["bob", "eve"] })).await;
+    alice
+        .send(json!({ "type": "follow", "id": 1, "users": ["bob", "eve"] }))
+        .await;
     assert_eq!(alice.frame("ok").await["re"], 1);
     assert_eq!(news(&mut alice).await, (json!(["bob"]), json!(["eve"])));
 
@@ -31,7 +33,9 @@ async fn a_client_is_told_when_users_come_and_go_anywhere_also_by_the_death_of_t
     cluster.gateways.get_mut("gw-3").unwrap().kill();
     assert_eq!(news(&mut alice).await, (json!([]), json!(["eve"])));
 
-    alice.send(json!({ "type": "unfollow", "id": 2, "users": ["eve"] })).await;
+    alice
+        .send(json!({ "type": "unfollow", "id": 2, "users": ["eve"] }))
+        .await;
     assert_eq!(alice.frame("ok").await["re"], 2);
     eve = Socket::open(cluster.gateway("gw-2"), "/ws?user=eve").await;
     eve.welcome().await;
@@ -40,9 +44,19 @@ async fn a_client_is_told_when_users_come_and_go_anywhere_also_by_the_death_of_t
     assert_eq!(news(&mut alice).await, (json!([]), json!(["bob"])));
 
     let many: Vec<String> = (0..101).map(|n| format!("user-{n}")).collect();
-    for (users, code) in [(json!(many), "limit"), (json!([]), "bad_request"), (json!([""]), "bad_request")] {
-        alice.send(json!({ "type": "follow", "id": 3, "users": users })).await;
+    for (users, code) in [
+        (json!(many), "limit"),
+        (json!([]), "bad_request"),
+        (json!([""]), "bad_request"),
+    ] {
+        alice
+            .send(json!({ "type": "follow", "id": 3, "users": users }))
+            .await;
         let refused = alice.frame("error").await;
-        assert_eq!((&refused["re"], &refused["code"]), (&json!(3), &json!(code)), "{refused}");
+        assert_eq!(
+            (&refused["re"], &refused["code"]),
+            (&json!(3), &json!(code)),
+            "{refused}"
+        );
     }
 }

@@ -19,7 +19,12 @@ const EXHAUSTED: &str = "space 200000";
 
 /// Sends a new write to a running node: the request for a session.
 async fn write(cluster: &Cluster, name: &str) -> Answer {
-    let api = cluster.nodes.values().find(|node| node.is_running()).unwrap().api();
+    let api = cluster
+        .nodes
+        .values()
+        .find(|node| node.is_running())
+        .unwrap()
+        .api();
     let open = json!({ "gateway": name, "nonce": "n", "lease_ms": 60_000 });
     cluster.http.post(&api, "/v1/sessions", open).await
 }
@@ -32,7 +37,10 @@ async fn refused(cluster: &Cluster) -> String {
         let answer = write(cluster, &format!("refused-{nth}")).await;
         // Without a leader, as may happen on a busy machine, the write is refused with another
         // message.
-        answer.body["error"]["message"].as_str()?.contains("free some there").then_some(answer.body)
+        answer.body["error"]["message"]
+            .as_str()?
+            .contains("free some there")
+            .then_some(answer.body)
     })
     .await;
     let error = &body["error"];
@@ -45,7 +53,13 @@ async fn refused(cluster: &Cluster) -> String {
 }
 
 async fn applied(cluster: &Cluster, id: u64) -> u64 {
-    cluster.http.get(&cluster.node(id).api(), "/v1/cluster").await.body["applied"].as_u64().unwrap()
+    cluster
+        .http
+        .get(&cluster.node(id).api(), "/v1/cluster")
+        .await
+        .body["applied"]
+        .as_u64()
+        .unwrap()
 }
 
 fn disks(cluster: &Cluster) -> Vec<Disk> {
@@ -66,7 +80,11 @@ async fn known_as_short(cluster: &Cluster, count: usize) {
 /// Number of times that a leader handed over because other nodes have more space. A busy machine
 /// may cause further elections at any time.
 fn handovers(cluster: &Cluster) -> usize {
-    cluster.nodes.values().map(|node| node.log().matches("hands leadership over").count()).sum()
+    cluster
+        .nodes
+        .values()
+        .map(|node| node.log().matches("hands leadership over").count())
+        .sum()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,12 +93,19 @@ async fn without_space_new_writes_are_refused_and_all_else_goes_on() {
     cluster.start_all(RESERVE, 2).await;
     let mut stays = cluster.connect("gw-1", "stays").await;
     cluster.connect("gw-2", "goes").await;
-    let ended = write(&cluster, "ends").await.body["session"].as_str().unwrap().to_owned();
+    let ended = write(&cluster, "ends").await.body["session"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let leader = cluster.leader().await;
 
     // The leader's disk is last, and only after the leader knows of the others. Otherwise it would
     // hand over to a node with space.
-    cluster.nodes.keys().filter(|node| **node != leader).for_each(|node| cluster.disk(*node).obey(SHORT));
+    cluster
+        .nodes
+        .keys()
+        .filter(|node| **node != leader)
+        .for_each(|node| cluster.disk(*node).obey(SHORT));
     known_as_short(&cluster, 2).await;
     cluster.disk(leader).obey(SHORT);
     let message = refused(&cluster).await;
@@ -88,18 +113,28 @@ async fn without_space_new_writes_are_refused_and_all_else_goes_on() {
     let refuses = |id: &&u64| message.contains(&format!("node {id} "));
     let leader = *cluster.nodes.keys().find(refuses).expect(&message);
     let (api, dir) = (cluster.node(leader).api(), cluster.data_dir(leader));
-    for word in [dir.to_str().unwrap(), " 598016 bytes", "1048576", "free some"] {
+    for word in [
+        dir.to_str().unwrap(),
+        " 598016 bytes",
+        "1048576",
+        "free some",
+    ] {
         assert!(message.contains(word), "{word:?} is missing in {message:?}");
     }
 
     // Health check, membership and metrics show the problem.
     let ready = cluster.http.get(&api, "/readyz").await;
-    assert!(ready.status == 200 && ready.body["warning"].as_str().unwrap().contains("598016"), "{}", ready.body);
+    assert!(
+        ready.status == 200 && ready.body["warning"].as_str().unwrap().contains("598016"),
+        "{}",
+        ready.body
+    );
     known_as_short(&cluster, 3).await;
     let handed_over = handovers(&cluster);
     eventually("the metrics tell", async || {
         let refusing = cluster.metric(&api, "switchboard_disk_refusing").await;
-        (refusing == 1.0 && cluster.metric(&api, "switchboard_disk_free_bytes").await == 598_016.0).then_some(())
+        (refusing == 1.0 && cluster.metric(&api, "switchboard_disk_free_bytes").await == 598_016.0)
+            .then_some(())
     })
     .await;
 
@@ -108,17 +143,38 @@ async fn without_space_new_writes_are_refused_and_all_else_goes_on() {
     let before = cluster.renewals().await;
     cluster.gateways.get_mut("gw-2").unwrap().kill();
     let end = format!("/v1/sessions/{ended}");
-    assert_eq!(cluster.http.send(Method::DELETE, &api, &end, &[], None).await.unwrap().status, 204);
+    assert_eq!(
+        cluster
+            .http
+            .send(Method::DELETE, &api, &end, &[], None)
+            .await
+            .unwrap()
+            .status,
+        204
+    );
     eventually("the killed gateway's session ends", async || {
         (cluster.user(&api, "goes").await["online"] == false).then_some(())
     })
     .await;
     for api in cluster.apis() {
-        assert_eq!(cluster.user(&api, "stays").await["connections"][0]["id"], stays.id);
-        let cached = cluster.http.get(&api, "/v1/users/stays?consistency=cached&max_stale_ms=5000").await;
+        assert_eq!(
+            cluster.user(&api, "stays").await["connections"][0]["id"],
+            stays.id
+        );
+        let cached = cluster
+            .http
+            .get(&api, "/v1/users/stays?consistency=cached&max_stale_ms=5000")
+            .await;
         assert_eq!((cached.status, &cached.body["online"]), (200, &json!(true)));
     }
-    cluster.http.post(&api, "/v1/users/stays/push", json!({ "data": "still here" })).await;
+    cluster
+        .http
+        .post(
+            &api,
+            "/v1/users/stays/push",
+            json!({ "data": "still here" }),
+        )
+        .await;
     assert_eq!(stays.expect_push().await, "still here");
     eventually("the lease of the other one is renewed", async || {
         (cluster.renewals().await >= before + 4.0).then_some(())
@@ -127,10 +183,19 @@ async fn without_space_new_writes_are_refused_and_all_else_goes_on() {
     assert_eq!(handovers(&cluster), handed_over, "nobody had more space");
 
     disks(&cluster).iter().for_each(Disk::heal);
-    eventually("new writes are taken again", async || (write(&cluster, "taken").await.status == 201).then_some(()))
-        .await;
+    eventually("new writes are taken again", async || {
+        (write(&cluster, "taken").await.status == 201).then_some(())
+    })
+    .await;
     eventually("nothing is to be warned of", async || {
-        cluster.http.get(&api, "/readyz").await.body.get("warning").is_none().then_some(())
+        cluster
+            .http
+            .get(&api, "/readyz")
+            .await
+            .body
+            .get("warning")
+            .is_none()
+            .then_some(())
     })
     .await;
 }
@@ -155,8 +220,16 @@ async fn a_leader_without_space_hands_over_to_a_node_that_has_it() {
     let third = 6 - first - second;
     cluster.disk(third).obey(SHORT);
     let message = refused(&cluster).await;
-    assert!([first, third].iter().any(|id| message.contains(&format!("node {id} "))), "{message}");
-    eventually("the one that has space leads", async || (cluster.leader().await == second).then_some(())).await;
+    assert!(
+        [first, third]
+            .iter()
+            .any(|id| message.contains(&format!("node {id} "))),
+        "{message}"
+    );
+    eventually("the one that has space leads", async || {
+        (cluster.leader().await == second).then_some(())
+    })
+    .await;
 
     // No node with space is left, and a leader is still elected.
     cluster.disk(second).obey(SHORT);
@@ -164,7 +237,13 @@ async fn a_leader_without_space_hands_over_to_a_node_that_has_it() {
     let last = cluster.leader().await;
     assert_ne!(last, second);
     eventually("reads go on", async || {
-        (cluster.http.get(&cluster.node(last).api(), "/v1/users/w0-1-0").await.status == 200).then_some(())
+        (cluster
+            .http
+            .get(&cluster.node(last).api(), "/v1/users/w0-1-0")
+            .await
+            .status
+            == 200)
+            .then_some(())
     })
     .await;
     disks(&cluster).iter().for_each(Disk::heal);
@@ -177,7 +256,9 @@ async fn a_leader_without_space_hands_over_to_a_node_that_has_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_without_any_space_waits_and_catches_up() {
     let mut cluster = Cluster::on_failing_disks(3);
-    cluster.start_all(&[RESERVE, &["--snapshot-every", "100"]].concat(), 0).await;
+    cluster
+        .start_all(&[RESERVE, &["--snapshot-every", "100"]].concat(), 0)
+        .await;
     let nodes: Vec<String> = cluster.nodes.values().map(|node| node.api()).collect();
     let follower = cluster.follower().await;
     let load = Load::start(&nodes, 2);
@@ -195,12 +276,19 @@ async fn a_follower_without_any_space_waits_and_catches_up() {
     // The follower is so far behind that only a snapshot helps.
     load.more(1000).await;
     assert_eq!(applied(&cluster, follower).await, stuck);
-    assert_ne!(cluster.leader().await, follower, "who has no space does not stand for election");
+    assert_ne!(
+        cluster.leader().await,
+        follower,
+        "who has no space does not stand for election"
+    );
 
     cluster.disk(follower).heal();
     let users = load.finish().await;
     let goal = applied(&cluster, cluster.leader().await).await;
-    eventually("it has caught up", async || (applied(&cluster, follower).await >= goal).then_some(())).await;
+    eventually("it has caught up", async || {
+        (applied(&cluster, follower).await >= goal).then_some(())
+    })
+    .await;
     cluster.assert_all_online(&users).await;
 }
 
@@ -212,16 +300,31 @@ async fn a_snapshot_that_finds_no_space_is_given_up_and_taken_later() {
     cluster.disk(1).obey("write enospc in snapshots");
     let load = Load::start(std::slice::from_ref(&api), 2);
     eventually("a snapshot is given up", async || {
-        cluster.node(1).log().contains("no space for a snapshot").then_some(())
+        cluster
+            .node(1)
+            .log()
+            .contains("no space for a snapshot")
+            .then_some(())
     })
     .await;
     load.more(100).await;
     let snapshots = cluster.data_dir(1).join("snapshots");
-    let files = || std::fs::read_dir(&snapshots).unwrap().map(|file| file.unwrap().path()).collect::<Vec<_>>();
-    let is_whole = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "snapshot");
+    let files = || {
+        std::fs::read_dir(&snapshots)
+            .unwrap()
+            .map(|file| file.unwrap().path())
+            .collect::<Vec<_>>()
+    };
+    let is_whole = |path: &PathBuf| {
+        path.extension()
+            .is_some_and(|extension| extension == "snapshot")
+    };
     assert!(!files().iter().any(is_whole));
     cluster.disk(1).heal();
-    eventually("it is taken", async || files().iter().any(is_whole).then_some(())).await;
+    eventually("it is taken", async || {
+        files().iter().any(is_whole).then_some(())
+    })
+    .await;
     cluster.assert_all_online(&load.finish().await).await;
 }
 
@@ -231,8 +334,13 @@ struct SmallDisk<'a>(&'a Path);
 impl<'a> SmallDisk<'a> {
     /// Mounts the disk; `None` without the permission.
     fn mount(on: &'a Path, size: &str) -> Option<Self> {
-        let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", size, "tmpfs"]).arg(on).status();
-        mounted.is_ok_and(|status| status.success()).then_some(Self(on))
+        let mounted = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", size, "tmpfs"])
+            .arg(on)
+            .status();
+        mounted
+            .is_ok_and(|status| status.success())
+            .then_some(Self(on))
     }
 }
 
@@ -247,7 +355,9 @@ async fn a_disk_that_is_filled_by_writes_never_becomes_full() {
     let mut cluster = Cluster::on_failing_disks(3);
     let place = cluster.data().to_owned();
     let Some(_disk) = SmallDisk::mount(&place, "size=12m") else {
-        return switchboard_test_kit::skip_unsupported("a small disk needs the permission to mount");
+        return switchboard_test_kit::skip_unsupported(
+            "a small disk needs the permission to mount",
+        );
     };
     let ballast = place.join("ballast");
     std::fs::write(&ballast, vec![0; 4 << 20]).unwrap();
@@ -260,7 +370,10 @@ async fn a_disk_that_is_filled_by_writes_never_becomes_full() {
     assert!(filler.fill(&cluster).await >= 400, "everything is refused");
     std::fs::remove_file(&ballast).unwrap();
     load.more(50).await;
-    assert!(cluster.nodes.values_mut().all(|node| node.still_runs()), "nobody ended");
+    assert!(
+        cluster.nodes.values_mut().all(|node| node.still_runs()),
+        "nobody ended"
+    );
     cluster.assert_all_online(&load.finish().await).await;
 }
 
@@ -269,7 +382,10 @@ struct Filler(String);
 
 impl Filler {
     async fn start(cluster: &Cluster) -> Self {
-        let session = write(cluster, "filler").await.body["session"].as_str().unwrap().to_owned();
+        let session = write(cluster, "filler").await.body["session"]
+            .as_str()
+            .unwrap()
+            .to_owned();
         let filler = Self(session);
         while filler.fill(cluster).await == 200 {}
         filler
@@ -287,6 +403,10 @@ impl Filler {
             .collect();
         let path = format!("/v1/sessions/{}/batch", self.0);
         let api = cluster.nodes.values().next().unwrap().api();
-        cluster.http.try_post(&api, &path, &json!({ "ops": ops })).await.map_or(0, |answer| answer.status)
+        cluster
+            .http
+            .try_post(&api, &path, &json!({ "ops": ops }))
+            .await
+            .map_or(0, |answer| answer.status)
     }
 }

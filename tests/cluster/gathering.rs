@@ -24,13 +24,19 @@ impl Cluster {
     }
 
     async fn requests(&self, api: &str, route: &str, status: u16) -> u64 {
-        self.metric(api, &format!("switchboard_http_requests_total{{route=\"{route}\",code=\"{status}\"}}")).await
-            as u64
+        self.metric(
+            api,
+            &format!("switchboard_http_requests_total{{route=\"{route}\",code=\"{status}\"}}"),
+        )
+        .await as u64
     }
 }
 
 fn client(apis: &str) -> Client {
-    Client::builder(apis).wait_at_most(patience()).build().unwrap()
+    Client::builder(apis)
+        .wait_at_most(patience())
+        .build()
+        .unwrap()
 }
 
 fn numbered(n: usize) -> Push {
@@ -44,7 +50,14 @@ async fn push_all(client: &Client, push: impl Fn(usize) -> Push) -> Vec<Result<P
 
 /// Reads the numbers below [`CALLS`] in any order, and checks that nothing else has arrived.
 async fn expect_each_once(cluster: &Cluster, ann: &mut Socket) {
-    let end = cluster.http.post(&cluster.gateway("gw-1").api(), "/v1/users/ann/push", json!({ "data": "end" })).await;
+    let end = cluster
+        .http
+        .post(
+            &cluster.gateway("gw-1").api(),
+            "/v1/users/ann/push",
+            json!({ "data": "end" }),
+        )
+        .await;
     assert_eq!(end.status, 200, "{}", end.body);
     let mut numbers = Vec::new();
     while let Some(n) = ann.expect_push().await.as_u64() {
@@ -57,18 +70,34 @@ async fn expect_each_once(cluster: &Cluster, ann: &mut Socket) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lone_calls_take_their_own_route_and_concurrent_ones_share_requests() {
     let cluster = Cluster::start(1, 1).await;
-    let (api, mut ann) = (cluster.gateway("gw-1").api(), cluster.connect("gw-1", "ann").await);
-    let (client, singles) = (client(&api), async || cluster.requests(&api, "/v1/users/{user}/push", 200).await);
+    let (api, mut ann) = (
+        cluster.gateway("gw-1").api(),
+        cluster.connect("gw-1", "ann").await,
+    );
+    let (client, singles) = (client(&api), async || {
+        cluster.requests(&api, "/v1/users/{user}/push", 200).await
+    });
     for n in 0..CALLS {
         client.push(To::User("ann"), &numbered(n)).await.unwrap();
     }
-    assert_eq!((singles().await, cluster.batches(&api, 200).await), (CALLS as u64, 0));
+    assert_eq!(
+        (singles().await, cluster.batches(&api, 200).await),
+        (CALLS as u64, 0)
+    );
     expect_each_once(&cluster, &mut ann).await;
 
-    for answer in push_all(&client, |n| numbered(n).wait_at_most(Duration::from_secs(60))).await {
+    for answer in push_all(&client, |n| {
+        numbered(n).wait_at_most(Duration::from_secs(60))
+    })
+    .await
+    {
         assert_eq!(answer.unwrap().delivered, 1);
     }
-    assert_eq!(cluster.batches(&api, 200).await, 0, "a push with its own timeout goes alone");
+    assert_eq!(
+        cluster.batches(&api, 200).await,
+        0,
+        "a push with its own timeout goes alone"
+    );
     expect_each_once(&cluster, &mut ann).await;
 
     let before = singles().await;
@@ -83,7 +112,13 @@ async fn lone_calls_take_their_own_route_and_concurrent_ones_share_requests() {
 /// Result without the revisions, which advance between two calls.
 fn comparable(result: Result<PushAnswer, Error>) -> String {
     match result {
-        Ok(answer) => format!("{:?}", PushAnswer { revision: 0, ..answer }),
+        Ok(answer) => format!(
+            "{:?}",
+            PushAnswer {
+                revision: 0,
+                ..answer
+            }
+        ),
         Err(Error::Offline { .. }) => String::from("offline"),
         Err(error) => format!("{error:?}"),
     }
@@ -92,8 +127,12 @@ fn comparable(result: Result<PushAnswer, Error>) -> String {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gathered_call_has_the_result_or_error_of_a_lone_one() {
     let cluster = Cluster::start(1, 1).await;
-    let (api, mut ann) = (cluster.gateway("gw-1").api(), cluster.connect("gw-1", "a%2F%22n%25").await);
-    ann.send(json!({ "type": "subscribe", "id": 1, "topics": ["room"] })).await;
+    let (api, mut ann) = (
+        cluster.gateway("gw-1").api(),
+        cluster.connect("gw-1", "a%2F%22n%25").await,
+    );
+    ann.send(json!({ "type": "subscribe", "id": 1, "topics": ["room"] }))
+        .await;
     ann.frame("ok").await;
     let (client, long) = (client(&api), "x".repeat(2000));
     let (user, keyed) = (To::User("a/\"n%"), |n| numbered(n).idempotency_key("key"));
@@ -119,7 +158,10 @@ async fn a_gathered_call_has_the_result_or_error_of_a_lone_one() {
     for (to, push) in &calls {
         lone.push(comparable(client.push(*to, push).await));
     }
-    assert!(lone[0].contains("Delivered") && lone[1].contains("422") && lone[8] == "offline", "{lone:#?}");
+    assert!(
+        lone[0].contains("Delivered") && lone[1].contains("422") && lone[8] == "offline",
+        "{lone:#?}"
+    );
     let repeated = || calls.iter().zip(&lone).cycle().take(8 * calls.len());
     let gathered = join_all(repeated().map(|((to, push), _)| client.push(*to, push))).await;
     for (((to, _), lone), gathered) in repeated().zip(gathered) {
@@ -133,11 +175,31 @@ async fn gathered_stored_pushes_have_their_own_positions() {
     let cluster = services::start().await;
     let api = cluster.gateway("gw-1").api();
     let client = client(&api);
-    let store = async |n| client.push_stored(To::User(&format!("u{n}")), &numbered(n)).await.unwrap();
-    for (n, stored) in join_all((0..CALLS).map(store)).await.into_iter().enumerate() {
-        assert_eq!((stored.offline, stored.answer.outcome), (Some(true), PushOutcome::Accepted));
-        let messages = cluster.http.get(&api, &format!("/v1/users/u{n}/messages")).await.body["messages"].clone();
-        assert_eq!((&messages[0]["data"], &messages[0]["position"]), (&json!(n), &json!(stored.position)));
+    let store = async |n| {
+        client
+            .push_stored(To::User(&format!("u{n}")), &numbered(n))
+            .await
+            .unwrap()
+    };
+    for (n, stored) in join_all((0..CALLS).map(store))
+        .await
+        .into_iter()
+        .enumerate()
+    {
+        assert_eq!(
+            (stored.offline, stored.answer.outcome),
+            (Some(true), PushOutcome::Accepted)
+        );
+        let messages = cluster
+            .http
+            .get(&api, &format!("/v1/users/u{n}/messages"))
+            .await
+            .body["messages"]
+            .clone();
+        assert_eq!(
+            (&messages[0]["data"], &messages[0]["position"]),
+            (&json!(n), &json!(stored.position))
+        );
         assert_eq!(messages[1], Value::Null);
     }
     assert!(cluster.batches(&api, 200).await > 0);
@@ -146,31 +208,54 @@ async fn gathered_stored_pushes_have_their_own_positions() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_lost_answer_only_calls_with_a_key_are_repeated_and_each_arrives_once() {
     let cluster = Cluster::start(1, 1).await;
-    let (api, mut ann) = (cluster.gateway("gw-1").api(), cluster.connect("gw-1", "ann").await);
+    let (api, mut ann) = (
+        cluster.gateway("gw-1").api(),
+        cluster.connect("gw-1", "ann").await,
+    );
     let mut proxy = Inbox::open().await;
     let client = client(&format!("{},{api}", proxy.url));
     let has_key = |n: usize| n.is_multiple_of(2);
-    let push = |n| if has_key(n) { numbered(n).idempotency_key(format!("key-{n}")) } else { numbered(n) };
+    let push = |n| {
+        if has_key(n) {
+            numbered(n).idempotency_key(format!("key-{n}"))
+        } else {
+            numbered(n)
+        }
+    };
     // No answer leaves before all pushes are at the proxy, so that none begins at the other API.
     let lose_answers = async {
         let (mut requests, mut pushes) = (Vec::new(), 0);
         while pushes < CALLS {
             let request = proxy.next().await;
             pushes += request.json()["independent"].as_array().map_or(1, Vec::len);
-            let key = request.headers.get("idempotency-key").map(|key| ("idempotency-key", key.to_str().unwrap()));
+            let key = request
+                .headers
+                .get("idempotency-key")
+                .map(|key| ("idempotency-key", key.to_str().unwrap()));
             let body = request.json();
-            let lost = cluster.http.send(Method::POST, &api, &request.path, key.as_slice(), Some(&body));
+            let lost = cluster.http.send(
+                Method::POST,
+                &api,
+                &request.path,
+                key.as_slice(),
+                Some(&body),
+            );
             assert_eq!(lost.await.unwrap().status, 200);
             requests.push(request);
         }
         assert!(requests.iter().any(|request| request.path == BATCH));
-        requests.into_iter().for_each(|request| request.answer(StatusCode::BAD_GATEWAY));
+        requests
+            .into_iter()
+            .for_each(|request| request.answer(StatusCode::BAD_GATEWAY));
     };
     let (results, ()) = tokio::join!(push_all(&client, push), lose_answers);
     for (n, result) in results.into_iter().enumerate() {
         match result {
             Ok(answer) => assert!(has_key(n) && answer.delivered == 1, "{n}: {answer:?}"),
-            Err(error) => assert!(!has_key(n) && matches!(error, Error::Unknown { .. }), "{n}: {error:?}"),
+            Err(error) => assert!(
+                !has_key(n) && matches!(error, Error::Unknown { .. }),
+                "{n}: {error:?}"
+            ),
         }
     }
     expect_each_once(&cluster, &mut ann).await;
@@ -179,7 +264,9 @@ async fn after_a_lost_answer_only_calls_with_a_key_are_repeated_and_each_arrives
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_go_on_to_the_next_api_if_their_batch_was_never_sent() {
     let mut cluster = Cluster::start(1, 2).await;
-    let apis = ["gw-2", "gw-1"].map(|id| cluster.gateway(id).api()).join(",");
+    let apis = ["gw-2", "gw-1"]
+        .map(|id| cluster.gateway(id).api())
+        .join(",");
     cluster.gateways.get_mut("gw-2").unwrap().kill();
     let mut ann = cluster.connect("gw-1", "ann").await;
     for answer in push_all(&client(&apis), numbered).await {
@@ -203,10 +290,19 @@ async fn unanswered_requests_and_cancelled_calls_hold_up_no_others() {
         handles.extend((handles.len()..handles.len() + CALLS).map(&mut start));
         while pushes < CALLS {
             let request = api.next().await;
-            let items = request.json()["independent"].as_array().cloned().unwrap_or_default();
+            let items = request.json()["independent"]
+                .as_array()
+                .cloned()
+                .unwrap_or_default();
             pushes += items.len().max(1);
-            match items.iter().map(|item| item["data"].as_u64().unwrap() as usize).collect::<Vec<_>>() {
-                numbers if numbers.len() >= 3 && found.is_none() => found = Some((request, numbers)),
+            match items
+                .iter()
+                .map(|item| item["data"].as_u64().unwrap() as usize)
+                .collect::<Vec<_>>()
+            {
+                numbers if numbers.len() >= 3 && found.is_none() => {
+                    found = Some((request, numbers))
+                }
                 _ => unanswered.push(request),
             }
         }
@@ -216,20 +312,35 @@ async fn unanswered_requests_and_cancelled_calls_hold_up_no_others() {
     let (last, cancelled) = numbers.split_last().unwrap();
     for n in cancelled {
         handles[*n].abort();
-        assert!(in_time("the call ends", calls.join_next()).await.unwrap().unwrap_err().is_cancelled());
+        assert!(
+            in_time("the call ends", calls.join_next())
+                .await
+                .unwrap()
+                .unwrap_err()
+                .is_cancelled()
+        );
     }
-    let refusal =
-        |n| json!({ "status": 403, "error": { "code": "forbidden", "message": format!("{n}"), "temporary": false } });
+    let refusal = |n| json!({ "status": 403, "error": { "code": "forbidden", "message": format!("{n}"), "temporary": false } });
     batch.answer(json!({ "results": numbers.iter().map(refusal).collect::<Vec<_>>() }).to_string());
-    let (n, result) = in_time("the last call ends", calls.join_next()).await.unwrap().unwrap();
+    let (n, result) = in_time("the last call ends", calls.join_next())
+        .await
+        .unwrap()
+        .unwrap();
     let error = result.unwrap_err();
-    assert_eq!((n, error.code(), error.to_string()), (*last, Some(ErrorCode::Forbidden), last.to_string()));
+    assert_eq!(
+        (n, error.code(), error.to_string()),
+        (*last, Some(ErrorCode::Forbidden), last.to_string())
+    );
 }
 
 /// Checks that all pushes arrive although `api` refuses batches with this status, and that the
 /// client then sends no further ones.
 async fn expect_fallback(cluster: &Cluster, api: &str, status: u16) {
-    let (client, mut ann, mut refused) = (client(api), cluster.connect("gw-1", "ann").await, Vec::new());
+    let (client, mut ann, mut refused) = (
+        client(api),
+        cluster.connect("gw-1", "ann").await,
+        Vec::new(),
+    );
     for _ in 0..2 {
         for answer in push_all(&client, numbered).await {
             assert_eq!(answer.unwrap().delivered, 1);
@@ -243,7 +354,9 @@ async fn expect_fallback(cluster: &Cluster, api: &str, status: u16) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_go_alone_to_an_api_that_takes_one_push_in_a_batch() {
     let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_gateway_with("gw-1", &["--push-items-max", "1"]).await;
+    cluster
+        .start_gateway_with("gw-1", &["--push-items-max", "1"])
+        .await;
     cluster.wait_ready().await;
     expect_fallback(&cluster, &cluster.gateway("gw-1").api(), 413).await;
 }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use switchboard_client::{
-    ChangeKind, Claim, ClaimError, Client, ConnectionFilter, Error, ErrorCode, Loss, OwnedName, Push, To, WatchItem,
-    Worker,
+    ChangeKind, Claim, ClaimError, Client, ConnectionFilter, Error, ErrorCode, Loss, OwnedName,
+    Push, To, WatchItem, Worker,
 };
 
 use crate::harness::{Cluster, LEASE, eventually, in_time, scaled};
@@ -27,7 +27,12 @@ impl Cluster {
     }
 
     async fn worker(&self, name: &str) -> Worker {
-        self.client().worker(name).lease(scaled(LEASE)).start().await.unwrap()
+        self.client()
+            .worker(name)
+            .lease(scaled(LEASE))
+            .start()
+            .await
+            .unwrap()
     }
 }
 
@@ -42,12 +47,18 @@ async fn serve(mut name: OwnedName, worker: &str) -> Loss {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_name_is_registered_found_called_and_given_up() {
     let cluster = Cluster::start(1, 2).await;
-    let (one, other) = (cluster.worker("worker-1").await, cluster.worker("worker-2").await);
+    let (one, other) = (
+        cluster.worker("worker-1").await,
+        cluster.worker("worker-2").await,
+    );
     let cart = one.claim("cart/7").await.unwrap();
     let connection = cart.connection().to_owned();
     match other.claim("cart/7").await {
         Err(ClaimError::Taken { owner, .. }) => {
-            assert_eq!((&*owner.gateway, &owner.connection, owner.live), ("worker-1", &connection, true));
+            assert_eq!(
+                (&*owner.gateway, &owner.connection, owner.live),
+                ("worker-1", &connection, true)
+            );
         }
         taken => panic!("{taken:?}"),
     }
@@ -56,15 +67,26 @@ async fn a_name_is_registered_found_called_and_given_up() {
     for api in cluster.apis() {
         let client = cluster.client_of(&[api]);
         let found = client.user("cart/7").await.unwrap();
-        assert_eq!((found.online, &*found.connections[0].gateway), (true, "worker-1"));
+        assert_eq!(
+            (found.online, &*found.connections[0].gateway),
+            (true, "worker-1")
+        );
         let answer = client.push(To::User("cart/7"), &call).await.unwrap();
         assert_eq!(answer.replies::<String>().unwrap(), ["worker-1"]);
     }
     // Ending the task that has the name unregisters it.
     served.abort();
     let client = cluster.client();
-    eventually("the name is free", async || (!client.user("cart/7").await.unwrap().online).then_some(())).await;
-    assert!(matches!(client.push(To::User("cart/7"), &call).await, Err(Error::Offline { as_of_revision: 1.. })));
+    eventually("the name is free", async || {
+        (!client.user("cart/7").await.unwrap().online).then_some(())
+    })
+    .await;
+    assert!(matches!(
+        client.push(To::User("cart/7"), &call).await,
+        Err(Error::Offline {
+            as_of_revision: 1..
+        })
+    ));
     let cart = other.claim("cart/7").await.unwrap();
     other.stop().await.unwrap();
     assert_eq!(cart.lost().await, Loss::Stopped);
@@ -75,26 +97,55 @@ async fn a_name_is_registered_found_called_and_given_up() {
 async fn metadata_of_a_name_is_changed_by_its_owner_and_by_others() {
     let cluster = Cluster::start(1, 1).await;
     let (client, worker) = (cluster.client(), cluster.worker("worker-1").await);
-    let cart = worker.claim(Claim::new("cart-7").meta(&json!({ "items": 1 })).unwrap()).await.unwrap();
+    let cart = worker
+        .claim(Claim::new("cart-7").meta(&json!({ "items": 1 })).unwrap())
+        .await
+        .unwrap();
     let read = async || {
         let connection = client.connection(cart.connection()).await.unwrap().unwrap();
         (connection.meta.get().to_owned(), connection.meta_version)
     };
     assert_eq!(read().await, (json!({ "items": 1 }).to_string(), 1));
-    assert_eq!(cart.set_meta(&json!({ "items": 2 }), None).await.unwrap(), 2);
-    assert_eq!(client.set_meta(cart.connection(), &json!({ "items": 3 }), Some(2)).await.unwrap().meta_version, 3);
-    let late = cart.set_meta(&json!({ "items": 0 }), Some(2)).await.unwrap_err();
+    assert_eq!(
+        cart.set_meta(&json!({ "items": 2 }), None).await.unwrap(),
+        2
+    );
+    assert_eq!(
+        client
+            .set_meta(cart.connection(), &json!({ "items": 3 }), Some(2))
+            .await
+            .unwrap()
+            .meta_version,
+        3
+    );
+    let late = cart
+        .set_meta(&json!({ "items": 0 }), Some(2))
+        .await
+        .unwrap_err();
     assert_eq!(late.code(), Some(ErrorCode::Fenced), "{late}");
-    let late = client.set_meta(cart.connection(), &json!({ "items": 0 }), Some(2)).await.unwrap_err();
+    let late = client
+        .set_meta(cart.connection(), &json!({ "items": 0 }), Some(2))
+        .await
+        .unwrap_err();
     assert_eq!(late.code(), Some(ErrorCode::Fenced), "{late}");
-    assert!(cart.set_meta(&"no object", None).await.unwrap_err().to_string().contains("JSON object"));
+    assert!(
+        cart.set_meta(&"no object", None)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("JSON object")
+    );
     assert_eq!(read().await, (json!({ "items": 3 }).to_string(), 3));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn names_are_listed_for_one_worker_and_for_all() {
     let cluster = Cluster::start(1, 1).await;
-    let (client, one, other) = (cluster.client(), cluster.worker("worker-1").await, cluster.worker("worker-2").await);
+    let (client, one, other) = (
+        cluster.client(),
+        cluster.worker("worker-1").await,
+        cluster.worker("worker-2").await,
+    );
     let scoped = |name: &str| Claim::new(name).device("carts");
     let _names = [
         one.claim(scoped("cart-7")).await.unwrap(),
@@ -104,20 +155,39 @@ async fn names_are_listed_for_one_worker_and_for_all() {
     assert_eq!(one.names(), ["cart-7", "game-1"]);
     let list = async |filter| {
         let connections = client.connections(filter).all().await.unwrap();
-        let mut names: Vec<_> = connections.into_iter().map(|connection| connection.user.unwrap()).collect();
+        let mut names: Vec<_> = connections
+            .into_iter()
+            .map(|connection| connection.user.unwrap())
+            .collect();
         names.sort();
         names
     };
-    assert_eq!(list(ConnectionFilter::default()).await, ["cart-7", "cart-8", "game-1"]);
-    let of_one = ConnectionFilter { gateway: Some("worker-1".to_owned()), ..ConnectionFilter::default() };
+    assert_eq!(
+        list(ConnectionFilter::default()).await,
+        ["cart-7", "cart-8", "game-1"]
+    );
+    let of_one = ConnectionFilter {
+        gateway: Some("worker-1".to_owned()),
+        ..ConnectionFilter::default()
+    };
     assert_eq!(list(of_one).await, ["cart-7", "game-1"]);
-    let carts = ConnectionFilter { device: Some("carts".to_owned()), ..ConnectionFilter::default() };
+    let carts = ConnectionFilter {
+        device: Some("carts".to_owned()),
+        ..ConnectionFilter::default()
+    };
     assert_eq!(list(carts).await, ["cart-7", "cart-8"]);
     let found = client.users(&["cart-7", "cart-9"]).await.unwrap();
-    assert_eq!((found["cart-7"].online, found["cart-9"].online), (true, false));
+    assert_eq!(
+        (found["cart-7"].online, found["cart-9"].online),
+        (true, false)
+    );
     let gateways = client.request("GET", "/v1/gateways", &()).await.unwrap();
-    let mut workers: Vec<_> =
-        gateways["gateways"].as_array().unwrap().iter().map(|g| g["id"].as_str().unwrap()).collect();
+    let mut workers: Vec<_> = gateways["gateways"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|g| g["id"].as_str().unwrap())
+        .collect();
     workers.sort_unstable();
     assert_eq!(workers, ["gw-1", "worker-1", "worker-2"]);
 }
@@ -131,21 +201,40 @@ async fn a_newcomer_joins_by_snapshot_and_misses_no_change() {
         let name = format!("name-{n}");
         names.insert(name.clone(), worker.claim(name).await.unwrap());
     }
-    let page = client.connections(ConnectionFilter::default()).next().await.unwrap().unwrap();
-    let mut copy: BTreeMap<String, String> =
-        page.connections.into_iter().map(|connection| (connection.user.unwrap(), connection.id)).collect();
+    let page = client
+        .connections(ConnectionFilter::default())
+        .next()
+        .await
+        .unwrap()
+        .unwrap();
+    let mut copy: BTreeMap<String, String> = page
+        .connections
+        .into_iter()
+        .map(|connection| (connection.user.unwrap(), connection.id))
+        .collect();
     assert_eq!(copy.len(), 20);
     // Changes between the snapshot and the watch.
     names.remove("name-3");
-    names.insert("name-new".to_owned(), worker.claim("name-new").await.unwrap());
-    names["name-5"].set_meta(&json!({ "v": 1 }), None).await.unwrap();
+    names.insert(
+        "name-new".to_owned(),
+        worker.claim("name-new").await.unwrap(),
+    );
+    names["name-5"]
+        .set_meta(&json!({ "v": 1 }), None)
+        .await
+        .unwrap();
     drop(names.remove("name-4"));
-    names.insert("name-last".to_owned(), worker.claim("name-last").await.unwrap());
+    names.insert(
+        "name-last".to_owned(),
+        worker.claim("name-last").await.unwrap(),
+    );
 
     let mut watch = client.watch().after(page.revision);
     let mut meta = Vec::new();
     while !copy.contains_key("name-last") {
-        let WatchItem::Change(change) = in_time("a change", watch.next()).await.unwrap() else { continue };
+        let WatchItem::Change(change) = in_time("a change", watch.next()).await.unwrap() else {
+            continue;
+        };
         let user = change.user.unwrap_or_default();
         match change.kind {
             ChangeKind::ConnectionOpened => drop(copy.insert(user, change.connection.unwrap())),
@@ -155,7 +244,9 @@ async fn a_newcomer_joins_by_snapshot_and_misses_no_change() {
         }
     }
     assert_eq!(meta, [("name-5".to_owned(), json!({ "v": 1 }).to_string())]);
-    let expected = names.iter().map(|(name, owned)| (name.clone(), owned.connection().to_owned()));
+    let expected = names
+        .iter()
+        .map(|(name, owned)| (name.clone(), owned.connection().to_owned()));
     assert_eq!(copy, expected.collect());
 }
 
@@ -166,7 +257,14 @@ async fn two_registrations_at_the_same_time_have_exactly_one_owner() {
     let mut workers = Vec::new();
     for id in 1..=3 {
         let client = cluster.client_of(&[cluster.node(id).api()]);
-        workers.push(client.worker(format!("worker-{id}")).lease(scaled(LEASE)).start().await.unwrap());
+        workers.push(
+            client
+                .worker(format!("worker-{id}"))
+                .lease(scaled(LEASE))
+                .start()
+                .await
+                .unwrap(),
+        );
     }
     let mut wins = [0; 3];
     for round in 0..200 {
@@ -175,7 +273,9 @@ async fn two_registrations_at_the_same_time_have_exactly_one_owner() {
         let claimed = futures_util::future::join_all(claims).await;
         let owners: Vec<usize> = (0..3).filter(|n| claimed[*n].is_ok()).collect();
         assert_eq!(owners.len(), 1, "{name}: {claimed:?}");
-        let lost = claimed.iter().filter(|claim| matches!(claim, Err(ClaimError::Taken { .. })));
+        let lost = claimed
+            .iter()
+            .filter(|claim| matches!(claim, Err(ClaimError::Taken { .. })));
         assert_eq!(lost.count(), 2, "{name}: {claimed:?}");
         wins[owners[0]] += 1;
     }
@@ -185,12 +285,22 @@ async fn two_registrations_at_the_same_time_have_exactly_one_owner() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_newest_claim_gets_a_name_after_its_owner_has_finished() {
     let cluster = Cluster::start(1, 1).await;
-    let (one, other) = (cluster.worker("worker-1").await, cluster.worker("worker-2").await);
+    let (one, other) = (
+        cluster.worker("worker-1").await,
+        cluster.worker("worker-2").await,
+    );
     let first = one.claim("cart-7").await.unwrap();
-    let newest =
-        tokio::spawn(async move { other.claim(Claim::new("cart-7").newest_wins()).await.map(|name| (name, other)) });
+    let newest = tokio::spawn(async move {
+        other
+            .claim(Claim::new("cart-7").newest_wins())
+            .await
+            .map(|name| (name, other))
+    });
     let loss = in_time("the owner is asked to release the name", first.lost()).await;
-    assert!(matches!(loss, Loss::Released { code: 4004, .. }), "{loss:?}");
+    assert!(
+        matches!(loss, Loss::Released { code: 4004, .. }),
+        "{loss:?}"
+    );
     assert!(!newest.is_finished(), "the first owner is not done yet");
     let granted = first.granted();
     drop(first);
@@ -204,8 +314,23 @@ async fn the_newest_claim_gets_a_name_after_its_owner_has_finished() {
         drop(second);
         loss
     };
-    let disconnect = switchboard_client::Disconnect { reason: Some("moved".to_owned()), ..Default::default() };
+    let disconnect = switchboard_client::Disconnect {
+        reason: Some("moved".to_owned()),
+        ..Default::default()
+    };
     let (loss, answer) = tokio::join!(told, client.disconnect("cart-7", &disconnect));
-    assert_eq!(loss, Loss::Released { code: 4003, reason: Some("moved".to_owned()) });
-    assert_eq!((answer.as_ref().unwrap().disconnected, &*answer.unwrap().pending), (1, &[][..]));
+    assert_eq!(
+        loss,
+        Loss::Released {
+            code: 4003,
+            reason: Some("moved".to_owned())
+        }
+    );
+    assert_eq!(
+        (
+            answer.as_ref().unwrap().disconnected,
+            &*answer.unwrap().pending
+        ),
+        (1, &[][..])
+    );
 }

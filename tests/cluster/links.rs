@@ -38,7 +38,10 @@ async fn a_program_that_only_listens_stays_connected() {
         assert_eq!(next().await["type"], "ping");
     }
     let api = cluster.gateway("gw-1").api();
-    let pushed = cluster.http.post(&api, "/v1/users/listener/push", json!({ "data": 1 })).await;
+    let pushed = cluster
+        .http
+        .post(&api, "/v1/users/listener/push", json!({ "data": 1 }))
+        .await;
     assert_eq!(pushed.status, 200, "{}", pushed.body);
     while next().await["type"] != "push" {}
 }
@@ -79,14 +82,34 @@ async fn slow_link(to: String, bytes_per_s: usize) -> (String, JoinSet<()>) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_message_arrives_on_a_slow_link() {
     let cluster = impatient(&[]).await;
-    let (address, _link) = slow_link(cluster.gateway("gw-1").address("clients").to_owned(), 200_000).await;
-    let mut slow = Socket::try_open_at(&address, "/ws?user=slow").await.unwrap();
+    let (address, _link) = slow_link(
+        cluster.gateway("gw-1").address("clients").to_owned(),
+        200_000,
+    )
+    .await;
+    let mut slow = Socket::try_open_at(&address, "/ws?user=slow")
+        .await
+        .unwrap();
     slow.welcome().await;
     let (api, text) = (cluster.gateway("gw-1").api(), "x".repeat(900_000));
     let body = json!({ "data": &text, "ack": "none" });
-    assert_eq!(cluster.http.post(&api, "/v1/users/slow/push", body).await.status, 200);
+    assert_eq!(
+        cluster
+            .http
+            .post(&api, "/v1/users/slow/push", body)
+            .await
+            .status,
+        200
+    );
     assert_eq!(slow.expect_push().await, text);
-    assert_eq!(cluster.http.post(&api, "/v1/users/slow/push", json!({ "data": 2 })).await.status, 200);
+    assert_eq!(
+        cluster
+            .http
+            .post(&api, "/v1/users/slow/push", json!({ "data": 2 }))
+            .await
+            .status,
+        200
+    );
     assert_eq!(slow.expect_push().await, 2);
 }
 
@@ -95,13 +118,29 @@ async fn a_long_message_arrives_on_a_slow_link() {
 async fn dead_connections_make_room_for_a_newcomer_before_they_are_missed() {
     let mut cluster = Cluster::found(1);
     cluster.start_node(1).await;
-    cluster.start_gateway_with("gw-1", &["--max", "2", "--ping", "60s", "--pong-timeout", "1s"]).await;
+    cluster
+        .start_gateway_with(
+            "gw-1",
+            &["--max", "2", "--ping", "60s", "--pong-timeout", "1s"],
+        )
+        .await;
     cluster.wait_ready().await;
-    let _dead = [cluster.connect("gw-1", "phone").await, cluster.connect("gw-1", "phone").await];
+    let _dead = [
+        cluster.connect("gw-1", "phone").await,
+        cluster.connect("gw-1", "phone").await,
+    ];
     let mut third = Socket::open(cluster.gateway("gw-1"), "/ws?user=phone&topics=room").await;
     third.welcome().await;
     let api = cluster.gateway("gw-1").api();
-    let pushed = cluster.http.post(&api, "/v1/topics/room/push", json!({ "data": 1 })).await;
-    assert_eq!((pushed.status, &pushed.body["delivered"]), (200, &json!(1)), "{}", pushed.body);
+    let pushed = cluster
+        .http
+        .post(&api, "/v1/topics/room/push", json!({ "data": 1 }))
+        .await;
+    assert_eq!(
+        (pushed.status, &pushed.body["delivered"]),
+        (200, &json!(1)),
+        "{}",
+        pushed.body
+    );
     assert_eq!(third.expect_push().await, 1);
 }

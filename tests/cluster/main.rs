@@ -1,6 +1,9 @@
 //! Tests of whole clusters of real processes, through public interfaces only.
 
-#![expect(unreachable_pub, reason = "a test exports nothing; pub says what the harness offers")]
+#![expect(
+    unreachable_pub,
+    reason = "a test exports nothing; pub says what the harness offers"
+)]
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the verdict")]
 
 mod accept_queue;

@@ -56,7 +56,8 @@ fn has_text(value: &Value, text: &str) -> bool {
 
 #[track_caller]
 fn check_for_people(output: &str) {
-    let is_hidden = |c: char| (c.is_control() && c != '\n') || "\u{202e}\u{2028}\u{2067}".contains(c);
+    let is_hidden =
+        |c: char| (c.is_control() && c != '\n') || "\u{202e}\u{2028}\u{2067}".contains(c);
     assert!(!output.contains(is_hidden), "{output:?}");
 }
 
@@ -66,12 +67,19 @@ impl Documents {
         match format {
             "json" => {
                 let value = serde_json::from_str(output).unwrap();
-                texts.iter().for_each(|(text, _)| assert!(has_text(&value, text), "{text:?} in {output}"));
+                texts
+                    .iter()
+                    .for_each(|(text, _)| assert!(has_text(&value, text), "{text:?} in {output}"));
             }
-            "yaml" => self.0.push((output.to_owned(), texts.iter().map(|(text, _)| *text).collect())),
+            "yaml" => self.0.push((
+                output.to_owned(),
+                texts.iter().map(|(text, _)| *text).collect(),
+            )),
             _ => {
                 check_for_people(output);
-                texts.iter().for_each(|(_, shown)| assert!(output.contains(shown), "{shown:?} in {output}"));
+                texts.iter().for_each(|(_, shown)| {
+                    assert!(output.contains(shown), "{shown:?} in {output}")
+                });
             }
         }
     }
@@ -85,19 +93,30 @@ impl Documents {
         texts: &[(&'static str, &str)],
     ) {
         let api = cluster.node(1).api();
-        let done = cluster.verb(&[words, &["--api", &api, "-o", format, "--"], operand].concat()).await;
+        let done = cluster
+            .verb(&[words, &["--api", &api, "-o", format, "--"], operand].concat())
+            .await;
         assert_eq!(done.code, 0, "{words:?} {operand:?}: {done:?}");
         check_for_people(&done.err);
         self.check(format, &done.out, texts);
     }
 
     async fn read_all(self) {
-        let Some(mut python) = python().await else { return };
-        let stream: String = self.0.iter().map(|(yaml, _)| format!("---\n{yaml}\n")).collect();
-        let values: Vec<Value> = serde_json::from_str(&piped(python.args(["-c", WITH_PYYAML]), &stream).await).unwrap();
+        let Some(mut python) = python().await else {
+            return;
+        };
+        let stream: String = self
+            .0
+            .iter()
+            .map(|(yaml, _)| format!("---\n{yaml}\n"))
+            .collect();
+        let values: Vec<Value> =
+            serde_json::from_str(&piped(python.args(["-c", WITH_PYYAML]), &stream).await).unwrap();
         assert_eq!(values.len(), self.0.len());
         for (value, (yaml, texts)) in values.iter().zip(&self.0) {
-            texts.iter().for_each(|text| assert!(has_text(value, text), "{text:?} in {yaml}"));
+            texts
+                .iter()
+                .for_each(|text| assert!(has_text(value, text), "{text:?} in {yaml}"));
         }
     }
 }
@@ -105,13 +124,35 @@ impl Documents {
 /// Output of `watch` for the first connection of each name.
 async fn watched(cluster: &Cluster, format: &str, from: &str) -> Vec<String> {
     let mut watch = Command::new(PROGRAM);
-    watch.args(["watch", "--types", "user.online", "--from", from, "-o", format, "--api", &cluster.node(1).api()]);
+    watch.args([
+        "watch",
+        "--types",
+        "user.online",
+        "--from",
+        from,
+        "-o",
+        format,
+        "--api",
+        &cluster.node(1).api(),
+    ]);
     watch.env("SWITCHBOARD_KEY", cluster.http.key().unwrap());
-    let mut watch = watch.stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
-    let (mut lines, mut shown) = (BufReader::new(watch.stdout.take().unwrap()).lines(), Vec::new());
+    let mut watch = watch
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .kill_on_drop(true)
+        .spawn()
+        .unwrap();
+    let (mut lines, mut shown) = (
+        BufReader::new(watch.stdout.take().unwrap()).lines(),
+        Vec::new(),
+    );
     while shown.len() < NAMES.len() {
         let line = in_time("a line", lines.next_line()).await.unwrap().unwrap();
-        if if format == "yaml" { line.starts_with("user: ") } else { line.contains("user.online") } {
+        if if format == "yaml" {
+            line.starts_with("user: ")
+        } else {
+            line.contains("user.online")
+        } {
             shown.push(line);
         }
     }
@@ -121,8 +162,10 @@ async fn watched(cluster: &Cluster, format: &str, from: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn odd_texts_stay_texts_in_every_output_format() {
     let cluster = Cluster::start_secured(1, 1).await;
-    let (start, mut sockets) =
-        (cluster.user(&cluster.node(1).api(), "nobody").await["revision"].to_string(), Vec::new());
+    let (start, mut sockets) = (
+        cluster.user(&cluster.node(1).api(), "nobody").await["revision"].to_string(),
+        Vec::new(),
+    );
     for (name, _) in NAMES {
         let mut socket = Socket::open(cluster.gateway("gw-1"), "/ws").await;
         socket.frame("hello").await;
@@ -133,35 +176,85 @@ async fn odd_texts_stay_texts_in_every_output_format() {
     }
     let mut documents = Documents::default();
     for format in FORMATS {
-        documents.run(&cluster, format, (&["connections"], &[]), &NAMES).await;
-        documents.run(&cluster, format, (&["topics"], &[]), &NAMES).await;
+        documents
+            .run(&cluster, format, (&["connections"], &[]), &NAMES)
+            .await;
+        documents
+            .run(&cluster, format, (&["topics"], &[]), &NAMES)
+            .await;
         for (line, name) in watched(&cluster, format, &start).await.iter().zip(NAMES) {
             documents.check(format, line, &[name]);
         }
     }
     // Each name gets one format for the commands that name it.
-    for ((name, format), socket) in NAMES.into_iter().zip(FORMATS.into_iter().cycle()).zip(&mut sockets) {
+    for ((name, format), socket) in NAMES
+        .into_iter()
+        .zip(FORMATS.into_iter().cycle())
+        .zip(&mut sockets)
+    {
         let (text, reason) = ([name.0], format!("--reason={}", name.0));
-        documents.run(&cluster, format, (&["whereis"], &text), &[name]).await;
-        documents.run(&cluster, format, (&["history"], &text), &[]).await;
+        documents
+            .run(&cluster, format, (&["whereis"], &text), &[name])
+            .await;
+        documents
+            .run(&cluster, format, (&["history"], &text), &[])
+            .await;
         for flag in ["user", "device"] {
-            documents.run(&cluster, format, (&["connections", &format!("--{flag}={}", name.0)], &[]), &[name]).await;
+            documents
+                .run(
+                    &cluster,
+                    format,
+                    (&["connections", &format!("--{flag}={}", name.0)], &[]),
+                    &[name],
+                )
+                .await;
         }
         for target in ["user", "topic"] {
-            documents.run(&cluster, format, (&["push", target, "--data", "7"], &text), &[]).await;
+            documents
+                .run(
+                    &cluster,
+                    format,
+                    (&["push", target, "--data", "7"], &text),
+                    &[],
+                )
+                .await;
             assert_eq!(socket.expect_push().await, 7, "{name:?}");
         }
-        documents.run(&cluster, format, (&["logout"], &text), &[name]).await;
-        documents.run(&cluster, format, (&["bans", "add", &reason], &text), &[name]).await;
-        let offline = cluster.verb(&["whereis", "--api", &cluster.node(1).api(), "--", name.0]).await;
+        documents
+            .run(&cluster, format, (&["logout"], &text), &[name])
+            .await;
+        documents
+            .run(
+                &cluster,
+                format,
+                (&["bans", "add", &reason], &text),
+                &[name],
+            )
+            .await;
+        let offline = cluster
+            .verb(&["whereis", "--api", &cluster.node(1).api(), "--", name.0])
+            .await;
         assert_eq!(offline.code, 3, "{offline:?}");
         documents.check("table", &offline.err, &[name]);
-        documents.run(&cluster, "json", (&["keys", "create", "--role", "read"], &text), &[name]).await;
+        documents
+            .run(
+                &cluster,
+                "json",
+                (&["keys", "create", "--role", "read"], &text),
+                &[name],
+            )
+            .await;
     }
     for format in FORMATS {
-        documents.run(&cluster, format, (&["bans"], &[]), &NAMES).await;
-        documents.run(&cluster, format, (&["audit"], &[]), &NAMES).await;
-        documents.run(&cluster, format, (&["keys"], &[]), &NAMES).await;
+        documents
+            .run(&cluster, format, (&["bans"], &[]), &NAMES)
+            .await;
+        documents
+            .run(&cluster, format, (&["audit"], &[]), &NAMES)
+            .await;
+        documents
+            .run(&cluster, format, (&["keys"], &[]), &NAMES)
+            .await;
     }
     documents.read_all().await;
 }
@@ -171,23 +264,42 @@ async fn odd_texts_stay_texts_in_every_output_format() {
 async fn metadata_that_not_every_reader_of_json_takes_spoils_no_output() {
     let cluster = Cluster::start(1, 1).await;
     let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(300), "]".repeat(300));
-    let metas = [("ann", r#"{"name":"Ann \ud83d","\ude00":1}"#), ("bob", r#"{"n":1e999}"#), ("carl", &deep)];
+    let metas = [
+        ("ann", r#"{"name":"Ann \ud83d","\ude00":1}"#),
+        ("bob", r#"{"n":1e999}"#),
+        ("carl", &deep),
+    ];
     let (mut sockets, mut documents) = (Vec::new(), Documents::default());
     for (user, meta) in metas {
         let mut socket = Socket::open(cluster.gateway("gw-1"), "/ws").await;
         socket.frame("hello").await;
-        socket.send_message(format!(r#"{{"type":"connect","user":"{user}","meta":{meta}}}"#).into()).await;
+        socket
+            .send_message(format!(r#"{{"type":"connect","user":"{user}","meta":{meta}}}"#).into())
+            .await;
         socket.welcome().await;
         sockets.push(socket);
     }
     let users = metas.map(|(user, _)| (user, user));
     for format in ["table", "wide", "yaml"] {
-        documents.run(&cluster, format, (&["connections"], &[]), &users).await;
+        documents
+            .run(&cluster, format, (&["connections"], &[]), &users)
+            .await;
         for user in users {
-            documents.run(&cluster, format, (&["whereis"], &[user.0]), &[user]).await;
-            documents.run(&cluster, format, (&["history"], &[user.0]), &[]).await;
+            documents
+                .run(&cluster, format, (&["whereis"], &[user.0]), &[user])
+                .await;
+            documents
+                .run(&cluster, format, (&["history"], &[user.0]), &[])
+                .await;
         }
     }
-    documents.run(&cluster, "yaml", (&["connections", "--user", "ann"], &[]), &[("Ann \u{fffd}", "")]).await;
+    documents
+        .run(
+            &cluster,
+            "yaml",
+            (&["connections", "--user", "ann"], &[]),
+            &[("Ann \u{fffd}", "")],
+        )
+        .await;
     documents.read_all().await;
 }

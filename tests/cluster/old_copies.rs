@@ -13,12 +13,23 @@ use crate::harness::{Cluster, eventually};
 const REMEDY: &str = "empty data directory";
 
 fn copy(from: &Path, to: &Path) {
-    assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+    assert!(
+        std::process::Command::new("cp")
+            .arg("-a")
+            .args([from, to])
+            .status()
+            .unwrap()
+            .success()
+    );
 }
 
 async fn is_banned_at(cluster: &Cluster, place: u64, user: &str) -> bool {
     let (api, path) = (cluster.node(place).api(), format!("/v1/bans/{user}"));
-    cluster.http.send(Method::PUT, &api, &path, &[], Some(&json!({}))).await.is_ok_and(|answer| answer.status < 300)
+    cluster
+        .http
+        .send(Method::PUT, &api, &path, &[], Some(&json!({})))
+        .await
+        .is_ok_and(|answer| answer.status < 300)
 }
 
 /// Stops node 1, and keeps a copy of its data directory.
@@ -57,8 +68,13 @@ async fn empty_it(cluster: &mut Cluster) {
     lose_volume(cluster, 1);
     start(cluster, 1, 1..=3).await;
     all_vote(cluster).await;
-    let bans = cluster.verb(&["bans", "--api", &cluster.node(1).api()]).await;
-    assert!(bans.out.contains("early") && bans.out.contains("late") && !bans.out.contains("lost"), "{bans:?}");
+    let bans = cluster
+        .verb(&["bans", "--api", &cluster.node(1).api()])
+        .await;
+    assert!(
+        bans.out.contains("early") && bans.out.contains("late") && !bans.out.contains("lost"),
+        "{bans:?}"
+    );
 }
 
 async fn asks_for_an_empty_directory(others: Option<PathBuf>) {
@@ -77,7 +93,9 @@ async fn a_copy_from_the_time_of_one_node_asks_for_an_empty_directory() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copy_asks_for_an_empty_directory_beside_nodes_of_a_release() {
-    let Some(released) = released_program("ab09c496") else { return };
+    let Some(released) = released_program("ab09c496") else {
+        return;
+    };
     asks_for_an_empty_directory(Some(released)).await;
 }
 
@@ -93,10 +111,21 @@ async fn a_copy_of_a_replaced_node_that_is_cut_off_says_what_it_waits_for() {
     assert!(!is_banned_at(&cluster, 1, "lost").await);
     let silence = format!("{} does not answer", cluster.peer(3));
     waits_because(&cluster, 1, &silence).await;
-    let status = cluster.verb(&["status", "--api", &cluster.node(1).api()]).await;
-    assert!(status.code == 4 && status.err.contains(&silence), "{status:?}");
-    eventually("the log gives the reason", async || cluster.node(1).log().contains("may be an old copy").then_some(()))
+    let status = cluster
+        .verb(&["status", "--api", &cluster.node(1).api()])
         .await;
+    assert!(
+        status.code == 4 && status.err.contains(&silence),
+        "{status:?}"
+    );
+    eventually("the log gives the reason", async || {
+        cluster
+            .node(1)
+            .log()
+            .contains("may be an old copy")
+            .then_some(())
+    })
+    .await;
     for place in [2, 3] {
         cluster.node(place).thaw();
     }
@@ -114,13 +143,20 @@ async fn a_copy_that_leads_with_its_old_list_ends_when_the_cluster_reaches_it() 
     }
     start(&mut cluster, 1, [1]).await;
     cluster.http.wait_ready(&cluster.node(1).api()).await;
-    assert!(is_banned_at(&cluster, 1, "lost").await, "nothing tells this node of the others");
+    assert!(
+        is_banned_at(&cluster, 1, "lost").await,
+        "nothing tells this node of the others"
+    );
     for place in [2, 3] {
         cluster.node(place).thaw();
     }
     let second_leader = cluster.nodes.get_mut(&1).unwrap();
     assert_eq!(second_leader.ended().await, 1);
-    assert!(second_leader.log().contains(REMEDY), "{}", second_leader.log());
+    assert!(
+        second_leader.log().contains(REMEDY),
+        "{}",
+        second_leader.log()
+    );
     start(&mut cluster, 1, [1]).await;
     waits_because(&cluster, 1, REMEDY).await;
     empty_it(&mut cluster).await;
@@ -128,7 +164,9 @@ async fn a_copy_that_leads_with_its_old_list_ends_when_the_cluster_reaches_it() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_numbered_copy_asks_its_peers_also_those_of_the_first_release() {
-    let Some(released) = released_program(RELEASES[0]) else { return };
+    let Some(released) = released_program(RELEASES[0]) else {
+        return;
+    };
     let mut cluster = Cluster::found(1);
     let own = std::mem::replace(&mut cluster.program, released);
     cluster.start_node(1).await;
@@ -141,5 +179,10 @@ async fn a_numbered_copy_asks_its_peers_also_those_of_the_first_release() {
     kill(&mut cluster, 3);
     cluster.program = own;
     cluster.start_node_of(1, 1..=3, &[]).await;
-    waits_because(&cluster, 1, &format!("{} holds this cluster with later members", cluster.peer(2))).await;
+    waits_because(
+        &cluster,
+        1,
+        &format!("{} holds this cluster with later members", cluster.peer(2)),
+    )
+    .await;
 }

@@ -19,7 +19,11 @@ const GROUP: usize = 16;
 
 /// Command that runs a program with this limit of open files.
 fn limited(files: usize) -> Vec<String> {
-    vec![String::from("sh"), String::from("-c"), format!(r#"ulimit -n {files} && exec "$0" "$@""#)]
+    vec![
+        String::from("sh"),
+        String::from("-c"),
+        format!(r#"ulimit -n {files} && exec "$0" "$@""#),
+    ]
 }
 
 /// Cluster whose processes have started with [`FILES`].
@@ -29,7 +33,11 @@ async fn start() -> Cluster {
 
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_steady_gateways(1).await;
-    for process in cluster.gateways.values_mut().chain(cluster.nodes.values_mut()) {
+    for process in cluster
+        .gateways
+        .values_mut()
+        .chain(cluster.nodes.values_mut())
+    {
         process.terminate();
         process.ended().await;
         process.launch().prefix = limited(FILES);
@@ -43,7 +51,10 @@ async fn start() -> Cluster {
 /// Begins a call that waits for as long as its connection is open.
 async fn begin_call(address: &str) -> TcpStream {
     let body = json!({ "event": "e", "wait_ms": 300_000 }).to_string();
-    let headers = format!("Host: {address}\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+    let headers = format!(
+        "Host: {address}\r\nContent-Type: application/json\r\nContent-Length: {}",
+        body.len()
+    );
     let request = format!("POST /v1/users/nobody/call HTTP/1.1\r\n{headers}\r\n\r\n{body}");
 
     let mut connection = TcpStream::connect(address).await.unwrap();
@@ -53,10 +64,14 @@ async fn begin_call(address: &str) -> TcpStream {
 
 /// Connects a client, unless the gateway tells it that it is full.
 async fn connect(cluster: &Cluster, number: usize) -> Option<Socket> {
-    let mut socket = Socket::open(cluster.gateway("gw-1"), &format!("/ws?user=user-{number}")).await;
+    let mut socket =
+        Socket::open(cluster.gateway("gw-1"), &format!("/ws?user=user-{number}")).await;
     let frame = socket.next().await.unwrap();
 
-    assert!(frame["type"] == "welcome" || frame["code"] == 4101, "{frame}");
+    assert!(
+        frame["type"] == "welcome" || frame["code"] == 4101,
+        "{frame}"
+    );
     (frame["type"] == "welcome").then_some(socket)
 }
 
@@ -77,16 +92,31 @@ async fn fill(cluster: &Cluster, clients: &mut Vec<Socket>) {
 async fn the_api_and_clients_each_get_the_files_that_the_other_leaves() {
     let cluster = start().await;
     let api = cluster.gateway("gw-1").api();
-    assert!(cluster.gateway("gw-1").log().contains("320 API connections, not 10000 (--api-connections-max)"));
-    assert!(cluster.node(1).log().contains("192 watches and session streams, not 1000 (--watches-max)"));
+    assert!(
+        cluster
+            .gateway("gw-1")
+            .log()
+            .contains("320 API connections, not 10000 (--api-connections-max)")
+    );
+    assert!(
+        cluster
+            .node(1)
+            .log()
+            .contains("192 watches and session streams, not 1000 (--watches-max)")
+    );
 
     let calls = join_all((0..80).map(|_| begin_call(cluster.gateway("gw-1").address("api")))).await;
     let are_open = async || cluster.metric(&api, "switchboard_calls_open").await == 80.0;
-    eventually("all calls are open", async || are_open().await.then_some(())).await;
+    eventually("all calls are open", async || {
+        are_open().await.then_some(())
+    })
+    .await;
 
     let mut streams = Vec::new();
     for group in 0..6 {
-        let start = async |number| Stream::start(&cluster, "gw-1", &format!("worker-{group}-{number}")).await;
+        let start = async |number| {
+            Stream::start(&cluster, "gw-1", &format!("worker-{group}-{number}")).await
+        };
         streams.extend(join_all((0..GROUP).map(start)).await);
     }
 
@@ -95,16 +125,27 @@ async fn the_api_and_clients_each_get_the_files_that_the_other_leaves() {
     assert!((400..500).contains(&clients.len()), "{}", clients.len());
 
     // A new connection still finds a file.
-    let push = ["push", "user", "user-0", "--data", r#""hello""#, "--api", &api];
+    let push = [
+        "push",
+        "user",
+        "user-0",
+        "--data",
+        r#""hello""#,
+        "--api",
+        &api,
+    ];
     let pushed = cluster.verb(&push).await;
     assert_eq!(pushed.code, 0, "{pushed:?}");
     assert_eq!(clients[0].expect_push().await, "hello");
 
     drop((calls, streams));
-    eventually("clients take the files of the calls and streams", async || {
-        fill(&cluster, &mut clients).await;
-        (clients.len() == 512).then_some(())
-    })
+    eventually(
+        "clients take the files of the calls and streams",
+        async || {
+            fill(&cluster, &mut clients).await;
+            (clients.len() == 512).then_some(())
+        },
+    )
     .await;
     assert!(!cluster.gateway("gw-1").log().contains("can't be accepted"));
 }
@@ -112,27 +153,51 @@ async fn the_api_and_clients_each_get_the_files_that_the_other_leaves() {
 #[tokio::test]
 async fn config_check_names_every_lowered_limit_of_every_role() {
     let cluster = Cluster::found(1);
-    let gateway = switchboard_test_kit::arguments::gateway("gw-1", &cluster.gateway_ip("gw-1"), &[cluster.peer(1)]);
-    let standalone = vec![String::from("standalone"), format!("--data-dir={}", cluster.file("data").display())];
+    let gateway = switchboard_test_kit::arguments::gateway(
+        "gw-1",
+        &cluster.gateway_ip("gw-1"),
+        &[cluster.peer(1)],
+    );
+    let standalone = vec![
+        String::from("standalone"),
+        format!("--data-dir={}", cluster.file("data").display()),
+    ];
     let of_api = ["(--api-connections-max)", "open calls", "(--watches-max)"];
     let of_clients = ["(--connections-max)", "(--handshakes-max)"];
     let all = [&of_api[..], &of_clients].concat();
 
     for (role, flag, phrases) in [
         (gateway.clone(), None, &all[..]),
-        (gateway, Some("--api-connections-max=40000"), &["256 clients, not", "320 API connections, not 40000"]),
+        (
+            gateway,
+            Some("--api-connections-max=40000"),
+            &["256 clients, not", "320 API connections, not 40000"],
+        ),
         (cluster.node_arguments(1), None, &of_api),
-        (cluster.node_arguments(1), Some("--api-connections-max=40000"), &["512 API connections, not 40000"]),
+        (
+            cluster.node_arguments(1),
+            Some("--api-connections-max=40000"),
+            &["512 API connections, not 40000"],
+        ),
         (standalone, None, &all),
         (vec![String::from("dev")], None, &all),
     ] {
         let prefix = limited(FILES);
         let mut command = Command::new(&prefix[0]);
-        command.args(&prefix[1..]).args([PROGRAM, "config", "check"]).args(&role).args(flag);
-        command.env_remove("SWITCHBOARD_CONFIG").stdin(Stdio::null());
+        command
+            .args(&prefix[1..])
+            .args([PROGRAM, "config", "check"])
+            .args(&role)
+            .args(flag);
+        command
+            .env_remove("SWITCHBOARD_CONFIG")
+            .stdin(Stdio::null());
 
         let output = in_time("config check", command.output()).await.unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.success() && phrases.iter().all(|phrase| said.contains(phrase)), "{role:?}: {said}");
+        assert!(
+            output.status.success() && phrases.iter().all(|phrase| said.contains(phrase)),
+            "{role:?}: {said}"
+        );
     }
 }

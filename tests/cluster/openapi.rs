@@ -81,10 +81,21 @@ async fn register(cluster: &Cluster, receiver: &str) -> JoinSet<()> {
         { "op": "register", "serial": 1, "user": "alice", "device": "web", "meta": { "page": 1 } },
         { "op": "join", "topics": ["room:7"] },
     ]);
-    let [batch, renew] =
-        ["batch", "renew"].map(|verb| format!("/v1/sessions/{}/{verb}", session["session"].as_str().unwrap()));
-    let registered = cluster.http.post(&api, &batch, json!({ "seq": 1, "ops": ops })).await;
-    assert_eq!(registered.body["results"][0]["ok"], true, "{}", registered.body);
+    let [batch, renew] = ["batch", "renew"].map(|verb| {
+        format!(
+            "/v1/sessions/{}/{verb}",
+            session["session"].as_str().unwrap()
+        )
+    });
+    let registered = cluster
+        .http
+        .post(&api, &batch, json!({ "seq": 1, "ops": ops }))
+        .await;
+    assert_eq!(
+        registered.body["results"][0]["ok"], true,
+        "{}",
+        registered.body
+    );
     let mut renewer = JoinSet::new();
     renewer.spawn(async move {
         let (http, mut turns) = (Http::default(), interval(Duration::from_secs(5)));
@@ -99,7 +110,9 @@ async fn register(cluster: &Cluster, receiver: &str) -> JoinSet<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_response_is_in_the_description() {
-    let Some(folder) = PYTHON_LIBRARIES.folder().await else { return };
+    let Some(folder) = PYTHON_LIBRARIES.folder().await else {
+        return;
+    };
     let receiver = receiver().await;
     let mut cluster = Cluster::found(1);
     let only_to_the_test = ["--callback-allow", "127.0.0.1"];
@@ -107,7 +120,10 @@ async fn every_response_is_in_the_description() {
     cluster.start_gateway_with("gw-1", &only_to_the_test).await;
     cluster.wait_ready().await;
     let _renewer = register(&cluster, &receiver).await;
-    let client = Follower::start("alice", vec![cluster.gateway("gw-1").address("clients").to_owned()]);
+    let client = Follower::start(
+        "alice",
+        vec![cluster.gateway("gw-1").address("clients").to_owned()],
+    );
     client.welcomed().await;
 
     let cases: usize = std::env::var(CASES).map_or(CASES_DEFAULT, |cases| cases.parse().unwrap());
@@ -116,14 +132,29 @@ async fn every_response_is_in_the_description() {
     std::fs::copy(project_file("tests/cluster/openapi/hooks.py"), &hooks).unwrap();
     let settings = cluster.file("schemathesis.toml");
     std::fs::write(&settings, SETTINGS).unwrap();
-    let limit = Duration::from_secs(150) + Duration::from_millis(100) * u32::try_from(cases).unwrap();
+    let limit =
+        Duration::from_secs(150) + Duration::from_millis(100) * u32::try_from(cases).unwrap();
     for api in cluster.apis() {
         let mut schemathesis = Command::new(folder.join(".venv/bin/schemathesis"));
-        schemathesis.arg("--config-file").arg(&settings).args(["run", "--no-color", "--seed", SEED]);
-        schemathesis.args(["--phases", "examples,fuzzing", "--max-examples", &cases.div_ceil(OPERATIONS).to_string()]);
+        schemathesis.arg("--config-file").arg(&settings).args([
+            "run",
+            "--no-color",
+            "--seed",
+            SEED,
+        ]);
+        schemathesis.args([
+            "--phases",
+            "examples,fuzzing",
+            "--max-examples",
+            &cases.div_ceil(OPERATIONS).to_string(),
+        ]);
         schemathesis.arg(format!("{api}/v1/openapi.json"));
-        schemathesis.env("SCHEMATHESIS_HOOKS", &hooks).env("TEST_ADDRESS", &receiver);
-        run_program(schemathesis.current_dir(cluster.data()), limit).await.unwrap_or_else(|why| panic!("{api}: {why}"));
+        schemathesis
+            .env("SCHEMATHESIS_HOOKS", &hooks)
+            .env("TEST_ADDRESS", &receiver);
+        run_program(schemathesis.current_dir(cluster.data()), limit)
+            .await
+            .unwrap_or_else(|why| panic!("{api}: {why}"));
     }
     client.assert_runs();
 }
@@ -140,30 +171,52 @@ export const meta: components["schemas"]["ConnectionBody"]["meta"] = { a: 1 };
 
 #[tokio::test]
 async fn a_generator_makes_types_for_a_client() {
-    let Some(folder) = NODE_LIBRARIES.folder().await else { return };
+    let Some(folder) = NODE_LIBRARIES.folder().await else {
+        return;
+    };
     let cluster = Cluster::start(1, 0).await;
-    let description: Value = cluster.http.get(&cluster.apis()[0], "/v1/openapi.json").await.body;
+    let description: Value = cluster
+        .http
+        .get(&cluster.apis()[0], "/v1/openapi.json")
+        .await
+        .body;
     std::fs::write(folder.join("openapi.json"), description.to_string()).unwrap();
     std::fs::write(folder.join("client.ts"), PROGRAM).unwrap();
-    for command in ["openapi-typescript openapi.json -o api.ts", "tsc --strict --noEmit --module nodenext client.ts"] {
+    for command in [
+        "openapi-typescript openapi.json -o api.ts",
+        "tsc --strict --noEmit --module nodenext client.ts",
+    ] {
         run(&format!("node_modules/.bin/{command}"), &folder).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_generated_client_for_python_calls_the_cluster() {
-    let Some(folder) = PYTHON_LIBRARIES.folder().await else { return };
+    let Some(folder) = PYTHON_LIBRARIES.folder().await else {
+        return;
+    };
     let cluster = Cluster::start_with(1, 0, &["--callback-allow", "127.0.0.1"]).await;
     let (api, programs) = (cluster.node(1).api(), folder.join(".venv/bin"));
-    std::fs::write(cluster.file("openapi.json"), cluster.http.text(&api, "/v1/openapi.json").await).unwrap();
+    std::fs::write(
+        cluster.file("openapi.json"),
+        cluster.http.text(&api, "/v1/openapi.json").await,
+    )
+    .unwrap();
     std::fs::write(cluster.file("settings.yml"), "post_hooks: []").unwrap();
-    std::fs::copy(project_file("tests/cluster/openapi/generated.py"), cluster.file("calls.py")).unwrap();
-    let flags =
-        "--path openapi.json --config settings.yml --meta none --output-path generated_client --fail-on-warning";
+    std::fs::copy(
+        project_file("tests/cluster/openapi/generated.py"),
+        cluster.file("calls.py"),
+    )
+    .unwrap();
+    let flags = "--path openapi.json --config settings.yml --meta none --output-path generated_client --fail-on-warning";
     let run = async |program: &str, arguments: String| {
         let mut command = Command::new(programs.join(program));
-        command.args(arguments.split(' ')).current_dir(cluster.file(""));
-        run_program(&mut command, Duration::from_secs(60)).await.unwrap_or_else(|why| panic!("{program}: {why}"));
+        command
+            .args(arguments.split(' '))
+            .current_dir(cluster.file(""));
+        run_program(&mut command, Duration::from_secs(60))
+            .await
+            .unwrap_or_else(|why| panic!("{program}: {why}"));
     };
     let _renewer = register(&cluster, &receiver().await).await;
     run("openapi-python-client", format!("generate {flags}")).await;

@@ -47,7 +47,9 @@ async fn flood(api: String, name: String, stop: Arc<AtomicBool>, flood: Arc<Floo
     let open = json!({ "gateway": name, "nonce": "n", "lease_ms": 60_000 });
     let session = loop {
         let opened = http.try_post(&api, "/v1/sessions", &open).await;
-        if let Some(session) = opened.and_then(|answer| answer.body["session"].as_str().map(str::to_owned)) {
+        if let Some(session) =
+            opened.and_then(|answer| answer.body["session"].as_str().map(str::to_owned))
+        {
             break session;
         }
         assert!(!stop.load(Relaxed), "{name} has no session in all the time");
@@ -58,7 +60,8 @@ async fn flood(api: String, name: String, stop: Arc<AtomicBool>, flood: Arc<Floo
     while !stop.load(Relaxed) {
         let registers = (first..first + BATCH)
             .map(|serial| json!({ "op": "register", "serial": serial, "user": format!("{name}-{serial}") }));
-        let unregisters = (first..first + BATCH).map(|serial| json!({ "op": "unregister", "serial": serial }));
+        let unregisters =
+            (first..first + BATCH).map(|serial| json!({ "op": "unregister", "serial": serial }));
         let ops: Vec<Value> = registers.chain(unregisters).collect();
         first += BATCH;
         let Some(answer) = http.try_post(&api, &path, &json!({ "ops": ops })).await else {
@@ -68,7 +71,11 @@ async fn flood(api: String, name: String, stop: Arc<AtomicBool>, flood: Arc<Floo
         if answer.status == 200 {
             flood.done.fetch_add(1, Relaxed);
         } else {
-            assert_eq!(answer.body["error"]["temporary"], true, "{} {}", answer.status, answer.body);
+            assert_eq!(
+                answer.body["error"]["temporary"], true,
+                "{} {}",
+                answer.status, answer.body
+            );
             flood.refused.fetch_add(1, Relaxed);
         }
     }
@@ -96,8 +103,19 @@ async fn assert_calm(cluster: &Cluster, clients: Vec<Socket>, before: &Value) {
     for (nth, mut client) in clients.into_iter().enumerate() {
         let (gateway, nth) = (1 + nth / CLIENTS, nth % CLIENTS);
         let (api, user) = (cluster.gateway("gw-1").api(), format!("gw-{gateway}-{nth}"));
-        cluster.http.post(&api, &format!("/v1/users/{user}/push"), json!({ "data": user })).await;
-        assert_eq!(client.expect_push().await, json!(user), "no frame came before it");
+        cluster
+            .http
+            .post(
+                &api,
+                &format!("/v1/users/{user}/push"),
+                json!({ "data": user }),
+            )
+            .await;
+        assert_eq!(
+            client.expect_push().await,
+            json!(user),
+            "no frame came before it"
+        );
     }
 }
 
@@ -112,10 +130,17 @@ async fn overload_a_flood_of_registrations_ends_no_session() {
     let apis = cluster.apis();
     for nth in 0..FLOODERS {
         let api = apis[nth % apis.len()].clone();
-        flooders.spawn(flood(api, format!("flood-{nth}"), Arc::clone(&stop), Arc::clone(&count)));
+        flooders.spawn(flood(
+            api,
+            format!("flood-{nth}"),
+            Arc::clone(&stop),
+            Arc::clone(&count),
+        ));
     }
     let began = Instant::now();
-    tokio::time::timeout(TEN_LEASES, std::future::pending::<()>()).await.unwrap_err();
+    tokio::time::timeout(TEN_LEASES, std::future::pending::<()>())
+        .await
+        .unwrap_err();
     stop.store(true, Relaxed);
     while let Some(done) = flooders.join_next().await {
         done.unwrap();

@@ -11,7 +11,9 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Http, Socket, effort, eventually, in_time, pause, scaled, while_they_stay};
+use crate::harness::{
+    Cluster, Http, Socket, effort, eventually, in_time, pause, scaled, while_they_stay,
+};
 
 /// Starts nodes, and two gateways with these flags.
 async fn exclusive(nodes: u64, flags: &[&str]) -> Cluster {
@@ -27,7 +29,11 @@ async fn exclusive(nodes: u64, flags: &[&str]) -> Cluster {
 }
 
 async fn arrive(cluster: &Cluster, gateway: &str, user: &str) -> Socket {
-    Socket::open(cluster.gateway(gateway), &format!("/ws?user={user}&device=web")).await
+    Socket::open(
+        cluster.gateway(gateway),
+        &format!("/ws?user={user}&device=web"),
+    )
+    .await
 }
 
 /// Waits until all processes show the same single connection of a user, and returns its id.
@@ -37,7 +43,10 @@ async fn owner(cluster: &Cluster, user: &str) -> String {
         for api in cluster.apis() {
             let found = cluster.user(&api, user).await;
             let connections = found["connections"].as_array().unwrap().clone();
-            assert!(connections.len() <= 1, "{user} has more than one owner at {api}: {found}");
+            assert!(
+                connections.len() <= 1,
+                "{user} has more than one owner at {api}: {found}"
+            );
             seen.push(connections.first()?["id"].as_str().unwrap().to_owned());
         }
         seen.dedup();
@@ -55,11 +64,18 @@ async fn a_user_moves_from_gateway_to_gateway_and_never_has_two() {
     let done = AtomicBool::new(false);
     let moves = async {
         for n in 0..12 {
-            let mut there = arrive(&cluster, if n % 2 == 0 { "gw-2" } else { "gw-1" }, "alice").await;
+            let mut there =
+                arrive(&cluster, if n % 2 == 0 { "gw-2" } else { "gw-1" }, "alice").await;
             let goodbye = here.expect_close(4004).await;
-            assert_eq!((&goodbye["reason"], &goodbye["reconnect"]), (&json!("superseded"), &json!(false)));
+            assert_eq!(
+                (&goodbye["reason"], &goodbye["reconnect"]),
+                (&json!("superseded"), &json!(false))
+            );
             let welcome = there.welcome().await;
-            assert!(welcome["granted"].as_u64() > here.greeting["granted"].as_u64(), "{welcome}");
+            assert!(
+                welcome["granted"].as_u64() > here.greeting["granted"].as_u64(),
+                "{welcome}"
+            );
             here = there;
         }
         done.store(true, Ordering::Relaxed);
@@ -71,9 +87,16 @@ async fn a_user_moves_from_gateway_to_gateway_and_never_has_two() {
             for api in cluster.apis() {
                 let found = cluster.user(&api, "alice").await;
                 let connections = found["connections"].as_array().unwrap();
-                assert_eq!((connections.len(), &found["online"]), (1, &json!(true)), "{found}");
+                assert_eq!(
+                    (connections.len(), &found["online"]),
+                    (1, &json!(true)),
+                    "{found}"
+                );
                 let seen = connections[0]["granted"].as_u64().unwrap();
-                assert!(seen >= granted, "a later answer shows an earlier owner: {found}");
+                assert!(
+                    seen >= granted,
+                    "a later answer shows an earlier owner: {found}"
+                );
                 granted = seen;
             }
             pause().await;
@@ -81,12 +104,22 @@ async fn a_user_moves_from_gateway_to_gateway_and_never_has_two() {
     };
     let (mut last, ()) = tokio::join!(moves, looks);
     assert_eq!(owner(&cluster, "alice").await, last.id);
-    cluster.http.post(&node, "/v1/users/alice/push", json!({ "data": "to the last" })).await;
+    cluster
+        .http
+        .post(
+            &node,
+            "/v1/users/alice/push",
+            json!({ "data": "to the last" }),
+        )
+        .await;
     assert_eq!(last.expect_push().await, "to the last");
 
     // Each takeover is atomic in the log: the old connection closes and the new one opens at the
     // same revision, so the user is never offline.
-    let mut lines = cluster.http.lines(&node, &format!("/v1/watch?from_revision={from}&user=alice")).await;
+    let mut lines = cluster
+        .http
+        .lines(&node, &format!("/v1/watch?from_revision={from}&user=alice"))
+        .await;
     for _ in 0..12 {
         let mut event = async || loop {
             let line = in_time("an event", lines.line()).await.unwrap().unwrap();
@@ -96,8 +129,14 @@ async fn a_user_moves_from_gateway_to_gateway_and_never_has_two() {
             }
         };
         let (closed, opened) = (event().await, event().await);
-        assert_eq!((&closed["type"], &closed["reason"]), (&json!("connection.closed"), &json!("superseded")));
-        assert_eq!((&opened["type"], &opened["revision"]), (&json!("connection.opened"), &closed["revision"]));
+        assert_eq!(
+            (&closed["type"], &closed["reason"]),
+            (&json!("connection.closed"), &json!("superseded"))
+        );
+        assert_eq!(
+            (&opened["type"], &opened["revision"]),
+            (&json!("connection.opened"), &closed["revision"])
+        );
     }
 }
 
@@ -109,7 +148,10 @@ async fn with_an_immediate_handover_nobody_waits_for_a_gateway_that_stands_still
     old.expect_close(4004).await;
     cluster.gateway("gw-2").freeze();
     let newest = cluster.connect("gw-1", "alice").await;
-    assert_eq!(cluster.user(&cluster.node(1).api(), "alice").await["connections"][0]["id"], newest.id);
+    assert_eq!(
+        cluster.user(&cluster.node(1).api(), "alice").await["connections"][0]["id"],
+        newest.id
+    );
     cluster.gateway("gw-2").thaw();
     new.expect_close(4004).await;
     assert_eq!(owner(&cluster, "alice").await, newest.id);
@@ -120,17 +162,37 @@ async fn where_the_oldest_wins_a_newcomer_is_refused_until_it_has_left() {
     let cluster = exclusive(1, &["--policy", "oldest_wins"]).await;
     let mut first = cluster.connect("gw-1", "alice").await;
     for gateway in ["gw-1", "gw-2"] {
-        let refused = async { arrive(&cluster, gateway, "alice").await.expect_close(4004).await };
+        let refused = async {
+            arrive(&cluster, gateway, "alice")
+                .await
+                .expect_close(4004)
+                .await
+        };
         let goodbye = while_they_stay(std::slice::from_mut(&mut first), refused).await;
         assert_eq!(goodbye["reconnect"], false);
         let text = goodbye.to_string();
-        assert!(!text.contains(&first.id) && !text.contains("alice") && !text.contains("gw-"), "{text}");
+        assert!(
+            !text.contains(&first.id) && !text.contains("alice") && !text.contains("gw-"),
+            "{text}"
+        );
     }
-    cluster.http.post(&cluster.node(1).api(), "/v1/users/alice/push", json!({ "data": 1 })).await;
+    cluster
+        .http
+        .post(
+            &cluster.node(1).api(),
+            "/v1/users/alice/push",
+            json!({ "data": 1 }),
+        )
+        .await;
     assert_eq!(first.expect_push().await, 1);
     first.close().await;
     eventually("there is room", async || {
-        arrive(&cluster, "gw-2", "alice").await.next().await.is_ok_and(|frame| frame["type"] == "welcome").then_some(())
+        arrive(&cluster, "gw-2", "alice")
+            .await
+            .next()
+            .await
+            .is_ok_and(|frame| frame["type"] == "welcome")
+            .then_some(())
     })
     .await;
 }
@@ -143,17 +205,28 @@ async fn each_device_of_a_user_has_a_place_of_its_own() {
     tv.welcome().await;
     let mut newer = cluster.connect("gw-2", "alice").await;
     web.expect_close(4004).await;
-    let path = format!("/v1/users/alice/push?min_revision={}", newer.greeting["revision"]);
-    let pushed = cluster.http.post(&cluster.gateway("gw-1").api(), &path, json!({ "data": 1 })).await.body;
+    let path = format!(
+        "/v1/users/alice/push?min_revision={}",
+        newer.greeting["revision"]
+    );
+    let pushed = cluster
+        .http
+        .post(&cluster.gateway("gw-1").api(), &path, json!({ "data": 1 }))
+        .await
+        .body;
     assert_eq!(pushed["delivered"], 2, "{pushed}");
-    assert_eq!((tv.expect_push().await, newer.expect_push().await), (json!(1), json!(1)));
+    assert_eq!(
+        (tv.expect_push().await, newer.expect_push().await),
+        (json!(1), json!(1))
+    );
 }
 
 /// Connects two clients per name at the same time, one at each gateway. Returns their sockets,
 /// whether each was welcomed, and its close code.
 async fn claim(cluster: &Cluster, names: usize) -> Vec<[(Socket, bool, Option<u16>); 2]> {
     let mut claims = JoinSet::new();
-    let places = ["gw-1", "gw-2"].map(|gateway| cluster.gateway(gateway).address("clients").to_owned());
+    let places =
+        ["gw-1", "gw-2"].map(|gateway| cluster.gateway(gateway).address("clients").to_owned());
     // The limit is necessary because a gateway with few file descriptors accepts fewer simultaneous
     // handshakes per address.
     let arriving = Arc::new(Semaphore::new(200));
@@ -169,7 +242,11 @@ async fn claim(cluster: &Cluster, names: usize) -> Vec<[(Socket, bool, Option<u1
                 if welcomed {
                     socket.id = first["connection"].as_str().unwrap().to_owned();
                 }
-                let closed = if welcomed { None } else { Some(socket.expect_close_frame().await) };
+                let closed = if welcomed {
+                    None
+                } else {
+                    Some(socket.expect_close_frame().await)
+                };
                 (socket, welcomed, closed)
             };
             let (a, b) = tokio::join!(one(&places[0]), one(&places[1]));
@@ -187,7 +264,9 @@ async fn a_thousand_names_that_two_gateways_claim_at_once_have_one_owner_each() 
     let claims = claim(&cluster, 1000).await;
     let mut both = 0;
     for (name, pair) in claims.iter().enumerate() {
-        let [a, b] = pair.each_ref().map(|(_, welcomed, closed)| (*welcomed, *closed));
+        let [a, b] = pair
+            .each_ref()
+            .map(|(_, welcomed, closed)| (*welcomed, *closed));
         assert!(a.0 != b.0, "name-{name}: {a:?} and {b:?}");
         let (winner, loser) = if a.0 { (&pair[0], b) } else { (&pair[1], a) };
         assert_eq!(loser.1, Some(4004), "the other is told");
@@ -197,16 +276,27 @@ async fn a_thousand_names_that_two_gateways_claim_at_once_have_one_owner_each() 
         }
     }
     assert!(both > 0 && both < 1000, "both gateways won some: {both}");
-    let stats = cluster.http.get(&cluster.node(1).api(), "/v1/stats").await.body;
+    let stats = cluster
+        .http
+        .get(&cluster.node(1).api(), "/v1/stats")
+        .await
+        .body;
     assert_eq!(stats["connections"], 1000);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn names_that_are_claimed_at_once_go_to_the_newest_and_the_other_is_told() {
     let cluster = exclusive(3, &["--policy", "newest_wins"]).await;
-    for (name, mut pair) in claim(&cluster, effort(40, 200)).await.into_iter().enumerate() {
+    for (name, mut pair) in claim(&cluster, effort(40, 200))
+        .await
+        .into_iter()
+        .enumerate()
+    {
         let owner = owner(&cluster, &format!("name-{name}")).await;
-        let position = pair.iter().position(|(socket, ..)| socket.id == owner).expect("one of the two is the owner");
+        let position = pair
+            .iter()
+            .position(|(socket, ..)| socket.id == owner)
+            .expect("one of the two is the owner");
         let (other, welcomed, closed) = &mut pair[1 - position];
         if *welcomed {
             other.expect_close(4004).await;
@@ -225,7 +315,10 @@ async fn a_gateway_that_was_frozen_while_others_took_over_serves_them_no_more() 
     let mut waiting_for_acks = JoinSet::new();
     for n in 0..10 {
         let mut socket = cluster.connect("gw-1", &format!("u-{n}")).await;
-        let path = format!("/v1/users/u-{n}/push?min_revision={}", socket.greeting["revision"]);
+        let path = format!(
+            "/v1/users/u-{n}/push?min_revision={}",
+            socket.greeting["revision"]
+        );
         let body = json!({ "data": "before", "ack": "client", "timeout_ms": 9000 });
         let api = api.clone();
         waiting_for_acks.spawn(async move { Http::default().post(&api, &path, body).await.body });
@@ -238,7 +331,10 @@ async fn a_gateway_that_was_frozen_while_others_took_over_serves_them_no_more() 
     for (n, socket) in old.iter_mut().enumerate() {
         socket.ack(1).await;
         socket.send(json!({ "type": "dance", "id": 1 })).await;
-        for path in [format!("/v1/connections/{}/push", socket.id), format!("/v1/users/u-{n}/push")] {
+        for path in [
+            format!("/v1/connections/{}/push", socket.id),
+            format!("/v1/users/u-{n}/push"),
+        ] {
             let (api, body) = (api.clone(), json!({ "data": "queued", "timeout_ms": 400 }));
             queued.spawn(async move { Http::default().post(&api, &path, body).await.body });
         }
@@ -264,19 +360,34 @@ async fn a_gateway_that_was_frozen_while_others_took_over_serves_them_no_more() 
         let goodbye = old.expect_close(4004).await;
         assert_eq!(goodbye["reconnect"], false);
         assert_eq!(owner(&cluster, &format!("u-{n}")).await, new.id);
-        cluster.http.post(&api, &format!("/v1/users/u-{n}/push"), json!({ "data": "after" })).await;
+        cluster
+            .http
+            .post(
+                &api,
+                &format!("/v1/users/u-{n}/push"),
+                json!({ "data": "after" }),
+            )
+            .await;
         assert_eq!(new.expect_push().await, "after");
     }
     for answer in waiting_for_acks.join_all().await {
         assert!(!answer.to_string().contains("acked"), "{answer}");
     }
-    let fenced = cluster.metric(&cluster.gateway("gw-1").api(), "switchboard_gateway_self_fenced_total").await;
+    let fenced = cluster
+        .metric(
+            &cluster.gateway("gw-1").api(),
+            "switchboard_gateway_self_fenced_total",
+        )
+        .await;
     assert!(fenced >= 1.0, "{fenced}");
 
     // A user without a takeover keeps the connection.
     let rebound = stays.frame("rebound").await;
     assert_eq!(owner(&cluster, "stays").await, rebound["connection"]);
-    cluster.http.post(&api, "/v1/users/stays/push", json!({ "data": "warm" })).await;
+    cluster
+        .http
+        .post(&api, "/v1/users/stays/push", json!({ "data": "warm" }))
+        .await;
     assert_eq!(stays.expect_push().await, "warm");
 }
 
@@ -311,7 +422,11 @@ async fn a_take_over_outlives_the_leader_that_began_it() {
 async fn waiting(cluster: &Cluster, gateway: &str, count: f64) {
     let api = cluster.gateway(gateway).api();
     eventually("they wait", async || {
-        (cluster.metric(&api, "switchboard_gateway_pending_connections").await == count).then_some(())
+        (cluster
+            .metric(&api, "switchboard_gateway_pending_connections")
+            .await
+            == count)
+            .then_some(())
     })
     .await;
 }
@@ -359,26 +474,39 @@ async fn who_is_drained_is_welcomed_elsewhere_long_before_the_lease_is_over() {
     cluster.gateways.get_mut("gw-1").unwrap().terminate();
     old.expect_close(4200).await;
     let mut new = arrive(&cluster, "gw-2", "alice").await;
-    tokio::time::timeout(scaled(Duration::from_secs(12)), new.welcome()).await.expect("nothing is left to wait for");
+    tokio::time::timeout(scaled(Duration::from_secs(12)), new.welcome())
+        .await
+        .expect("nothing is left to wait for");
     drop(old);
     assert_eq!(cluster.gateways.get_mut("gw-1").unwrap().ended().await, 0);
-    assert_eq!(cluster.user(&cluster.node(1).api(), "alice").await["connections"][0]["id"], new.id);
+    assert_eq!(
+        cluster.user(&cluster.node(1).api(), "alice").await["connections"][0]["id"],
+        new.id
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_quorum_exclusive_connections_rest_and_shared_ones_go_on() {
     let mut cluster = Cluster::start(3, 1).await;
-    cluster.start_gateway_with("gw-2", &["--policy", "newest_wins"]).await;
+    cluster
+        .start_gateway_with("gw-2", &["--policy", "newest_wins"])
+        .await;
     cluster.wait_ready().await;
     let mut shared = cluster.connect("gw-1", "shared").await;
     let mut exclusive = cluster.connect("gw-2", "exclusive").await;
     let api = cluster.gateway("gw-1").api();
     let push = async |user: &str, data: &str| {
         let body = json!({ "data": data, "timeout_ms": 1000 });
-        cluster.http.post(&api, &format!("/v1/users/{user}/push"), body).await
+        cluster
+            .http
+            .post(&api, &format!("/v1/users/{user}/push"), body)
+            .await
     };
     for user in ["shared", "exclusive"] {
-        eventually("it is known", async || (push(user, "known").await.status == 200).then_some(())).await;
+        eventually("it is known", async || {
+            (push(user, "known").await.status == 200).then_some(())
+        })
+        .await;
     }
     let frozen = [cluster.leader().await, cluster.follower().await];
     frozen.iter().for_each(|id| cluster.node(*id).freeze());
@@ -391,12 +519,24 @@ async fn without_a_quorum_exclusive_connections_rest_and_shared_ones_go_on() {
         (answer.body["results"][0]["status"] == "fenced").then_some((answer, data))
     })
     .await;
-    assert_eq!((answer.status, &answer.body["outcome"]), (200, &json!("failed")), "{}", answer.body);
+    assert_eq!(
+        (answer.status, &answer.body["outcome"]),
+        (200, &json!("failed")),
+        "{}",
+        answer.body
+    );
     let answer = push("shared", "goes on").await;
     assert_eq!(answer.body["outcome"], "delivered", "{}", answer.body);
-    let cached = cluster.http.get(&api, "/v1/users/exclusive?consistency=cached").await;
+    let cached = cluster
+        .http
+        .get(&api, "/v1/users/exclusive?consistency=cached")
+        .await;
     assert_eq!((cached.status, &cached.body["online"]), (200, &json!(true)));
-    let age: u64 = cached.headers["x-staleness-ms"].to_str().unwrap().parse().unwrap();
+    let age: u64 = cached.headers["x-staleness-ms"]
+        .to_str()
+        .unwrap()
+        .parse()
+        .unwrap();
     assert!(age > 500, "it says how stale it is: {age} ms");
     for gateway in ["gw-1", "gw-2"] {
         match Socket::try_open(cluster.gateway(gateway), "/ws?user=new").await {
@@ -412,11 +552,16 @@ async fn without_a_quorum_exclusive_connections_rest_and_shared_ones_go_on() {
     cluster.wait_ready().await;
     // Both sockets are still open.
     for (user, socket) in [("shared", &mut shared), ("exclusive", &mut exclusive)] {
-        eventually("it is reached", async || (push(user, "back").await.body["outcome"] == "delivered").then_some(()))
-            .await;
+        eventually("it is reached", async || {
+            (push(user, "back").await.body["outcome"] == "delivered").then_some(())
+        })
+        .await;
         loop {
             let frame = socket.next().await.expect("no socket closes");
-            match (frame["type"].as_str().unwrap(), frame["data"].as_str().unwrap_or_default()) {
+            match (
+                frame["type"].as_str().unwrap(),
+                frame["data"].as_str().unwrap_or_default(),
+            ) {
                 ("push", "back") => break,
                 ("push", data) => assert_ne!(data, rests, "it was answered as fenced"),
                 (other, _) => assert_eq!(other, "rebound"),
@@ -431,17 +576,40 @@ async fn where_the_oldest_wins_a_client_behind_its_own_lost_socket_is_told_to_re
     // The socket stays open and silent, as if the network of the client had failed.
     let lost = cluster.connect("gw-1", "alice").await;
     let expect_later = async |cluster: &Cluster, gateway| {
-        let goodbye = arrive(cluster, gateway, "alice").await.expect_close(4105).await;
-        assert!(goodbye["reconnect"] == true && goodbye["after_ms"].as_u64() > Some(600_000), "{goodbye}");
+        let goodbye = arrive(cluster, gateway, "alice")
+            .await
+            .expect_close(4105)
+            .await;
+        assert!(
+            goodbye["reconnect"] == true && goodbye["after_ms"].as_u64() > Some(600_000),
+            "{goodbye}"
+        );
     };
-    tokio::join!(expect_later(&cluster, "gw-1"), expect_later(&cluster, "gw-2"));
-    Socket::open(cluster.gateway("gw-2"), "/ws?user=alice&device=tv").await.expect_close(4004).await;
-    assert_eq!(owner(&cluster, "alice").await, lost.id, "no newcomer displaces the owner");
+    tokio::join!(
+        expect_later(&cluster, "gw-1"),
+        expect_later(&cluster, "gw-2")
+    );
+    Socket::open(cluster.gateway("gw-2"), "/ws?user=alice&device=tv")
+        .await
+        .expect_close(4004)
+        .await;
+    assert_eq!(
+        owner(&cluster, "alice").await,
+        lost.id,
+        "no newcomer displaces the owner"
+    );
 
     cluster.gateways.get_mut("gw-1").unwrap().kill();
     eventually("the claim of the dead gateway is released", async || {
-        let frame = arrive(&cluster, "gw-2", "alice").await.next().await.unwrap();
-        assert!(frame["type"] == "welcome" || frame["reconnect"] == true, "{frame}");
+        let frame = arrive(&cluster, "gw-2", "alice")
+            .await
+            .next()
+            .await
+            .unwrap();
+        assert!(
+            frame["type"] == "welcome" || frame["reconnect"] == true,
+            "{frame}"
+        );
         (frame["type"] == "welcome").then_some(())
     })
     .await;

@@ -10,7 +10,10 @@ async fn refused(cluster: &Cluster, arguments: &[String]) -> (i32, String) {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let (code, out, err) = cluster.run(&arguments).await;
     assert_eq!(out, "", "it never said that it is ready");
-    let last = err.lines().rfind(|line| line.starts_with("switchboard: ")).unwrap_or_else(|| panic!("{code}: {err}"));
+    let last = err
+        .lines()
+        .rfind(|line| line.starts_with("switchboard: "))
+        .unwrap_or_else(|| panic!("{code}: {err}"));
     (code, last.to_owned())
 }
 
@@ -38,8 +41,12 @@ fn copy(from: &Path, to: &Path) {
 
 /// Largest file in a directory.
 fn largest(dir: &Path) -> PathBuf {
-    let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    files.max_by_key(|file| file.metadata().unwrap().len()).unwrap()
+    let files = std::fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    files
+        .max_by_key(|file| file.metadata().unwrap().len())
+        .unwrap()
 }
 
 /// Flips one bit in the middle of a file.
@@ -53,7 +60,9 @@ fn flip(file: &Path) {
 /// Creates a stopped cluster of one node with a log and a snapshot.
 async fn stopped() -> Cluster {
     let mut cluster = Cluster::found(1);
-    cluster.start_node_with(1, &["--snapshot-every", "100"]).await;
+    cluster
+        .start_node_with(1, &["--snapshot-every", "100"])
+        .await;
     cluster.wait_ready().await;
     let load = Load::start(&cluster.apis(), 8);
     let snapshots = cluster.data_dir(1).join("snapshots");
@@ -81,10 +90,20 @@ async fn a_data_directory_serves_its_own_node_and_cluster_only_and_one_process_a
     cluster.nodes.clear();
 
     let (code, why) = refused(&cluster, &with(&own, "--cluster", "other")).await;
-    assert!(code == 1 && why.contains(&dir) && why.contains("\"other\"") && why.contains("--join"), "{why}");
-    let renamed = with(&with(&own, "--id", "2"), "--peers", &format!("2={}", cluster.peer(1)));
+    assert!(
+        code == 1 && why.contains(&dir) && why.contains("\"other\"") && why.contains("--join"),
+        "{why}"
+    );
+    let renamed = with(
+        &with(&own, "--id", "2"),
+        "--peers",
+        &format!("2={}", cluster.peer(1)),
+    );
     let (code, why) = refused(&cluster, &renamed).await;
-    assert!(code == 1 && why.contains(&dir) && why.contains("node 1") && why.contains("node 2"), "{why}");
+    assert!(
+        code == 1 && why.contains(&dir) && why.contains("node 1") && why.contains("node 2"),
+        "{why}"
+    );
     let both: Vec<String> = own.iter().cloned().chain(["--join".to_owned()]).collect();
     let (code, why) = refused(&cluster, &both).await;
     assert!(code == 2 && why.contains("--join"), "{why}");
@@ -99,8 +118,11 @@ async fn damage_is_named_by_file_and_place_and_nothing_starts_on_it() {
     let pristine = dir.with_extension("pristine");
     copy(&dir, &pristine);
     let log = largest(&dir.join("log"));
-    let cases =
-        [(log.clone(), Some("at byte ")), (largest(&dir.join("snapshots")), None), (dir.join("identity"), None)];
+    let cases = [
+        (log.clone(), Some("at byte ")),
+        (largest(&dir.join("snapshots")), None),
+        (dir.join("identity"), None),
+    ];
     for (file, place) in &cases {
         flip(file);
         let (code, why) = refused(&cluster, &own).await;
@@ -149,7 +171,10 @@ async fn a_copy_of_a_directory_does_not_run_beside_the_original() {
         arguments = with(&arguments, flag, value);
     }
     let (code, why) = refused(&cluster, &arguments).await;
-    assert!(code == 1 && why.contains(&own) && why.contains("copy") && why.contains("node 3"), "{why}");
+    assert!(
+        code == 1 && why.contains(&own) && why.contains("copy") && why.contains("node 3"),
+        "{why}"
+    );
     cluster.wait_ready().await;
 }
 
@@ -163,7 +188,10 @@ async fn founders_that_do_not_fit_together_say_so() {
         eventually("it says that the names differ", async || {
             let answer = cluster.http.try_get(&api, "/readyz").await?;
             let why = answer.body["error"]["message"].as_str()?;
-            (answer.status == 503 && why.contains("--cluster") && why.contains(&format!("{other:?}"))).then_some(())
+            (answer.status == 503
+                && why.contains("--cluster")
+                && why.contains(&format!("{other:?}")))
+            .then_some(())
         })
         .await;
     }
@@ -183,19 +211,32 @@ async fn a_lost_directory_does_not_come_back_under_its_id_by_joining() {
     std::fs::remove_dir_all(cluster.data_dir(lost)).unwrap();
     cluster.nodes.remove(&lost);
     let mut arguments = cluster.node_arguments(lost);
-    let peers = arguments.iter().position(|argument| argument == "--peers").unwrap();
+    let peers = arguments
+        .iter()
+        .position(|argument| argument == "--peers")
+        .unwrap();
     arguments.splice(peers..peers + 2, ["--join".to_owned()]);
-    let wiped = crate::harness::Process::start(&arguments, &cluster.data_dir(lost).with_extension("log")).await;
+    let wiped =
+        crate::harness::Process::start(&arguments, &cluster.data_dir(lost).with_extension("log"))
+            .await;
     eventually("it learns that the id is known", async || {
         let answer = cluster.http.try_get(&wiped.api(), "/readyz").await?;
-        answer.body["error"]["message"].as_str()?.contains("new id").then_some(())
+        answer.body["error"]["message"]
+            .as_str()?
+            .contains("new id")
+            .then_some(())
     })
     .await;
-    let (code, _, err) = cluster.run(&["members", "add", &lost.to_string(), &cluster.peer(lost)]).await;
+    let (code, _, err) = cluster
+        .run(&["members", "add", &lost.to_string(), &cluster.peer(lost)])
+        .await;
     assert!(code == 1 && err.contains("never used again"), "{err}");
     for verb in ["promote", "transfer-leader"] {
         let (code, out, err) = cluster.run(&["members", verb, &lost.to_string()]).await;
-        assert!(code == 1 && err.contains("never used again"), "{verb}: {out}{err}");
+        assert!(
+            code == 1 && err.contains("never used again"),
+            "{verb}: {out}{err}"
+        );
     }
     // The remedy: remove the node, and add it with a new id.
     cluster.remove(lost).await;

@@ -17,7 +17,10 @@ struct ResumePoint {
 impl ResumePoint {
     /// Resume state of a client that has received all pushes up to `seq`.
     fn of(socket: &Socket, seq: u64) -> Self {
-        Self { token: socket.greeting["resume"].as_str().unwrap().to_owned(), seq }
+        Self {
+            token: socket.greeting["resume"].as_str().unwrap().to_owned(),
+            seq,
+        }
     }
 }
 
@@ -42,30 +45,62 @@ async fn a_client_goes_on_at_another_gateway_where_it_was() {
     let push = async |path: &str, body: Value| cluster.http.post(&api, path, body).await;
     let mut socket = Socket::open(cluster.gateway("gw-1"), "/ws?user=alice&topics=room").await;
     socket.welcome().await;
-    assert_eq!(push("/v1/users/alice/push", json!({ "data": 1 })).await.status, 200);
+    assert_eq!(
+        push("/v1/users/alice/push", json!({ "data": 1 }))
+            .await
+            .status,
+        200
+    );
     expect_pushes(&mut socket, &[(1, json!(1))]).await;
-    assert_eq!(push("/v1/users/alice/push", json!({ "data": 2 })).await.status, 200);
+    assert_eq!(
+        push("/v1/users/alice/push", json!({ "data": 2 }))
+            .await
+            .status,
+        200
+    );
 
     let former = ResumePoint::of(&socket, 1);
     // The socket closes without a handshake.
     drop(socket);
-    eventually("she is offline", async || (cluster.user(&api, "alice").await["online"] == false).then_some(())).await;
+    eventually("she is offline", async || {
+        (cluster.user(&api, "alice").await["online"] == false).then_some(())
+    })
+    .await;
     let now_or_never = push("/v1/users/alice/push", json!({ "data": "lost" })).await;
-    assert_eq!((now_or_never.status, &now_or_never.body["error"]["code"]), (404, &json!("offline")));
+    assert_eq!(
+        (now_or_never.status, &now_or_never.body["error"]["code"]),
+        (404, &json!("offline"))
+    );
     for (api, data) in [(&api, 3), (&node, 4)] {
         let body = json!({ "data": data, "ttl_ms": 30_000 });
         let queued = cluster.http.post(api, "/v1/users/alice/push", body).await;
-        assert_eq!((queued.status, &queued.body["outcome"]), (202, &json!("accepted")), "{}", queued.body);
-        assert_eq!((&queued.body["queued"], &queued.body["results"][0]["status"]), (&json!(1), &json!("queued")));
+        assert_eq!(
+            (queued.status, &queued.body["outcome"]),
+            (202, &json!("accepted")),
+            "{}",
+            queued.body
+        );
+        assert_eq!(
+            (&queued.body["queued"], &queued.body["results"][0]["status"]),
+            (&json!(1), &json!("queued"))
+        );
     }
     let topic = push("/v1/topics/room/push", json!({ "data": 5 })).await;
     assert_eq!(topic.status, 404, "nobody is there: {}", topic.body);
 
     let mut socket = come_back(&cluster, "gw-2", "alice", &former).await;
     assert_eq!(socket.greeting["resumed"], true);
-    expect_pushes(&mut socket, &[(2, json!(2)), (3, json!(3)), (4, json!(4)), (5, json!(5))]).await;
+    expect_pushes(
+        &mut socket,
+        &[(2, json!(2)), (3, json!(3)), (4, json!(4)), (5, json!(5))],
+    )
+    .await;
     let topic = push("/v1/topics/room/push", json!({ "data": 6 })).await;
-    assert_eq!((topic.status, &topic.body["delivered"]), (200, &json!(1)), "she is subscribed there");
+    assert_eq!(
+        (topic.status, &topic.body["delivered"]),
+        (200, &json!(1)),
+        "she is subscribed there"
+    );
     expect_pushes(&mut socket, &[(6, json!(6))]).await;
 
     let twice = come_back(&cluster, "gw-1", "alice", &former).await;
@@ -76,14 +111,25 @@ async fn a_client_goes_on_at_another_gateway_where_it_was() {
 async fn who_comes_back_at_another_gateway_goes_on_to_see_who_is_subscribed() {
     let cluster = Cluster::start(1, 2).await;
     let mut socket = cluster.connect("gw-1", "alice").await;
-    socket.send(json!({ "type": "subscribe", "id": 1, "topics": ["room"], "presence": true })).await;
+    socket
+        .send(json!({ "type": "subscribe", "id": 1, "topics": ["room"], "presence": true }))
+        .await;
     socket.frame("ok").await;
     let users = async |socket: &mut Socket, change: &str| {
         let presence = socket.frame("presence").await;
-        let members = presence[change].as_object().unwrap_or_else(|| panic!("{presence}"));
-        members.values().map(|member| member["user"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
+        let members = presence[change]
+            .as_object()
+            .unwrap_or_else(|| panic!("{presence}"));
+        members
+            .values()
+            .map(|member| member["user"].as_str().unwrap().to_owned())
+            .collect::<Vec<_>>()
     };
-    assert_eq!(users(&mut socket, "state").await, ["alice"], "the first state has the client itself");
+    assert_eq!(
+        users(&mut socket, "state").await,
+        ["alice"],
+        "the first state has the client itself"
+    );
     let former = ResumePoint::of(&socket, 0);
     drop(socket);
     let mut socket = come_back(&cluster, "gw-2", "alice", &former).await;
@@ -104,29 +150,57 @@ async fn a_message_that_a_client_does_not_take_does_not_come_back_for_ever() {
     socket.welcome().await;
     let text = "x".repeat(300_000);
     let large = json!({ "data": text, "event": "picture", "ack": "client", "timeout_ms": 20_000 });
-    let (answer, former) = tokio::join!(cluster.http.post(&api, "/v1/topics/room/push", large), async {
-        let push = socket.frame("push").await;
-        assert_eq!(push["seq"], 1);
-        let former = ResumePoint::of(&socket, 0);
-        socket.close_with(1009).await;
-        former
-    });
-    assert_eq!(answer.body["results"][0]["status"], "refused", "{}", answer.body);
+    let (answer, former) = tokio::join!(
+        cluster.http.post(&api, "/v1/topics/room/push", large),
+        async {
+            let push = socket.frame("push").await;
+            assert_eq!(push["seq"], 1);
+            let former = ResumePoint::of(&socket, 0);
+            socket.close_with(1009).await;
+            former
+        }
+    );
+    assert_eq!(
+        answer.body["results"][0]["status"], "refused",
+        "{}",
+        answer.body
+    );
     let mut socket = come_back(&cluster, "gw-2", "alice", &former).await;
     assert_eq!(socket.greeting["resumed"], true);
     let notice = socket.frame("push").await;
-    assert_eq!((&notice["event"], &notice["data"]["event"]), (&json!("switchboard.dropped"), &json!("picture")));
-    assert_eq!(cluster.http.post(&api, "/v1/users/alice/push", json!({ "data": 2 })).await.status, 200);
+    assert_eq!(
+        (&notice["event"], &notice["data"]["event"]),
+        (&json!("switchboard.dropped"), &json!("picture"))
+    );
+    assert_eq!(
+        cluster
+            .http
+            .post(&api, "/v1/users/alice/push", json!({ "data": 2 }))
+            .await
+            .status,
+        200
+    );
     expect_pushes(&mut socket, &[(2, json!(2))]).await;
-    assert_eq!(cluster.metric(&api, "switchboard_gateway_dropped_messages_total").await, 1.0);
+    assert_eq!(
+        cluster
+            .metric(&api, "switchboard_gateway_dropped_messages_total")
+            .await,
+        1.0
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_whose_network_is_gone_unnoticed_comes_back_where_only_one_may_be() {
     let mut cluster = Cluster::found(1);
     cluster.start_node(1).await;
-    for (gateway, policy) in [("gw-1", "oldest_wins"), ("gw-2", "oldest_wins"), ("gw-3", "newest_wins")] {
-        cluster.start_gateway_with(gateway, &["--policy", policy]).await;
+    for (gateway, policy) in [
+        ("gw-1", "oldest_wins"),
+        ("gw-2", "oldest_wins"),
+        ("gw-3", "newest_wins"),
+    ] {
+        cluster
+            .start_gateway_with(gateway, &["--policy", policy])
+            .await;
     }
     cluster.wait_ready().await;
     let api = cluster.gateway("gw-1").api();
@@ -136,7 +210,14 @@ async fn one_whose_network_is_gone_unnoticed_comes_back_where_only_one_may_be() 
     let mut stranger = Socket::open(cluster.gateway("gw-2"), "/ws?user=bob").await;
     stranger.expect_close(4105).await;
     for (n, gateway) in (1..).zip(["gw-2", "gw-3", "gw-1"]) {
-        assert_eq!(cluster.http.post(&api, "/v1/users/bob/push", json!({ "data": n })).await.status, 200);
+        assert_eq!(
+            cluster
+                .http
+                .post(&api, "/v1/users/bob/push", json!({ "data": n }))
+                .await
+                .status,
+            200
+        );
         let former = ResumePoint::of(&silent, n - 1);
         let mut back = come_back(&cluster, gateway, "bob", &former).await;
         assert_eq!(back.greeting["resumed"], true, "at {gateway}");
@@ -158,11 +239,22 @@ async fn whatever_is_taken_for_a_client_that_comes_and_goes_arrives_once_and_in_
         let mut answers = Vec::new();
         for n in 1..=last {
             let body = json!({ "data": n, "ttl_ms": 30_000 });
-            let answer = cluster.http.post(&apis[usize::try_from(n).unwrap() % 2], "/v1/users/carol/push", body).await;
+            let answer = cluster
+                .http
+                .post(
+                    &apis[usize::try_from(n).unwrap() % 2],
+                    "/v1/users/carol/push",
+                    body,
+                )
+                .await;
             assert!(matches!(answer.status, 200 | 202), "{n}: {}", answer.body);
             // A push with an unknown result must arrive, too.
             let is_in_doubt = answer.body["results"][0]["status"] == "timeout";
-            assert!(is_in_doubt || answer.body["outcome"] != "failed", "{n}: {}", answer.body);
+            assert!(
+                is_in_doubt || answer.body["outcome"] != "failed",
+                "{n}: {}",
+                answer.body
+            );
             answers.push(answer.body);
         }
         answers
@@ -179,7 +271,10 @@ async fn whatever_is_taken_for_a_client_that_comes_and_goes_arrives_once_and_in_
                 let former = ResumePoint::of(&socket, seq);
                 if resumed % 3 != 0 {
                     // In the other rounds, the client returns before its gateway notices the loss.
-                    drop(std::mem::replace(&mut socket, Socket::open(cluster.gateway("gw-1"), "/ws?user=other").await));
+                    drop(std::mem::replace(
+                        &mut socket,
+                        Socket::open(cluster.gateway("gw-1"), "/ws?user=other").await,
+                    ));
                 }
                 let gateway = ["gw-1", "gw-2"][usize::try_from(resumed).unwrap() % 2];
                 socket = come_back(&cluster, gateway, "carol", &former).await;
@@ -189,6 +284,13 @@ async fn whatever_is_taken_for_a_client_that_comes_and_goes_arrives_once_and_in_
         heard
     };
     let (answers, heard) = tokio::join!(pusher, client);
-    let wrong = heard.iter().zip(1..).find(|(heard, expected)| *heard != expected);
-    assert!(wrong.is_none(), "(heard, expected): {wrong:?}; {}", answers[*wrong.unwrap().0 as usize - 1]);
+    let wrong = heard
+        .iter()
+        .zip(1..)
+        .find(|(heard, expected)| *heard != expected);
+    assert!(
+        wrong.is_none(),
+        "(heard, expected): {wrong:?}; {}",
+        answers[*wrong.unwrap().0 as usize - 1]
+    );
 }

@@ -54,7 +54,10 @@ impl Outside {
         let programs = folder.path().join("src/bin");
         std::fs::create_dir_all(&programs).unwrap();
         let manual = std::fs::read_to_string(root().join("docs/reference/rust-sdk.md")).unwrap();
-        let blocks = manual.split("```rust\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
+        let blocks = manual
+            .split("```rust\n")
+            .skip(1)
+            .map(|rest| rest.split_once("```").unwrap().0);
         for (name, program) in ["push", "call", "watch", "worker"].into_iter().zip(blocks) {
             std::fs::write(programs.join(format!("{name}.rs")), program).unwrap();
         }
@@ -64,7 +67,10 @@ impl Outside {
     /// Runs Cargo in the package.
     fn cargo(&self, arguments: &[&str], home: Option<&Path>) -> Output {
         let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(arguments).current_dir(self.folder.path()).env("CARGO_TARGET_DIR", target());
+        cargo
+            .args(arguments)
+            .current_dir(self.folder.path())
+            .env("CARGO_TARGET_DIR", target());
         if let Some(home) = home {
             cargo.env("CARGO_HOME", home);
         }
@@ -74,15 +80,38 @@ impl Outside {
     /// Builds some of the programs without a network, and checks which packages that takes.
     fn build(&self, programs: &[&str], home: Option<&Path>) {
         let built = self.cargo(&[&["build", "--offline"], programs].concat(), home);
-        assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-        let tree = self.cargo(&["tree", "--offline", "--edges", "normal,build", "--prefix", "none"], home);
+        assert!(
+            built.status.success(),
+            "{}",
+            String::from_utf8_lossy(&built.stderr)
+        );
+        let tree = self.cargo(
+            &[
+                "tree",
+                "--offline",
+                "--edges",
+                "normal,build",
+                "--prefix",
+                "none",
+            ],
+            home,
+        );
         let tree = String::from_utf8(tree.stdout).unwrap();
-        let packages: BTreeSet<&str> = tree.lines().filter_map(|line| line.split(' ').next()).collect();
+        let packages: BTreeSet<&str> = tree
+            .lines()
+            .filter_map(|line| line.split(' ').next())
+            .collect();
         assert!(packages.contains("switchboard-client"), "{tree}");
-        let of_server = packages.iter().filter(|name| OF_THE_SERVER.iter().any(|server| name.starts_with(server)));
+        let of_server = packages
+            .iter()
+            .filter(|name| OF_THE_SERVER.iter().any(|server| name.starts_with(server)));
         assert_eq!(of_server.collect::<Vec<_>>(), [&""; 0], "{tree}");
         println!("{} packages", packages.len());
-        assert!(packages.len() <= PACKAGES_MAX, "{} packages: {packages:?}", packages.len());
+        assert!(
+            packages.len() <= PACKAGES_MAX,
+            "{} packages: {packages:?}",
+            packages.len()
+        );
     }
 }
 
@@ -98,9 +127,18 @@ fn git(repository: &Path, arguments: &[&str]) {
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("GIT_")) {
         git.env_remove(name);
     }
-    git.arg("--git-dir").arg(repository).arg("--work-tree").arg(root()).args(arguments).current_dir(root());
+    git.arg("--git-dir")
+        .arg(repository)
+        .arg("--work-tree")
+        .arg(root())
+        .args(arguments)
+        .current_dir(root());
     let output = git.output().unwrap();
-    assert!(output.status.success(), "git {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "git {arguments:?}: {}",
+        String::from_utf8_lossy(&output.stderr)
+    );
 }
 
 /// Cargo's home with its own repositories, and the downloaded packages of the usual one.
@@ -119,7 +157,11 @@ struct Worker(Child);
 impl Worker {
     fn start(api: &str, name: &str) -> Self {
         let mut program = Command::new(target().join("debug/worker"));
-        program.env("SWITCHBOARD_API", api).env("WORKER", name).stdin(Stdio::null()).stdout(Stdio::null());
+        program
+            .env("SWITCHBOARD_API", api)
+            .env("WORKER", name)
+            .stdin(Stdio::null())
+            .stdout(Stdio::null());
         Self(program.spawn().unwrap())
     }
 }
@@ -147,12 +189,19 @@ async fn the_sdk_works_in_a_package_outside_of_this_project() {
         (result["status"] == "acked").then(|| (result["gateway"].clone(), result["reply"].clone()))
     };
     let first = Worker::start(&api, "one");
-    let answer = eventually("the first worker owns the cart", async || add("apples").await).await;
+    let answer = eventually("the first worker owns the cart", async || {
+        add("apples").await
+    })
+    .await;
     assert_eq!(answer, (json!("one"), json!(["apples"])));
     let _second = Worker::start(&api, "two");
-    assert_eq!(add("pears").await, Some((json!("one"), json!(["apples", "pears"]))));
+    assert_eq!(
+        add("pears").await,
+        Some((json!("one"), json!(["apples", "pears"])))
+    );
     drop(first);
-    let answer: (Value, Value) = eventually("the second one owns it", async || add("plums").await).await;
+    let answer: (Value, Value) =
+        eventually("the second one owns it", async || add("plums").await).await;
     assert_eq!(answer, (json!("two"), json!(["plums"])));
 }
 
@@ -166,8 +215,28 @@ fn the_sdk_is_built_from_a_git_url_without_a_network() {
     let repository = folder.path().join("switchboard.git");
     git(&repository, &["init", "--quiet"]);
     git(&repository, &["add", "--all", "."]);
-    let author = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"];
-    git(&repository, &[&author[..], &["commit", "--quiet", "--no-verify", "--message", "Everything"]].concat());
+    let author = [
+        "-c",
+        "user.name=test",
+        "-c",
+        "user.email=test@example.com",
+        "-c",
+        "commit.gpgsign=false",
+    ];
+    git(
+        &repository,
+        &[
+            &author[..],
+            &[
+                "commit",
+                "--quiet",
+                "--no-verify",
+                "--message",
+                "Everything",
+            ],
+        ]
+        .concat(),
+    );
 
     let home = cargo_home(folder.path()).unwrap();
     let outside = Outside::create(&format!("git = \"file://{}\"", repository.display()));
@@ -176,7 +245,16 @@ fn the_sdk_is_built_from_a_git_url_without_a_network() {
     let empty = folder.path().join("empty");
     std::fs::create_dir(&empty).unwrap();
     let replaced = format!("source.nothing.directory={empty:?}");
-    let fetch = ["--config", "source.crates-io.replace-with=\"nothing\"", "--config", &replaced, "fetch"];
-    assert!(!outside.cargo(&fetch, Some(&home)).status.success(), "there are no packages");
+    let fetch = [
+        "--config",
+        "source.crates-io.replace-with=\"nothing\"",
+        "--config",
+        &replaced,
+        "fetch",
+    ];
+    assert!(
+        !outside.cargo(&fetch, Some(&home)).status.success(),
+        "there are no packages"
+    );
     outside.build(&["--bin", "push"], Some(&home));
 }

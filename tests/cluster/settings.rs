@@ -18,9 +18,16 @@ const GATEWAY: [(&str, &str); 5] = [
 /// Exit code and output of `config check` with these variables.
 async fn checked(arguments: &[&str], variables: &[(&str, &str)]) -> (i32, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_switchboard"));
-    command.env_clear().envs(variables.iter().copied()).args(["config", "check"]).args(arguments);
+    command
+        .env_clear()
+        .envs(variables.iter().copied())
+        .args(["config", "check"])
+        .args(arguments);
     let output = in_time("config check", command.output()).await.unwrap();
-    (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+    (
+        output.status.code().unwrap(),
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap(),
+    )
 }
 
 #[tokio::test]
@@ -43,9 +50,15 @@ async fn variables_mean_what_stood_in_the_file_of_a_container() {
     ];
     let (code, said) = checked(&["gateway"], &[&GATEWAY[..], &passed].concat()).await;
     assert!(code == 0 && said.contains("gateway: ok"), "{code}: {said}");
-    let shared = ("SWITCHBOARD_CLIENT_TOKEN_JWKS_URL", "https://example.com/keys");
+    let shared = (
+        "SWITCHBOARD_CLIENT_TOKEN_JWKS_URL",
+        "https://example.com/keys",
+    );
     let (code, said) = checked(&["gateway"], &[&GATEWAY[..], &[shared]].concat()).await;
-    assert!(code == 0 && said.contains("without --client-token-audience") && said.contains(shared.0), "{code}: {said}");
+    assert!(
+        code == 0 && said.contains("without --client-token-audience") && said.contains(shared.0),
+        "{code}: {said}"
+    );
 }
 
 #[tokio::test]
@@ -55,23 +68,49 @@ async fn a_refusal_names_the_variable_the_value_and_what_is_expected() {
         ("SWITCHBOARD_LEASE", "30", "such as 3s"),
         ("SWITCHBOARD_MAX", "many", "such as 3"),
         ("SWITCHBOARD_INSECURE", "perhaps", "true, yes or on"),
-        ("SWITCHBOARD_ADVERTISE_PEER", "0.0.0.0:7200", "such as 10.0.0.1:7200"),
+        (
+            "SWITCHBOARD_ADVERTISE_PEER",
+            "0.0.0.0:7200",
+            "such as 10.0.0.1:7200",
+        ),
         ("SWITCHBOARD_ADVERTISE_PEER", "10.0.0.1", "10.0.0.1:PORT"),
-        ("SWITCHBOARD_DIRECTORY", "http://10.0.0.1:7100", "without a scheme"),
+        (
+            "SWITCHBOARD_DIRECTORY",
+            "http://10.0.0.1:7100",
+            "without a scheme",
+        ),
         ("SWITCHBOARD_CLIENT_PATH", "socket", "such as /socket"),
     ] {
-        let (code, said) = checked(&["gateway"], &[&GATEWAY[..], &[(variable, value)]].concat()).await;
-        let is_named = [variable, value, expected].iter().all(|part| said.contains(part));
-        assert!(code == 2 && is_named && !said.contains("--lease"), "{variable}={value}: {code}: {said}");
+        let (code, said) =
+            checked(&["gateway"], &[&GATEWAY[..], &[(variable, value)]].concat()).await;
+        let is_named = [variable, value, expected]
+            .iter()
+            .all(|part| said.contains(part));
+        assert!(
+            code == 2 && is_named && !said.contains("--lease"),
+            "{variable}={value}: {code}: {said}"
+        );
     }
-    let node = ["directory", "--id=1", "--data-dir=d", "--listen-api=127.0.0.1:0", "--listen-peer=127.0.0.1:0"];
+    let node = [
+        "directory",
+        "--id=1",
+        "--data-dir=d",
+        "--listen-api=127.0.0.1:0",
+        "--listen-peer=127.0.0.1:0",
+    ];
     for (flags, why) in [
-        (["--peers=1=127.0.0.1:7201", "--advertise-peer="], "--advertise-peer is empty"),
+        (
+            ["--peers=1=127.0.0.1:7201", "--advertise-peer="],
+            "--advertise-peer is empty",
+        ),
         (
             ["--peers=1=127.0.0.1:7201", "--advertise-peer=10.0.0.1:0"],
             "--advertise-peer 10.0.0.1:0: nobody can connect",
         ),
-        (["--peers=1=0.0.0.0:7201", "--join=no"], "0.0.0.0 is no address of one machine"),
+        (
+            ["--peers=1=0.0.0.0:7201", "--join=no"],
+            "0.0.0.0 is no address of one machine",
+        ),
     ] {
         let (code, said) = checked(&[&node[..], &flags].concat(), &[]).await;
         assert!(code == 2 && said.contains(why), "{flags:?}: {code}: {said}");
@@ -82,9 +121,20 @@ async fn a_refusal_names_the_variable_the_value_and_what_is_expected() {
 async fn a_file_of_another_system_is_read_and_its_keys_are_named() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let path = file.path().to_str().unwrap();
-    for (lease, code, part) in [("5s", 0, "gateway: ok"), ("1s", 2, "[gateway] lease is 3s to 60s, not 1s")] {
-        let text = format!("\u{feff}[gateway]\r\nlease = '{lease}'\r\ninsecure = 'yes'\r\nadvertise_url = ''\r\n");
-        std::fs::write(file.path(), text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>()).unwrap();
+    for (lease, code, part) in [
+        ("5s", 0, "gateway: ok"),
+        ("1s", 2, "[gateway] lease is 3s to 60s, not 1s"),
+    ] {
+        let text = format!(
+            "\u{feff}[gateway]\r\nlease = '{lease}'\r\ninsecure = 'yes'\r\nadvertise_url = ''\r\n"
+        );
+        std::fs::write(
+            file.path(),
+            text.encode_utf16()
+                .flat_map(u16::to_le_bytes)
+                .collect::<Vec<u8>>(),
+        )
+        .unwrap();
         let variables = [&GATEWAY[..], &[("SWITCHBOARD_CONFIG", path)]].concat();
         let (ended, said) = checked(&["gateway"], &variables).await;
         assert!(ended == code && said.contains(part), "{ended}: {said}");
@@ -95,21 +145,46 @@ async fn a_file_of_another_system_is_read_and_its_keys_are_named() {
 async fn a_node_does_not_advertise_the_address_of_another() {
     let cluster = crate::harness::Cluster::found(2);
     let (arguments, other) = (cluster.node_arguments(1), cluster.peer(2));
-    let words = ["config", "check"].into_iter().chain(arguments.iter().map(String::as_str));
-    let done = cluster.verb(&words.chain(["--advertise-peer", &other]).collect::<Vec<_>>()).await;
-    assert!(done.code == 2 && done.err.contains("the address of node 2"), "{done:?}");
+    let words = ["config", "check"]
+        .into_iter()
+        .chain(arguments.iter().map(String::as_str));
+    let done = cluster
+        .verb(
+            &words
+                .chain(["--advertise-peer", &other])
+                .collect::<Vec<_>>(),
+        )
+        .await;
+    assert!(
+        done.code == 2 && done.err.contains("the address of node 2"),
+        "{done:?}"
+    );
 }
 
 /// Words of every command with each of its flags that takes a secret, or a file with one.
 fn secret_flags(command: &clap::Command, words: &[&str]) -> Vec<(Vec<String>, String)> {
     let is_secret = |arg: &&clap::Arg| {
         let has_word = |word| arg.get_long().is_some_and(|name| name.contains(word));
-        let is_named_so = ["secret", "key", "password", "token", "url"].into_iter().any(has_word);
-        arg.get_action().takes_values() && !arg.is_require_equals_set() && (arg.is_hide_env_values_set() || is_named_so)
+        let is_named_so = ["secret", "key", "password", "token", "url"]
+            .into_iter()
+            .any(has_word);
+        arg.get_action().takes_values()
+            && !arg.is_require_equals_set()
+            && (arg.is_hide_env_values_set() || is_named_so)
     };
-    let flags = command.get_arguments().filter(is_secret).filter_map(clap::Arg::get_long);
-    let own = flags.map(|flag| (words.iter().map(|word| (*word).to_owned()).collect(), format!("--{flag}")));
-    let of_verbs = command.get_subcommands().flat_map(|verb| secret_flags(verb, &[words, &[verb.get_name()]].concat()));
+    let flags = command
+        .get_arguments()
+        .filter(is_secret)
+        .filter_map(clap::Arg::get_long);
+    let own = flags.map(|flag| {
+        (
+            words.iter().map(|word| (*word).to_owned()).collect(),
+            format!("--{flag}"),
+        )
+    });
+    let of_verbs = command
+        .get_subcommands()
+        .flat_map(|verb| secret_flags(verb, &[words, &[verb.get_name()]].concat()));
     own.chain(of_verbs).collect()
 }
 
@@ -121,26 +196,62 @@ async fn the_next_flag_never_becomes_a_secret() {
     // A command that takes the flag for its value is still refused, and so starts or calls nothing.
     let refused = async |words: &[&str], flag: &str, next: &str| {
         let done = verb(&[words, &[flag, next, "--no-such-flag"]].concat(), &[]).await;
-        let is_named = [format!("{flag} has no value"), format!("a value is required for '{flag} ")];
+        let is_named = [
+            format!("{flag} has no value"),
+            format!("a value is required for '{flag} "),
+        ];
         let is_refused = done.code == 2 && is_named.iter().any(|text| done.err.contains(text));
         assert!(is_refused, "{words:?} {flag} {next}: {done:?}");
     };
     for (words, flag) in &flags {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        refused(&words, flag, "--ca-file=/etc/ssl/my-production-chat-app.pem").await;
+        refused(
+            &words,
+            flag,
+            "--ca-file=/etc/ssl/my-production-chat-app.pem",
+        )
+        .await;
     }
-    let (secret, audience) = ("--client-token-hmac-secret-key", "--client-token-audience=my-production-chat-app");
+    let (secret, audience) = (
+        "--client-token-hmac-secret-key",
+        "--client-token-audience=my-production-chat-app",
+    );
     for role in ["gateway", "standalone", "dev"] {
-        for next in [audience, "--client_token_audiance=my-production-chat-app", "--client-token-audience", "-h"] {
-            for words in [&[role][..], &["config", "check", role], &["config", "print", role]] {
+        for next in [
+            audience,
+            "--client_token_audiance=my-production-chat-app",
+            "--client-token-audience",
+            "-h",
+        ] {
+            for words in [
+                &[role][..],
+                &["config", "check", role],
+                &["config", "print", role],
+            ] {
                 refused(words, secret, next).await;
             }
         }
     }
     let (code, said) = checked(&["gateway", secret, audience], &GATEWAY).await;
-    assert!(code == 2 && said.contains("has no value, because a flag follows it"), "{said}");
-    for value in ["--7fK2pQ0123456789abcdef0123456789abcdef==", "--my-secret-that-begins-with-two-dashes"] {
-        assert_eq!(checked(&["gateway", secret, value], &GATEWAY).await.0, 0, "{value}");
+    assert!(
+        code == 2 && said.contains("has no value, because a flag follows it"),
+        "{said}"
+    );
+    for value in [
+        "--7fK2pQ0123456789abcdef0123456789abcdef==",
+        "--my-secret-that-begins-with-two-dashes",
+    ] {
+        assert_eq!(
+            checked(&["gateway", secret, value], &GATEWAY).await.0,
+            0,
+            "{value}"
+        );
     }
-    assert_eq!(checked(&["gateway", &format!("{secret}={audience}")], &GATEWAY).await.0, 0, "as one word it is meant");
+    assert_eq!(
+        checked(&["gateway", &format!("{secret}={audience}")], &GATEWAY)
+            .await
+            .0,
+        0,
+        "as one word it is meant"
+    );
 }

@@ -56,7 +56,10 @@ impl Drop for Hogs {
 async fn renew(api: String, name: String, end: Instant) -> (Vec<Duration>, usize) {
     let http = Http::default();
     let open = json!({ "gateway": name, "nonce": "n", "lease_ms": 3000 });
-    let session = http.post(&api, "/v1/sessions", open).await.body["session"].as_str().unwrap().to_owned();
+    let session = http.post(&api, "/v1/sessions", open).await.body["session"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let path = format!("/v1/sessions/{session}/renew");
     let mut ticks = interval(RENEW_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -64,7 +67,10 @@ async fn renew(api: String, name: String, end: Instant) -> (Vec<Duration>, usize
     while Instant::now() < end {
         ticks.tick().await;
         let began = Instant::now();
-        match http.send(Method::PUT, &api, &path, &[], Some(&json!({}))).await {
+        match http
+            .send(Method::PUT, &api, &path, &[], Some(&json!({})))
+            .await
+        {
             Ok(answer) if answer.status == 200 => took.push(began.elapsed()),
             _ => failed += 1,
         }
@@ -95,7 +101,13 @@ struct ClientCounts {
 }
 
 /// Connects one client after the other, with one push each.
-async fn come_and_go(clients: String, api: String, name: String, end: Instant, count: Arc<ClientCounts>) {
+async fn come_and_go(
+    clients: String,
+    api: String,
+    name: String,
+    end: Instant,
+    count: Arc<ClientCounts>,
+) {
     let http = Http::default();
     while Instant::now() < end {
         let path = format!("/ws?user={name}&device=soak");
@@ -111,7 +123,11 @@ async fn come_and_go(clients: String, api: String, name: String, end: Instant, c
 /// Connects a client that is welcomed and receives a push.
 async fn serve(http: &Http, clients: &str, api: &str, path: &str) -> Option<()> {
     let mut socket = Socket::try_open_at(clients, path).await.ok()?;
-    let welcome = socket.next().await.ok().filter(|frame| frame["type"] == "welcome")?;
+    let welcome = socket
+        .next()
+        .await
+        .ok()
+        .filter(|frame| frame["type"] == "welcome")?;
     let push = format!("/v1/connections/{}/push", welcome["connection"].as_str()?);
     let pushed = http.try_post(api, &push, &json!({ "data": 1 })).await?;
     (pushed.body["delivered"] == 1).then_some(())
@@ -119,14 +135,24 @@ async fn serve(http: &Http, clients: &str, api: &str, path: &str) -> Option<()> 
 
 /// Counters that must not change: term, changes of leader, ended sessions, fenced gateways.
 pub(crate) async fn upheavals(cluster: &Cluster) -> Value {
-    let group = cluster.http.get(&cluster.node(1).api(), "/v1/cluster").await.body;
+    let group = cluster
+        .http
+        .get(&cluster.node(1).api(), "/v1/cluster")
+        .await
+        .body;
     let (mut changes, mut expired, mut fenced) = (0.0, 0.0, 0.0);
     for node in cluster.nodes.values() {
-        changes += cluster.metric(&node.api(), "switchboard_raft_leader_changes_total").await;
-        expired += cluster.metric(&node.api(), "switchboard_session_expirations_total").await;
+        changes += cluster
+            .metric(&node.api(), "switchboard_raft_leader_changes_total")
+            .await;
+        expired += cluster
+            .metric(&node.api(), "switchboard_session_expirations_total")
+            .await;
     }
     for gateway in cluster.gateways.values() {
-        fenced += cluster.metric(&gateway.api(), "switchboard_gateway_self_fenced_total").await;
+        fenced += cluster
+            .metric(&gateway.api(), "switchboard_gateway_self_fenced_total")
+            .await;
     }
     json!({ "term": group["term"], "leader": group["leader"], "leader changes": changes, "expirations": expired,
             "fenced": fenced })
@@ -163,19 +189,35 @@ async fn nobody_is_elected_while_disks_stall_and_every_core_is_taken() {
     cluster.connect("gw-1", "first").await;
     let before = settled(&cluster).await;
     let _hogs = Hogs::start();
-    cluster.nodes.keys().for_each(|id| cluster.disk(*id).obey(STALLS));
-    let (began, end) = (Instant::now(), Instant::now() + Duration::from_secs(60 * minutes()));
+    cluster
+        .nodes
+        .keys()
+        .for_each(|id| cluster.disk(*id).obey(STALLS));
+    let (began, end) = (
+        Instant::now(),
+        Instant::now() + Duration::from_secs(60 * minutes()),
+    );
     let clients = Arc::new(ClientCounts::default());
     let (mut renewing, mut coming) = (JoinSet::new(), JoinSet::new());
     for node in cluster.nodes.values() {
         for nth in 0..SESSIONS {
-            renewing.spawn(renew(node.api(), format!("soak-{}-{nth}", node.ready()["id"].as_str().unwrap()), end));
+            renewing.spawn(renew(
+                node.api(),
+                format!("soak-{}-{nth}", node.ready()["id"].as_str().unwrap()),
+                end,
+            ));
         }
     }
     for (id, gateway) in &cluster.gateways {
         for nth in 0..CLIENTS {
             let (address, name) = (gateway.address("clients").to_owned(), format!("{id}-{nth}"));
-            coming.spawn(come_and_go(address, gateway.api(), name, end, Arc::clone(&clients)));
+            coming.spawn(come_and_go(
+                address,
+                gateway.api(),
+                name,
+                end,
+                Arc::clone(&clients),
+            ));
         }
     }
     let (mut took, mut failed) = (Vec::new(), 0);
@@ -191,17 +233,41 @@ async fn nobody_is_elected_while_disks_stall_and_every_core_is_taken() {
     took.sort_unstable();
     let after = upheavals(&cluster).await;
     let load = std::fs::read_to_string("/proc/loadavg").unwrap();
-    println!("{:?} at load {}; the machine paused this process for up to {machine:?}", began.elapsed(), load.trim());
+    println!(
+        "{:?} at load {}; the machine paused this process for up to {machine:?}",
+        began.elapsed(),
+        load.trim()
+    );
     println!("before {before}\nafter  {after}");
-    let (served, turned_away) = (clients.served.load(Relaxed), clients.turned_away.load(Relaxed));
+    let (served, turned_away) = (
+        clients.served.load(Relaxed),
+        clients.turned_away.load(Relaxed),
+    );
     println!("{served} clients came, got a push and went; {turned_away} were turned away");
     let [median, p99, longest] = [0.5, 0.99, 1.0].map(|part| quantile(&took, part));
-    println!("{} renewals: median {median:?}, p99 {p99:?}, longest {longest:?}; {failed} failed", took.len());
+    println!(
+        "{} renewals: median {median:?}, p99 {p99:?}, longest {longest:?}; {failed} failed",
+        took.len()
+    );
     for node in cluster.nodes.values() {
-        let flushes = cluster.metric(&node.api(), "switchboard_raft_fsync_duration_seconds_count").await;
-        let quick = cluster.metric(&node.api(), "switchboard_raft_fsync_duration_seconds_bucket{le=\"0.25\"}").await;
-        println!("{}: {flushes} flushes, {} of them longer than 250 ms", node.api(), flushes - quick);
+        let flushes = cluster
+            .metric(&node.api(), "switchboard_raft_fsync_duration_seconds_count")
+            .await;
+        let quick = cluster
+            .metric(
+                &node.api(),
+                "switchboard_raft_fsync_duration_seconds_bucket{le=\"0.25\"}",
+            )
+            .await;
+        println!(
+            "{}: {flushes} flushes, {} of them longer than 250 ms",
+            node.api(),
+            flushes - quick
+        );
     }
-    assert_eq!(before, after, "an election, or a session that ended or was fenced");
+    assert_eq!(
+        before, after,
+        "an election, or a session that ended or was fenced"
+    );
     assert!(took.len() > 100 && served > 100, "there was a load");
 }

@@ -28,7 +28,10 @@ pub async fn create_app(cluster: &Cluster, id: &str) -> Http {
     expect(201, call(&cluster.http, &api, "POST /v1/apps", app).await);
     let key = json!({ "name": "service", "roles": ["admin"], "app": id });
     let created = expect(201, call(&cluster.http, &api, "POST /v1/keys", key).await);
-    assert_eq!((&created["name"], &created["app"]), (&json!("service"), &json!(id)));
+    assert_eq!(
+        (&created["name"], &created["app"]),
+        (&json!("service"), &json!(id))
+    );
     catch_up(cluster).await;
     cluster.http.with_key(created["key"].as_str().unwrap())
 }
@@ -45,14 +48,27 @@ async fn start() -> (Cluster, Vec<Tenant>) {
     let mut tenants = Vec::new();
     // One id is the beginning of another.
     for app in ["default", "shop", "shop2"] {
-        let http = if app == "default" { cluster.http.clone() } else { create_app(&cluster, app).await };
-        tenants.push(Tenant { app, http, alice: connect(&cluster, app).await });
+        let http = if app == "default" {
+            cluster.http.clone()
+        } else {
+            create_app(&cluster, app).await
+        };
+        tenants.push(Tenant {
+            app,
+            http,
+            alice: connect(&cluster, app).await,
+        });
     }
     (cluster, tenants)
 }
 
 async fn connect(cluster: &Cluster, app: &str) -> Socket {
-    let socket = cluster.connect("gw-1", &format!("alice&app={app}&topics=live://1&calls=true")).await;
+    let socket = cluster
+        .connect(
+            "gw-1",
+            &format!("alice&app={app}&topics=live://1&calls=true"),
+        )
+        .await;
     assert_eq!(socket.greeting["user"], "alice");
     socket
 }
@@ -61,32 +77,67 @@ async fn connect(cluster: &Cluster, app: &str) -> Socket {
 async fn call(http: &Http, api: &str, request: &str, body: Value) -> Answer {
     let (method, path) = request.split_once(' ').unwrap();
     let body = Some(&body).filter(|body| !body.is_null());
-    http.send(method.parse().unwrap(), api, path, &[("idempotency-key", api)], body).await.unwrap()
+    http.send(
+        method.parse().unwrap(),
+        api,
+        path,
+        &[("idempotency-key", api)],
+        body,
+    )
+    .await
+    .unwrap()
 }
 
 /// Checks the status of an answer, and that its body shows no stored name.
 #[track_caller]
 fn expect(status: u16, answer: Answer) -> Value {
     assert_eq!(answer.status, status, "{}", answer.body);
-    assert!(!answer.body.to_string().contains("\\u001f"), "{}", answer.body);
+    assert!(
+        !answer.body.to_string().contains("\\u001f"),
+        "{}",
+        answer.body
+    );
     answer.body
 }
 
 /// One field of all objects in a list.
 fn column(list: &Value, field: &str) -> Value {
-    list.as_array().unwrap().iter().map(|row| row[field].clone()).collect()
+    list.as_array()
+        .unwrap()
+        .iter()
+        .map(|row| row[field].clone())
+        .collect()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_an_admin_of_the_default_app_selects_another_one() {
     let (cluster, tenants) = start().await;
-    let (admin, shop, reader) = (&cluster.http, &tenants[1], cluster.create_key("service", &["read"]).await);
+    let (admin, shop, reader) = (
+        &cluster.http,
+        &tenants[1],
+        cluster.create_key("service", &["read"]).await,
+    );
     for api in cluster.apis() {
         let by_header = async |path| {
-            admin.send("GET".parse().unwrap(), &api, path, &[("switchboard-app", "shop")], None).await.unwrap()
+            admin
+                .send(
+                    "GET".parse().unwrap(),
+                    &api,
+                    path,
+                    &[("switchboard-app", "shop")],
+                    None,
+                )
+                .await
+                .unwrap()
         };
-        for answer in [admin.get(&api, "/v1/connections?app=shop").await, by_header("/v1/connections").await] {
-            assert_eq!(column(&expect(200, answer)["connections"], "id"), json!([shop.alice.id]));
+        for answer in [
+            admin.get(&api, "/v1/connections?app=shop").await,
+            by_header("/v1/connections").await,
+        ] {
+            assert_eq!(
+                column(&expect(200, answer)["connections"], "id"),
+                json!([shop.alice.id])
+            );
         }
         expect(400, by_header("/v1/stats?app=shop2").await);
         for (http, query, status) in [
@@ -103,21 +154,54 @@ async fn only_an_admin_of_the_default_app_selects_another_one() {
             expect(status, http.get(&api, &format!("/v1/stats?{query}")).await);
         }
         for path in ["/v1/gateways", "/v1/stats?all_apps=true"] {
-            assert_eq!(reader.get(&api, path).await.body["gateways"][0]["connections"], 3, "{path}");
+            assert_eq!(
+                reader.get(&api, path).await.body["gateways"][0]["connections"],
+                3,
+                "{path}"
+            );
         }
     }
     let api = cluster.gateway("gw-1").api();
-    expect(201, admin.post(&api, "/v1/apps", json!({ "id": "off", "enabled": false })).await);
+    expect(
+        201,
+        admin
+            .post(&api, "/v1/apps", json!({ "id": "off", "enabled": false }))
+            .await,
+    );
     expect(403, admin.get(&api, "/v1/stats?app=off").await);
-    for (app, role, status) in [("none", "read", 404), ("shop", "gateway", 201), ("off", "read", 201)] {
-        expect(status, admin.post(&api, "/v1/keys", json!({ "name": role, "roles": [role], "app": app })).await);
+    for (app, role, status) in [
+        ("none", "read", 404),
+        ("shop", "gateway", 201),
+        ("off", "read", 201),
+    ] {
+        expect(
+            status,
+            admin
+                .post(
+                    &api,
+                    "/v1/keys",
+                    json!({ "name": role, "roles": [role], "app": app }),
+                )
+                .await,
+        );
     }
     let limited = json!({ "name": "k", "roles": ["read"], "users": ["a*"] });
-    let limited = admin.with_key(admin.post(&api, "/v1/keys?app=shop", limited).await.body["key"].as_str().unwrap());
-    for (path, status) in [("/v1/users/alice", 200), ("/v1/users/bob", 403), ("/v1/watch", 403)] {
+    let limited = admin.with_key(
+        admin.post(&api, "/v1/keys?app=shop", limited).await.body["key"]
+            .as_str()
+            .unwrap(),
+    );
+    for (path, status) in [
+        ("/v1/users/alice", 200),
+        ("/v1/users/bob", 403),
+        ("/v1/watch", 403),
+    ] {
         expect(status, limited.get(&api, path).await);
     }
-    expect(204, call(admin, &api, "DELETE /v1/apps/shop", Value::Null).await);
+    expect(
+        204,
+        call(admin, &api, "DELETE /v1/apps/shop", Value::Null).await,
+    );
     catch_up(&cluster).await;
     expect(401, shop.http.get(&api, "/v1/stats").await);
 }
@@ -126,7 +210,11 @@ async fn only_an_admin_of_the_default_app_selects_another_one() {
 async fn the_command_line_and_the_sdk_select_an_app() {
     let (cluster, mut tenants) = start().await;
     let (api, alice) = (cluster.gateway("gw-1").api(), &mut tenants[1].alice);
-    let sdk = switchboard_client::Client::builder(&api).key(cluster.http.key().unwrap()).app("shop").build().unwrap();
+    let sdk = switchboard_client::Client::builder(&api)
+        .key(cluster.http.key().unwrap())
+        .app("shop")
+        .build()
+        .unwrap();
     assert_eq!(sdk.user("alice").await.unwrap().connections[0].id, alice.id);
     for (words, shown) in [
         ("whereis alice", &*alice.id),
@@ -139,8 +227,18 @@ async fn the_command_line_and_the_sdk_select_an_app() {
         ("kick alice", "1"),
         ("audit", "shop/alice"),
     ] {
-        let done = cluster.verb(&words.split(' ').chain(["--app", "shop", "--api", &api]).collect::<Vec<_>>()).await;
-        assert!(done.code == 0 && done.out.contains(shown) && !done.out.contains("shop2"), "{words}: {done:?}");
+        let done = cluster
+            .verb(
+                &words
+                    .split(' ')
+                    .chain(["--app", "shop", "--api", &api])
+                    .collect::<Vec<_>>(),
+            )
+            .await;
+        assert!(
+            done.code == 0 && done.out.contains(shown) && !done.out.contains("shop2"),
+            "{words}: {done:?}"
+        );
     }
     alice.expect_close(4003).await;
 }

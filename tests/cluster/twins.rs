@@ -18,7 +18,10 @@ async fn of_two_that_start_at_once_under_one_id_one_ends_and_says_why() {
     cluster.start_twins(places, "same").await;
     let winner = eventually("one of them is ready", async || {
         for place in places {
-            let answer = cluster.http.try_get(&cluster.gateway(place).api(), "/readyz").await;
+            let answer = cluster
+                .http
+                .try_get(&cluster.gateway(place).api(), "/readyz")
+                .await;
             if answer.is_some_and(|answer| answer.status == 200) {
                 return Some(place);
             }
@@ -29,10 +32,16 @@ async fn of_two_that_start_at_once_under_one_id_one_ends_and_says_why() {
     let mut client = cluster.connect(winner, "calm").await;
     let loser = places.into_iter().find(|place| *place != winner).unwrap();
     let process = cluster.gateways.get_mut(loser).unwrap();
-    within(GIVES_UP, "the other one ends", async || (!process.still_runs()).then_some(())).await;
+    within(GIVES_UP, "the other one ends", async || {
+        (!process.still_runs()).then_some(())
+    })
+    .await;
     assert_eq!(process.ended().await, 1);
     let log = process.log();
-    assert!(log.contains("\"same\"") && log.contains("already runs") && log.contains("--id"), "{log}");
+    assert!(
+        log.contains("\"same\"") && log.contains("already runs") && log.contains("--id"),
+        "{log}"
+    );
     unmoved(&mut cluster, winner, &mut client).await;
 }
 
@@ -55,11 +64,22 @@ async fn a_frozen_one_that_lost_its_id_gives_way_and_does_not_come_back() {
     frozen.thaw();
     first.expect_close(4203).await;
     assert_eq!(frozen.ended().await, 1);
-    assert!(frozen.log().contains("this one gives way to it"), "{}", frozen.log());
+    assert!(
+        frozen.log().contains("this one gives way to it"),
+        "{}",
+        frozen.log()
+    );
     frozen.restart().await;
-    within(GIVES_UP, "it ends again", async || (!frozen.still_runs()).then_some(())).await;
+    within(GIVES_UP, "it ends again", async || {
+        (!frozen.still_runs()).then_some(())
+    })
+    .await;
     assert_eq!(frozen.ended().await, 1);
-    assert!(frozen.log().contains("already runs under the gateway id"), "{}", frozen.log());
+    assert!(
+        frozen.log().contains("already runs under the gateway id"),
+        "{}",
+        frozen.log()
+    );
     unmoved(&mut cluster, "gw-2", &mut client).await;
 }
 
@@ -68,8 +88,20 @@ async fn unmoved(cluster: &mut Cluster, winner: &str, client: &mut Socket) {
     let node = cluster.node(1).api();
     assert!(cluster.gateways.get_mut(winner).unwrap().still_runs());
     let gateways = cluster.http.get(&node, "/v1/gateways").await.body;
-    let epochs: Vec<_> = gateways["gateways"].as_array().unwrap().iter().map(|gateway| &gateway["epoch"]).collect();
+    let epochs: Vec<_> = gateways["gateways"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|gateway| &gateway["epoch"])
+        .collect();
     assert_eq!(epochs, [&client.greeting["epoch"]], "{gateways}");
-    cluster.http.post(&node, "/v1/users/calm/push", json!({ "data": "still here" })).await;
+    cluster
+        .http
+        .post(
+            &node,
+            "/v1/users/calm/push",
+            json!({ "data": "still here" }),
+        )
+        .await;
     assert_eq!(client.expect_push().await, "still here");
 }

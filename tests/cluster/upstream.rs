@@ -15,12 +15,22 @@ use crate::harness::{Cluster, Process, Socket, in_time};
 type Posts = mpsc::UnboundedSender<(HeaderMap, String)>;
 
 /// Accepts clients with a cookie `name`.
-async fn authorize(State(posts): State<Posts>, headers: HeaderMap, text: String) -> (StatusCode, Json<Value>) {
+async fn authorize(
+    State(posts): State<Posts>,
+    headers: HeaderMap,
+    text: String,
+) -> (StatusCode, Json<Value>) {
     let body: Value = serde_json::from_str(&text).unwrap();
     posts.send((headers, text)).unwrap();
-    match body["cookie"].as_str().and_then(|cookie| cookie.strip_prefix("name=")) {
+    match body["cookie"]
+        .as_str()
+        .and_then(|cookie| cookie.strip_prefix("name="))
+    {
         Some(name) => (StatusCode::OK, Json(json!({ "sub": name }))),
-        None => (StatusCode::UNAUTHORIZED, Json(json!({ "error": { "message": "bake a cookie first" } }))),
+        None => (
+            StatusCode::UNAUTHORIZED,
+            Json(json!({ "error": { "message": "bake a cookie first" } })),
+        ),
     }
 }
 
@@ -35,7 +45,11 @@ async fn refused(gateway: &Process, headers: &[(&str, &str)]) -> (u16, Value, bo
     match Socket::try_open_with(gateway, "/ws?user=eve&token=s3cr3t", headers).await {
         Err(Error::Http(answer)) => {
             let body = serde_json::from_slice(answer.body().as_ref().unwrap()).unwrap();
-            (answer.status().as_u16(), body, answer.headers().contains_key("retry-after"))
+            (
+                answer.status().as_u16(),
+                body,
+                answer.headers().contains_key("retry-after"),
+            )
         }
         Err(other) => panic!("{other}"),
         Ok(_) => panic!("eve was let in"),
@@ -45,7 +59,10 @@ async fn refused(gateway: &Process, headers: &[(&str, &str)]) -> (u16, Value, bo
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_of_ones_own_lets_clients_in_and_hears_what_they_do() {
     let (posts, mut posted) = mpsc::unbounded_channel();
-    let routes = Router::new().route("/authorize", post(authorize)).route("/hear", post(hear)).with_state(posts);
+    let routes = Router::new()
+        .route("/authorize", post(authorize))
+        .route("/hear", post(hear))
+        .with_state(posts);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let server = tokio::spawn(async move { axum::serve(listener, routes).await.unwrap() });
@@ -55,38 +72,73 @@ async fn a_service_of_ones_own_lets_clients_in_and_hears_what_they_do() {
     std::fs::write(&secret, "hush, hush\n").unwrap();
     cluster.start_node(1).await;
     let (authorize, hear) = (format!("{url}/authorize"), format!("{url}/hear"));
-    let flags = ["--connect-url", &authorize, "--upstream-url", &hear, "--upstream-secret-file", &secret];
+    let flags = [
+        "--connect-url",
+        &authorize,
+        "--upstream-url",
+        &hear,
+        "--upstream-secret-file",
+        &secret,
+    ];
     let events = ["--upstream-events", "send,connect,disconnect"];
-    cluster.start_gateway_with("gw-1", &[&flags[..], &events].concat()).await;
+    cluster
+        .start_gateway_with("gw-1", &[&flags[..], &events].concat())
+        .await;
     cluster.wait_ready().await;
     let gateway = cluster.gateway("gw-1");
 
-    let mut alice = Socket::try_open_with(gateway, "/ws?user=eve", &[("cookie", "name=alice")]).await.unwrap();
+    let mut alice = Socket::try_open_with(gateway, "/ws?user=eve", &[("cookie", "name=alice")])
+        .await
+        .unwrap();
     assert_eq!(alice.welcome().await["user"], "alice");
-    alice.send(json!({ "type": "send", "id": 2, "event": "typing", "data": [1] })).await;
+    alice
+        .send(json!({ "type": "send", "id": 2, "event": "typing", "data": [1] }))
+        .await;
     let ok = alice.frame("ok").await;
-    assert_eq!((&ok["re"], &ok["data"]), (&json!(2), &json!({ "got": [1] })));
+    assert_eq!(
+        (&ok["re"], &ok["data"]),
+        (&json!(2), &json!({ "got": [1] }))
+    );
     let id = alice.id.clone();
     alice.close().await;
     let signer = Signer::new("hush, hush").unwrap();
     for kind in ["authorize", "connect", "send", "disconnect"] {
         let (headers, text) = in_time("a post", posted.recv()).await.unwrap();
         let text_of = |name: &str| headers[name].to_str().unwrap();
-        let signed = signer.sign(text_of("webhook-id"), text_of("webhook-timestamp").parse().unwrap(), text.as_bytes());
+        let signed = signer.sign(
+            text_of("webhook-id"),
+            text_of("webhook-timestamp").parse().unwrap(),
+            text.as_bytes(),
+        );
         assert_eq!(headers["webhook-signature"], signed["webhook-signature"]);
         let body: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(body["type"], kind, "{body}");
-        assert!(kind == "authorize" || body["connection"] == id.as_str(), "{body}");
+        assert!(
+            kind == "authorize" || body["connection"] == id.as_str(),
+            "{body}"
+        );
     }
 
     let (status, body, _) = refused(gateway, &[]).await;
-    assert_eq!((status, &body["error"]["message"]), (401, &json!("bake a cookie first")));
+    assert_eq!(
+        (status, &body["error"]["message"]),
+        (401, &json!("bake a cookie first"))
+    );
     server.abort();
     assert!(server.await.unwrap_err().is_cancelled());
     let (status, body, comes_back) = refused(gateway, &[("cookie", "name=eve")]).await;
-    assert_eq!((status, &body["error"]["code"], comes_back), (503, &json!("unavailable"), true), "{body}");
+    assert_eq!(
+        (status, &body["error"]["code"], comes_back),
+        (503, &json!("unavailable"), true),
+        "{body}"
+    );
     let log = gateway.log();
-    assert!(log.contains("does not respond") && !log.contains("s3cr3t") && !log.contains("name="), "{log}");
-    let answered = cluster.metric(&gateway.api(), "switchboard_upstream_requests_total").await;
+    assert!(
+        log.contains("does not respond") && !log.contains("s3cr3t") && !log.contains("name="),
+        "{log}"
+    );
+    let answered = cluster
+        .metric(&gateway.api(), "switchboard_upstream_requests_total")
+        .await;
     assert!((answered - 6.0).abs() < 0.1, "{answered}");
 }

@@ -33,18 +33,25 @@ const REFUSED: &str = "refused";
 
 impl Receiver {
     pub async fn start(secret: &'static str) -> Self {
-        let (taken, refuses) = (Arc::<Mutex<Vec<Value>>>::default(), Arc::new(AtomicBool::new(true)));
+        let (taken, refuses) = (
+            Arc::<Mutex<Vec<Value>>>::default(),
+            Arc::new(AtomicBool::new(true)),
+        );
         let (noted, refusing) = (Arc::clone(&taken), Arc::clone(&refuses));
         let take = async move |headers: HeaderMap, body: Bytes| {
             let header = |name: &str| headers[name].to_str().unwrap().to_owned();
             let (id, at) = (header("webhook-id"), header("webhook-timestamp"));
-            let signed = Signer::new(secret).unwrap().sign(&id, at.parse().unwrap(), &body);
+            let signed = Signer::new(secret)
+                .unwrap()
+                .sign(&id, at.parse().unwrap(), &body);
             if headers["webhook-signature"] != signed["webhook-signature"] {
                 return StatusCode::UNAUTHORIZED;
             }
             let body: Value = serde_json::from_slice(&body).unwrap();
             let events = body["events"].as_array().unwrap();
-            if refusing.load(Ordering::Relaxed) && events.iter().any(|event| event["user"] == REFUSED) {
+            if refusing.load(Ordering::Relaxed)
+                && events.iter().any(|event| event["user"] == REFUSED)
+            {
                 return StatusCode::UNPROCESSABLE_ENTITY;
             }
             noted.lock().unwrap().extend(events.iter().cloned());
@@ -54,7 +61,12 @@ impl Receiver {
         let url = format!("http://{}/changes", listener.local_addr().unwrap());
         let router = Router::new().route("/changes", post(take));
         let server = tokio::spawn(async move { axum::serve(listener, router).await.unwrap() });
-        Self { url, taken, refuses, server }
+        Self {
+            url,
+            taken,
+            refuses,
+            server,
+        }
     }
 
     /// First copy of each change, by user and in the order of arrival.
@@ -65,7 +77,11 @@ impl Receiver {
     }
 
     pub fn has(&self, user: &str) -> bool {
-        self.taken.lock().unwrap().iter().any(|event| event["user"] == user)
+        self.taken
+            .lock()
+            .unwrap()
+            .iter()
+            .any(|event| event["user"] == user)
     }
 }
 
@@ -76,13 +92,19 @@ impl Drop for Receiver {
 }
 
 fn mark(event: &Value) -> (u64, u64) {
-    (event["revision"].as_u64().unwrap(), event["n"].as_u64().unwrap())
+    (
+        event["revision"].as_u64().unwrap(),
+        event["n"].as_u64().unwrap(),
+    )
 }
 
 fn by_user(events: impl Iterator<Item = Value>) -> BTreeMap<String, Vec<Value>> {
     let mut users = BTreeMap::<String, Vec<Value>>::new();
     for event in events {
-        users.entry(event["user"].as_str().unwrap_or_default().to_owned()).or_default().push(event);
+        users
+            .entry(event["user"].as_str().unwrap_or_default().to_owned())
+            .or_default()
+            .push(event);
     }
     users
 }
@@ -90,11 +112,16 @@ fn by_user(events: impl Iterator<Item = Value>) -> BTreeMap<String, Vec<Value>> 
 impl Cluster {
     /// Watches all changes after a revision, up to the first change of the user `last`.
     async fn watched(&self, api: &str, from: u64, last: &str) -> Vec<Value> {
-        let mut lines = self.http.lines(api, &format!("/v1/watch?from_revision={from}")).await;
+        let mut lines = self
+            .http
+            .lines(api, &format!("/v1/watch?from_revision={from}"))
+            .await;
         let mut events = Vec::new();
         loop {
             let line = in_time("a change", lines.line()).await.unwrap().unwrap();
-            let Ok(event) = serde_json::from_slice::<Value>(&line) else { continue };
+            let Ok(event) = serde_json::from_slice::<Value>(&line) else {
+                continue;
+            };
             if event["type"] != "progress" {
                 events.push(event);
             }
@@ -109,13 +136,19 @@ impl Cluster {
         let open = json!({ "gateway": gateway, "nonce": "n", "lease_ms": 60_000 });
         let opened = self.http.post(api, "/v1/sessions", open).await;
         assert_eq!(opened.status, 201, "{}", opened.body);
-        let path = format!("/v1/sessions/{}/batch", opened.body["session"].as_str().unwrap());
+        let path = format!(
+            "/v1/sessions/{}/batch",
+            opened.body["session"].as_str().unwrap()
+        );
         let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": user }] });
         assert_eq!(self.http.post(api, &path, ops).await.status, 200);
     }
 
     async fn webhook(&self, id: &str) -> Value {
-        self.http.get(&self.apis()[0], &format!("/v1/webhooks/{id}")).await.body
+        self.http
+            .get(&self.apis()[0], &format!("/v1/webhooks/{id}"))
+            .await
+            .body
     }
 }
 
@@ -124,39 +157,84 @@ async fn a_webhook_gets_every_change_in_order_although_the_leader_dies_and_one_u
     const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
     let mut cluster = Cluster::start(3, 1).await;
     let (receiver, gateway) = (Receiver::start(SECRET).await, cluster.gateway("gw-1").api());
-    let added = cluster.http.post(&gateway, "/v1/webhooks", json!({ "url": receiver.url, "secret": SECRET })).await;
-    assert_eq!((added.status, &added.body["secret"]), (201, &Value::Null), "{}", added.body);
-    let (id, from) = (added.body["id"].as_str().unwrap(), added.body["revision"].as_u64().unwrap());
+    let added = cluster
+        .http
+        .post(
+            &gateway,
+            "/v1/webhooks",
+            json!({ "url": receiver.url, "secret": SECRET }),
+        )
+        .await;
+    assert_eq!(
+        (added.status, &added.body["secret"]),
+        (201, &Value::Null),
+        "{}",
+        added.body
+    );
+    let (id, from) = (
+        added.body["id"].as_str().unwrap(),
+        added.body["revision"].as_u64().unwrap(),
+    );
     cluster.register_alone(&gateway, "own", REFUSED).await;
     let load = Load::start(&cluster.apis(), 2);
     load.more(100).await;
-    eventually("others are not held up", async || receiver.has("w1-9-0").then_some(())).await;
+    eventually("others are not held up", async || {
+        receiver.has("w1-9-0").then_some(())
+    })
+    .await;
 
     let leader = cluster.leader().await;
     cluster.nodes.get_mut(&leader).unwrap().kill();
     load.more(200).await;
     let users = load.finish().await;
-    cluster.register_alone(&gateway, "last", "the last one").await;
-    eventually("the last change arrives", async || receiver.has("the last one").then_some(())).await;
+    cluster
+        .register_alone(&gateway, "last", "the last one")
+        .await;
+    eventually("the last change arrives", async || {
+        receiver.has("the last one").then_some(())
+    })
+    .await;
     assert!(!receiver.has(REFUSED));
     let status = eventually("it is told what is refused", async || {
         let status = cluster.webhook(id).await;
-        status["behind"].as_array()?.iter().any(|behind| behind["user"] == REFUSED).then_some(status)
+        status["behind"]
+            .as_array()?
+            .iter()
+            .any(|behind| behind["user"] == REFUSED)
+            .then_some(status)
     });
     let status = status.await;
-    assert!(status["failing"]["error"].as_str().unwrap().starts_with("answered 422"), "{status}");
+    assert!(
+        status["failing"]["error"]
+            .as_str()
+            .unwrap()
+            .starts_with("answered 422"),
+        "{status}"
+    );
 
     receiver.refuses.store(false, Ordering::Relaxed);
-    let watched = by_user(cluster.watched(&gateway, from, "the last one").await.into_iter());
+    let watched = by_user(
+        cluster
+            .watched(&gateway, from, "the last one")
+            .await
+            .into_iter(),
+    );
     assert!(watched.len() > users.len());
     eventually("everything has arrived", async || {
         let arrived = receiver.by_user();
-        watched.iter().all(|(user, events)| arrived.get(user).is_some_and(|it| it.len() >= events.len())).then_some(())
+        watched
+            .iter()
+            .all(|(user, events)| arrived.get(user).is_some_and(|it| it.len() >= events.len()))
+            .then_some(())
     })
     .await;
     let arrived = receiver.by_user();
     for (user, events) in &watched {
-        assert_eq!(arrived[user][..events.len()], events[..], "{user}: as a watch shows it");
+        assert_eq!(
+            arrived[user][..events.len()],
+            events[..],
+            "{user}: as a watch shows it"
+        );
     }
 }
 
@@ -168,20 +246,36 @@ async fn what_a_webhook_refuses_for_too_long_is_a_dead_letter_that_outlives_the_
     let secret = cluster.file("secret");
     std::fs::write(&secret, "over the counter\n").unwrap();
     let verb = async |words: &[&str]| {
-        let done = cluster.verb(&[&["webhooks"], words, &["--api", &api]].concat()).await;
+        let done = cluster
+            .verb(&[&["webhooks"], words, &["--api", &api]].concat())
+            .await;
         assert_eq!(done.code, 0, "{done:?}");
         done.out
     };
     let secret = secret.to_str().unwrap();
-    let add = ["add", &receiver.url, "--types", "user.online", "--secret-file", secret, "-o", "json"];
+    let add = [
+        "add",
+        &receiver.url,
+        "--types",
+        "user.online",
+        "--secret-file",
+        secret,
+        "-o",
+        "json",
+    ];
     let added: Value = serde_json::from_str(&verb(&add).await).unwrap();
     let id = added["id"].as_str().unwrap();
     cluster.register_alone(&api, "own", REFUSED).await;
     cluster.register_alone(&api, "other", "ann").await;
-    eventually("it is given up", async || (cluster.webhook(id).await["dead"] == 1).then_some(())).await;
+    eventually("it is given up", async || {
+        (cluster.webhook(id).await["dead"] == 1).then_some(())
+    })
+    .await;
     assert!(receiver.has("ann") && !receiver.has(REFUSED));
     eventually("that is counted", async || {
-        let given_up = cluster.metric(&api, "switchboard_webhook_events_total{outcome=\"dead\"}").await;
+        let given_up = cluster
+            .metric(&api, "switchboard_webhook_events_total{outcome=\"dead\"}")
+            .await;
         (given_up == 1.0).then_some(())
     })
     .await;
@@ -189,22 +283,49 @@ async fn what_a_webhook_refuses_for_too_long_is_a_dead_letter_that_outlives_the_
     cluster.nodes.get_mut(&1).unwrap().kill();
     cluster.nodes.get_mut(&1).unwrap().restart().await;
     cluster.wait_ready().await;
-    let verb = async |words: &[&str]| cluster.verb(&[&["webhooks"], words, &["--api", &api]].concat()).await;
+    let verb = async |words: &[&str]| {
+        cluster
+            .verb(&[&["webhooks"], words, &["--api", &api]].concat())
+            .await
+    };
     let list = verb(&["list"]).await.out;
-    assert!(list.contains(id) && list.contains(&receiver.url) && !list.contains("over the counter"), "{list}");
+    assert!(
+        list.contains(id) && list.contains(&receiver.url) && !list.contains("over the counter"),
+        "{list}"
+    );
     let dead = verb(&["dead", id, "-o", "json"]).await.json();
     let letter = &dead["letters"][0];
-    assert_eq!((&letter["event"]["type"], &letter["event"]["user"]), (&json!("user.online"), &json!(REFUSED)));
+    assert_eq!(
+        (&letter["event"]["type"], &letter["event"]["user"]),
+        (&json!("user.online"), &json!(REFUSED))
+    );
     assert!(
-        letter["attempts"].as_u64().unwrap() > 1 && letter["error"] == "answered 422 Unprocessable Entity",
+        letter["attempts"].as_u64().unwrap() > 1
+            && letter["error"] == "answered 422 Unprocessable Entity",
         "{dead}"
     );
     assert!(verb(&["dead", id]).await.out.contains(REFUSED));
 
     assert_eq!(verb(&["remove", id]).await.code, 0);
     assert_eq!(verb(&["remove", id]).await.code, 3);
-    let gone = cluster.http.send(Method::DELETE, &api, &format!("/v1/webhooks/{id}"), &[], None).await.unwrap();
-    assert_eq!((gone.status, cluster.http.get(&api, "/v1/webhooks").await.body["webhooks"].clone()), (404, json!([])));
+    let gone = cluster
+        .http
+        .send(
+            Method::DELETE,
+            &api,
+            &format!("/v1/webhooks/{id}"),
+            &[],
+            None,
+        )
+        .await
+        .unwrap();
+    assert_eq!(
+        (
+            gone.status,
+            cluster.http.get(&api, "/v1/webhooks").await.body["webhooks"].clone()
+        ),
+        (404, json!([]))
+    );
 }
 
 /// Receiver that verifies requests with the official library, and authorizes every client.
@@ -233,11 +354,17 @@ server.serve_forever()
 /// Starts this receiver, and returns it with its URL.
 async fn official(secret: &str) -> Option<(Child, String)> {
     let mut receiver = python().await?;
-    receiver.args(["-c", OFFICIAL, secret]).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
+    receiver
+        .args(["-c", OFFICIAL, secret])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .kill_on_drop(true);
     let mut receiver = receiver.spawn().unwrap();
     let mut port = String::new();
     let mut stdout = BufReader::new(receiver.stdout.take().unwrap());
-    in_time("a receiver", stdout.read_line(&mut port)).await.unwrap();
+    in_time("a receiver", stdout.read_line(&mut port))
+        .await
+        .unwrap();
     assert!(!port.is_empty(), "the library refuses the secret {secret}");
     Some((receiver, format!("http://127.0.0.1:{}/", port.trim())))
 }
@@ -246,23 +373,43 @@ async fn official(secret: &str) -> Option<(Child, String)> {
 async fn the_official_library_takes_what_is_signed_with_any_secret() {
     let mut cluster = Cluster::start(1, 0).await;
     let api = cluster.node(1).api();
-    for (number, secret) in
-        ["whsec_C2FVsBQIhrscChlQIMV+b5sSYspob7oD", "C2FVsBQIhrscChlQIMV+b5sSYspob7oD", "over the counter"]
-            .into_iter()
-            .enumerate()
+    for (number, secret) in [
+        "whsec_C2FVsBQIhrscChlQIMV+b5sSYspob7oD",
+        "C2FVsBQIhrscChlQIMV+b5sSYspob7oD",
+        "over the counter",
+    ]
+    .into_iter()
+    .enumerate()
     {
-        let Some((_receiver, url)) = official(secret).await else { return };
-        let added = cluster.http.post(&api, "/v1/webhooks", json!({ "url": url, "secret": secret })).await;
+        let Some((_receiver, url)) = official(secret).await else {
+            return;
+        };
+        let added = cluster
+            .http
+            .post(
+                &api,
+                "/v1/webhooks",
+                json!({ "url": url, "secret": secret }),
+            )
+            .await;
         let id = added.body["id"].as_str().unwrap();
         let file = cluster.file(&format!("secret-{number}"));
         std::fs::write(&file, secret).unwrap();
         let gateway = format!("gw-{number}");
-        let flags = ["--connect-url", &url, "--upstream-secret-file", file.to_str().unwrap()];
+        let flags = [
+            "--connect-url",
+            &url,
+            "--upstream-secret-file",
+            file.to_str().unwrap(),
+        ];
         cluster.start_gateway_with(&gateway, &flags).await;
         cluster.wait_ready().await;
         let mut client = Socket::open(cluster.gateway(&gateway), "/ws?user=eve").await;
         assert_eq!(client.welcome().await["user"], "ann", "{secret}");
-        eventually("the webhook has it", async || (cluster.webhook(id).await["delivered"] != 0).then_some(())).await;
+        eventually("the webhook has it", async || {
+            (cluster.webhook(id).await["delivered"] != 0).then_some(())
+        })
+        .await;
         client.close().await;
     }
 }
@@ -274,19 +421,42 @@ async fn a_page_that_is_loaded_again_is_no_event_for_a_patient_webhook() {
     let (gateway, receiver) = (cluster.gateway("gw-1"), Receiver::start(SECRET).await);
     let grace = scaled(Duration::from_secs(1)).as_millis() as u64;
     let types = ["user.online", "user.offline"];
-    let webhook = json!({ "url": receiver.url, "types": types, "secret": SECRET, "offline_after_ms": grace });
-    let added = cluster.http.post(&gateway.api(), "/v1/webhooks", webhook).await;
-    assert_eq!((added.status, &added.body["offline_after_ms"]), (201, &json!(grace)), "{added:?}");
+    let webhook =
+        json!({ "url": receiver.url, "types": types, "secret": SECRET, "offline_after_ms": grace });
+    let added = cluster
+        .http
+        .post(&gateway.api(), "/v1/webhooks", webhook)
+        .await;
+    assert_eq!(
+        (added.status, &added.body["offline_after_ms"]),
+        (201, &json!(grace)),
+        "{added:?}"
+    );
     for _ in 0..3 {
         let mut page = Socket::open(gateway, "/ws?user=alice").await;
         page.welcome().await;
         page.close().await;
     }
     let told = eventually("alice is told of once she has left", async || {
-        receiver.by_user().remove("alice").filter(|events| events.iter().any(|event| event["type"] == "user.offline"))
+        receiver
+            .by_user()
+            .remove("alice")
+            .filter(|events| events.iter().any(|event| event["type"] == "user.offline"))
     })
     .await;
-    assert_eq!(told.iter().map(|event| &event["type"]).collect::<Vec<_>>(), types);
-    let listed = cluster.http.get(&cluster.node(1).api(), "/v1/webhooks?consistency=linearizable").await;
-    assert_eq!(listed.body["webhooks"][0]["offline_after_ms"], grace, "{listed:?}");
+    assert_eq!(
+        told.iter().map(|event| &event["type"]).collect::<Vec<_>>(),
+        types
+    );
+    let listed = cluster
+        .http
+        .get(
+            &cluster.node(1).api(),
+            "/v1/webhooks?consistency=linearizable",
+        )
+        .await;
+    assert_eq!(
+        listed.body["webhooks"][0]["offline_after_ms"], grace,
+        "{listed:?}"
+    );
 }

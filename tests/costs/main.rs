@@ -2,7 +2,10 @@
 //! for a push, and bytes for a connection and a topic. Each limit is about a tenth above the
 //! count; lower it with the count.
 
-#![expect(clippy::unwrap_used, reason = "a test ends where what it believes is wrong")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test ends where what it believes is wrong"
+)]
 
 mod rare_work;
 mod system_calls;
@@ -13,7 +16,9 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 
 use allocation_counter::{AllocationInfo, measure};
-use switchboard::directory::{Batch, Command, Entry, GatewayAddresses, Op, OpenSession, Policy, Register};
+use switchboard::directory::{
+    Batch, Command, Entry, GatewayAddresses, Op, OpenSession, Policy, Register,
+};
 use switchboard::gateway::{self, Gateway, LoneReplica};
 use switchboard::net::Listener;
 use switchboard::node::{self, LoneFilter, LoneNode, Node};
@@ -65,18 +70,36 @@ fn registration(serial: u64) -> Op {
 /// Entries that open a session, and register users in it.
 fn entries() -> Vec<Entry> {
     let addresses = GatewayAddresses::default();
-    let open = OpenSession { gateway: "gw-1".into(), nonce: "n".into(), attempt: 1, lease_ms: 3000, addresses };
-    let batch = |n| Batch { epoch: 1, seq: Some(n + 1), ops: (n * BATCH..(n + 1) * BATCH).map(registration).collect() };
-    let commands =
-        [Command::OpenSession(open)].into_iter().chain((0..CONNECTIONS / BATCH).map(batch).map(Command::Batch));
-    commands.map(|command| Entry { at_ms: 0, commands: vec![command] }).collect()
+    let open = OpenSession {
+        gateway: "gw-1".into(),
+        nonce: "n".into(),
+        attempt: 1,
+        lease_ms: 3000,
+        addresses,
+    };
+    let batch = |n| Batch {
+        epoch: 1,
+        seq: Some(n + 1),
+        ops: (n * BATCH..(n + 1) * BATCH).map(registration).collect(),
+    };
+    let commands = [Command::OpenSession(open)]
+        .into_iter()
+        .chain((0..CONNECTIONS / BATCH).map(batch).map(Command::Batch));
+    commands
+        .map(|command| Entry {
+            at_ms: 0,
+            commands: vec![command],
+        })
+        .collect()
 }
 
 /// Gives a replica the snapshot of a new watch, and returns the filter of that watch.
 fn begin_watch(node: &LoneNode, replica: &mut LoneReplica) -> LoneFilter {
     replica.begin();
     assert!(replica.open(TOPIC_REQUESTS, "gw-2"));
-    node.snapshot(false, false).into_iter().for_each(|frame| assert!(replica.take(WatchItem::Frame(frame))));
+    node.snapshot(false, false)
+        .into_iter()
+        .for_each(|frame| assert!(replica.take(WatchItem::Frame(frame))));
     node.filter(true)
 }
 
@@ -84,7 +107,9 @@ fn begin_watch(node: &LoneNode, replica: &mut LoneReplica) -> LoneFilter {
 fn answer_all(node: &LoneNode, filter: &mut LoneFilter, replica: &mut LoneReplica) {
     while let Some(request) = replica.next_request() {
         let answers = node.take(filter, request, usize::MAX);
-        answers.into_iter().for_each(|answer| assert!(replica.take(WatchItem::Answer(answer))));
+        answers
+            .into_iter()
+            .for_each(|answer| assert!(replica.take(WatchItem::Answer(answer))));
     }
 }
 
@@ -94,7 +119,9 @@ fn events_through(node: &LoneNode, filter: &LoneFilter) -> u64 {
     while cursor < node.directory.revision() {
         for frame in node.frames(filter, cursor, 64).unwrap() {
             match frame {
-                WatchFrame::Events { revision, events, .. } => (cursor, count) = (revision, count + events.len()),
+                WatchFrame::Events {
+                    revision, events, ..
+                } => (cursor, count) = (revision, count + events.len()),
                 WatchFrame::Progress { revision, .. } => cursor = revision,
                 other => panic!("{other:?}"),
             }
@@ -105,13 +132,30 @@ fn events_through(node: &LoneNode, filter: &LoneFilter) -> u64 {
 
 #[tokio::test]
 async fn a_connection_takes_few_bytes_in_a_node_and_in_a_replica() {
-    let (entries, mut nodes) = (entries(), [LoneNode::new(1), LoneNode::new(CONNECTIONS as usize * 2)]);
-    let [state, retaining] = nodes
-        .each_mut()
-        .map(|node| measure(|| (1..).zip(&entries).for_each(|(revision, entry)| node.publish_entry(revision, entry))));
+    let (entries, mut nodes) = (
+        entries(),
+        [LoneNode::new(1), LoneNode::new(CONNECTIONS as usize * 2)],
+    );
+    let [state, retaining] = nodes.each_mut().map(|node| {
+        measure(|| {
+            (1..)
+                .zip(&entries)
+                .for_each(|(revision, entry)| node.publish_entry(revision, entry))
+        })
+    });
     check("bytes in the state", kept_bytes(state), CONNECTIONS, 73.0);
-    check("bytes of a retained change", kept_bytes(retaining) - kept_bytes(state), CONNECTIONS, 51.0);
-    check("allocations of a registration in a node", retaining.count_total, CONNECTIONS, 3.7);
+    check(
+        "bytes of a retained change",
+        kept_bytes(retaining) - kept_bytes(state),
+        CONNECTIONS,
+        51.0,
+    );
+    check(
+        "allocations of a registration in a node",
+        retaining.count_total,
+        CONNECTIONS,
+        3.7,
+    );
 
     let mut replica = LoneReplica::new(None);
     let loaded = measure(|| {
@@ -120,27 +164,50 @@ async fn a_connection_takes_few_bytes_in_a_node_and_in_a_replica() {
     });
     assert_eq!(replica.held(), (CONNECTIONS, CONNECTIONS as usize));
     check("bytes in a replica", kept_bytes(loaded), CONNECTIONS, 60.0);
-    check("bytes in a replica at the peak of its load", loaded.bytes_max, CONNECTIONS, 62.0);
+    check(
+        "bytes in a replica at the peak of its load",
+        loaded.bytes_max,
+        CONNECTIONS,
+        62.0,
+    );
 }
 
 #[tokio::test]
 async fn a_filtered_watch_has_only_the_changes_that_concern_it_also_after_a_burst() {
-    let (mut node, kept) = (LoneNode::new(CONNECTIONS as usize * 2), format!("user:{:016x}", 0));
+    let (mut node, kept) = (
+        LoneNode::new(CONNECTIONS as usize * 2),
+        format!("user:{:016x}", 0),
+    );
     let [mut own, mut keeper, mut other] = [(); 3].map(|()| node.filter(true));
-    for (filter, gateway) in [(&mut own, "gw-1"), (&mut keeper, "gw-2"), (&mut other, "gw-3")] {
+    for (filter, gateway) in [
+        (&mut own, "gw-1"),
+        (&mut keeper, "gw-2"),
+        (&mut other, "gw-3"),
+    ] {
         node.take(filter, WatchRequest::Filter(Some(gateway.into())), 0);
     }
     node.take(&mut keeper, WatchRequest::Keep(vec![kept.into()]), 0);
-    (1..).zip(&entries()).for_each(|(revision, entry)| node.publish_entry(revision, entry));
-    assert_eq!([&own, &keeper, &other].map(|filter| events_through(&node, filter)), [CONNECTIONS, 1, 0]);
+    (1..)
+        .zip(&entries())
+        .for_each(|(revision, entry)| node.publish_entry(revision, entry));
+    assert_eq!(
+        [&own, &keeper, &other].map(|filter| events_through(&node, filter)),
+        [CONNECTIONS, 1, 0]
+    );
 }
 
 /// Counts what the tasks of `runtime` allocate on this thread, while another thread does `work`.
-fn while_serving<T: Send>(runtime: &Runtime, work: impl FnOnce() -> T + Send) -> (AllocationInfo, T) {
+fn while_serving<T: Send>(
+    runtime: &Runtime,
+    work: impl FnOnce() -> T + Send,
+) -> (AllocationInfo, T) {
     let (done, is_done) = tokio::sync::oneshot::channel::<()>();
     std::thread::scope(|scope| {
         let worker = scope.spawn(move || (work(), done).0);
-        (measure(|| drop(runtime.block_on(is_done))), worker.join().unwrap())
+        (
+            measure(|| drop(runtime.block_on(is_done))),
+            worker.join().unwrap(),
+        )
     })
 }
 
@@ -150,7 +217,9 @@ fn exchange(stream: &mut TcpStream, request: &str, end: &str) {
     stream.write_all(request.as_bytes()).unwrap();
     let (mut answer, mut piece) = (String::new(), [0; 4096]);
     while !answer.contains(end) {
-        let read = stream.read(&mut piece).unwrap_or_else(|error| panic!("{error} after {answer}"));
+        let read = stream
+            .read(&mut piece)
+            .unwrap_or_else(|error| panic!("{error} after {answer}"));
         assert_ne!(read, 0, "{answer}");
         answer += &String::from_utf8_lossy(&piece[..read]);
     }
@@ -160,7 +229,9 @@ fn connect(clients: SocketAddr, users: std::ops::Range<u64>) -> Vec<TcpStream> {
     let connect = |user| {
         let mut stream = TcpStream::connect(clients).unwrap();
         let head = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key";
-        let request = format!("GET /ws?user=u{user} HTTP/1.1\r\nhost: x\r\n{head}: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n");
+        let request = format!(
+            "GET /ws?user=u{user} HTTP/1.1\r\nhost: x\r\n{head}: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
+        );
         exchange(&mut stream, &request, "\"welcome\"");
         stream
     };
@@ -169,20 +240,39 @@ fn connect(clients: SocketAddr, users: std::ops::Range<u64>) -> Vec<TcpStream> {
 
 /// Pushes from a view of any age, so that the count does not depend on the time that pushes take.
 fn push(api: SocketAddr, count: u64) {
-    let (mut stream, body) = (TcpStream::connect(api).unwrap(), format!(r#"{{"data":"{:x<100}"}}"#, ""));
+    let (mut stream, body) = (
+        TcpStream::connect(api).unwrap(),
+        format!(r#"{{"data":"{:x<100}"}}"#, ""),
+    );
     for n in 0..count {
-        let head = format!("POST /v1/users/u{}/push?consistency=cached HTTP/1.1\r\nhost: x", n % CLIENTS);
-        exchange(&mut stream, &format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()), "\"written\"}]");
+        let head = format!(
+            "POST /v1/users/u{}/push?consistency=cached HTTP/1.1\r\nhost: x",
+            n % CLIENTS
+        );
+        exchange(
+            &mut stream,
+            &format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()),
+            "\"written\"}]",
+        );
     }
 }
 
 /// Sends batches with one push for each of 100 users.
 fn push_batches(api: SocketAddr, count: u64) {
-    let items: Vec<_> = (0..ITEMS).map(|user| format!(r#"{{"user":"u{user}","data":"{:x<100}"}}"#, "")).collect();
-    let (mut stream, body) = (TcpStream::connect(api).unwrap(), format!(r#"{{"items":[{}]}}"#, items.join(",")));
+    let items: Vec<_> = (0..ITEMS)
+        .map(|user| format!(r#"{{"user":"u{user}","data":"{:x<100}"}}"#, ""))
+        .collect();
+    let (mut stream, body) = (
+        TcpStream::connect(api).unwrap(),
+        format!(r#"{{"items":[{}]}}"#, items.join(",")),
+    );
     let head = "POST /v1/push:batch?consistency=cached HTTP/1.1\r\nhost: x";
     for _ in 0..count {
-        exchange(&mut stream, &format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()), "\"written\"}]}]}");
+        exchange(
+            &mut stream,
+            &format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()),
+            "\"written\"}]}]}",
+        );
     }
 }
 
@@ -190,15 +280,39 @@ fn push_batches(api: SocketAddr, count: u64) {
 /// last value keeps the node.
 fn start_gateway() -> (Runtime, gateway::RunningGateway, impl Sized) {
     switchboard::telemetry::install_metrics();
-    let (data, of_node, stop) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), CancellationToken::new());
+    let (data, of_node, stop) = (
+        tempfile::tempdir().unwrap(),
+        Runtime::new().unwrap(),
+        CancellationToken::new(),
+    );
     let (node, peer) = of_node.block_on(async {
-        let (api, peer) = (Listener::bind("127.0.0.1:0").await.unwrap(), Listener::bind("127.0.0.1:0").await.unwrap());
+        let (api, peer) = (
+            Listener::bind("127.0.0.1:0").await.unwrap(),
+            Listener::bind("127.0.0.1:0").await.unwrap(),
+        );
         let address = peer.address().to_string();
-        let (data_dir, peers) = (data.path().join("node"), BTreeMap::from([(1, address.clone())]));
-        let settings = node::Settings { id: 1, data_dir, peers, disk_reserve: 0, ..node::Settings::default() };
-        (Node::start_on(settings, api, peer, stop.clone()).await.unwrap(), address)
+        let (data_dir, peers) = (
+            data.path().join("node"),
+            BTreeMap::from([(1, address.clone())]),
+        );
+        let settings = node::Settings {
+            id: 1,
+            data_dir,
+            peers,
+            disk_reserve: 0,
+            ..node::Settings::default()
+        };
+        (
+            Node::start_on(settings, api, peer, stop.clone())
+                .await
+                .unwrap(),
+            address,
+        )
     });
-    let (runtime, any) = (Builder::new_current_thread().enable_all().build().unwrap(), || String::from("127.0.0.1:0"));
+    let (runtime, any) = (
+        Builder::new_current_thread().enable_all().build().unwrap(),
+        || String::from("127.0.0.1:0"),
+    );
     let settings = gateway::Settings {
         id: String::from("gw-1"),
         directory: vec![peer],
@@ -208,7 +322,9 @@ fn start_gateway() -> (Runtime, gateway::RunningGateway, impl Sized) {
         lease: switchboard_test_support::scaled(gateway::Settings::default().lease),
         ..gateway::Settings::default()
     };
-    let gateway = runtime.block_on(Gateway::start(settings, stop.clone(), stop)).unwrap();
+    let gateway = runtime
+        .block_on(Gateway::start(settings, stop.clone(), stop))
+        .unwrap();
     let ready = switchboard_test_kit::poll(patience(), async || gateway.readiness().check().ok());
     runtime.block_on(ready).expect("the gateway gets ready");
     (runtime, gateway, (node, of_node, data))
@@ -220,18 +336,43 @@ fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
     let (clients, api, first) = (gateway.clients, gateway.api, CLIENTS / 4);
     let _first = while_serving(&runtime, || connect(clients, 0..first));
     let (connected, _sockets) = while_serving(&runtime, || connect(clients, first..CLIENTS));
-    check("bytes of an idle client", kept_bytes(connected), CLIENTS - first, 3000.0);
-    check("allocations of a new client", connected.count_total, CLIENTS - first, 100.0);
+    check(
+        "bytes of an idle client",
+        kept_bytes(connected),
+        CLIENTS - first,
+        3000.0,
+    );
+    check(
+        "allocations of a new client",
+        connected.count_total,
+        CLIENTS - first,
+        100.0,
+    );
     while_serving(&runtime, || push(api, CLIENTS));
     let (pushed, ()) = while_serving(&runtime, || push(api, PUSHES));
     check("allocations of a push", pushed.count_total, PUSHES, 29.0);
-    check("allocated bytes of a push", pushed.bytes_total, PUSHES, 18_400.0);
+    check(
+        "allocated bytes of a push",
+        pushed.bytes_total,
+        PUSHES,
+        18_400.0,
+    );
     let (batched, ()) = while_serving(&runtime, || push_batches(api, PUSHES / ITEMS));
-    check("allocations of an item of a batch", batched.count_total, PUSHES, 5.0);
+    check(
+        "allocations of an item of a batch",
+        batched.count_total,
+        PUSHES,
+        5.0,
+    );
 
-    let Some(strace) = switchboard_test_kit::installed("strace") else { return };
-    let calls = system_calls::of_this_thread(&strace, || while_serving(&runtime, || push(api, PUSHES)).1);
+    let Some(strace) = switchboard_test_kit::installed("strace") else {
+        return;
+    };
+    let calls =
+        system_calls::of_this_thread(&strace, || while_serving(&runtime, || push(api, PUSHES)).1);
     check("system calls of a push", calls, PUSHES, 3.4);
-    let calls = system_calls::of_this_thread(&strace, || while_serving(&runtime, || push_batches(api, 10)).1);
+    let calls = system_calls::of_this_thread(&strace, || {
+        while_serving(&runtime, || push_batches(api, 10)).1
+    });
     check("system calls of an item of a batch", calls, 10 * ITEMS, 1.2);
 }

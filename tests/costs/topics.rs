@@ -12,7 +12,10 @@ use switchboard::node::LoneNode;
 use switchboard::view::Need;
 use switchboard_wire::watch::WatchRequest;
 
-use super::{BATCH, answer_all, begin_watch, check, connect, events_through, kept_bytes, start_gateway, while_serving};
+use super::{
+    BATCH, answer_all, begin_watch, check, connect, events_through, kept_bytes, start_gateway,
+    while_serving,
+};
 
 const TOPICS: u64 = 100_000;
 
@@ -23,23 +26,55 @@ fn topic(n: u64) -> Arc<str> {
 
 /// Entries that open the session of `gw-1`, and join topics in it.
 fn entries(topics: u64) -> Vec<Entry> {
-    let join = |n| vec![Op::Join { topics: (n * BATCH..(n + 1) * BATCH).map(topic).collect() }];
-    let batches = (0..topics / BATCH).map(|n| Command::Batch(Batch { epoch: 1, seq: Some(n + 1), ops: join(n) }));
-    super::entries().into_iter().take(1).chain(batches.map(|batch| Entry { at_ms: 0, commands: vec![batch] })).collect()
+    let join = |n| {
+        vec![Op::Join {
+            topics: (n * BATCH..(n + 1) * BATCH).map(topic).collect(),
+        }]
+    };
+    let batches = (0..topics / BATCH).map(|n| {
+        Command::Batch(Batch {
+            epoch: 1,
+            seq: Some(n + 1),
+            ops: join(n),
+        })
+    });
+    super::entries()
+        .into_iter()
+        .take(1)
+        .chain(batches.map(|batch| Entry {
+            at_ms: 0,
+            commands: vec![batch],
+        }))
+        .collect()
 }
 
 fn fill(node: &mut LoneNode, entries: &[Entry]) {
-    (1..).zip(entries).for_each(|(revision, entry)| node.publish_entry(revision, entry));
+    (1..)
+        .zip(entries)
+        .for_each(|(revision, entry)| node.publish_entry(revision, entry));
 }
 
 #[tokio::test]
 async fn a_topic_takes_few_bytes_in_a_node_and_in_a_full_replica() {
-    let (entries, mut node, mut replica) = (entries(TOPICS), LoneNode::new(1), LoneReplica::new(None));
-    check("bytes of a topic in the state", kept_bytes(measure(|| fill(&mut node, &entries))), TOPICS, 72.0);
+    let (entries, mut node, mut replica) =
+        (entries(TOPICS), LoneNode::new(1), LoneReplica::new(None));
+    check(
+        "bytes of a topic in the state",
+        kept_bytes(measure(|| fill(&mut node, &entries))),
+        TOPICS,
+        72.0,
+    );
     let mut filter = begin_watch(&node, &mut replica);
     let loaded = measure(|| answer_all(&node, &mut filter, &mut replica));
-    assert!(replica.holds_all_topics() && replica.subscribed(&topic(TOPICS - 1)).unwrap().value == [1]);
-    check("bytes of a topic in a full replica", kept_bytes(loaded), TOPICS, 72.0);
+    assert!(
+        replica.holds_all_topics() && replica.subscribed(&topic(TOPICS - 1)).unwrap().value == [1]
+    );
+    check(
+        "bytes of a topic in a full replica",
+        kept_bytes(loaded),
+        TOPICS,
+        72.0,
+    );
 }
 
 #[tokio::test]
@@ -55,7 +90,12 @@ async fn a_partial_replica_serves_after_the_same_work_at_any_size_and_holds_only
             answer_all(&node, filter.as_mut().unwrap(), &mut replica);
             assert_eq!(replica.subscribed(&topic(n)).unwrap().value, [1]);
         }
-        assert_eq!((0..topics).filter(|n| replica.subscribed(&topic(*n)).is_some()).count(), 10);
+        assert_eq!(
+            (0..topics)
+                .filter(|n| replica.subscribed(&topic(*n)).is_some())
+                .count(),
+            10
+        );
         started.bytes_total
     });
     assert!(large <= small, "{large} bytes after {small}");
@@ -64,24 +104,52 @@ async fn a_partial_replica_serves_after_the_same_work_at_any_size_and_holds_only
 #[tokio::test]
 async fn a_subscription_reaches_only_the_filters_that_it_concerns() {
     let (mut node, topics) = (LoneNode::new(TOPICS as usize), TOPICS / 10);
-    let mut filters = [("gw-1", true), ("gw-2", true), ("gw-3", true), ("earlier", false)].map(|(gateway, asks)| {
+    let mut filters = [
+        ("gw-1", true),
+        ("gw-2", true),
+        ("gw-3", true),
+        ("earlier", false),
+    ]
+    .map(|(gateway, asks)| {
         let mut filter = node.filter(asks);
         node.take(&mut filter, WatchRequest::Filter(Some(gateway.into())), 0);
         filter
     });
-    node.take(&mut filters[1], WatchRequest::FindTopics { topics: vec![topic(7)], keep: true }, 0);
-    node.take(&mut filters[2], WatchRequest::FindTopics { topics: vec![topic(7)], keep: false }, 0);
+    node.take(
+        &mut filters[1],
+        WatchRequest::FindTopics {
+            topics: vec![topic(7)],
+            keep: true,
+        },
+        0,
+    );
+    node.take(
+        &mut filters[2],
+        WatchRequest::FindTopics {
+            topics: vec![topic(7)],
+            keep: false,
+        },
+        0,
+    );
     fill(&mut node, &entries(topics));
-    assert_eq!(filters.each_ref().map(|filter| events_through(&node, filter)), [topics, 1, 0, topics]);
+    assert_eq!(
+        filters
+            .each_ref()
+            .map(|filter| events_through(&node, filter)),
+        [topics, 1, 0, topics]
+    );
 }
 
 /// Connects a client that sees the presence of its own topics.
 fn viewer(clients: SocketAddr, user: u64) -> TcpStream {
     let mut stream = connect(clients, user..user + 1).remove(0);
     let topics: Vec<_> = (user * BATCH..(user + 1) * BATCH).map(topic).collect();
-    let frame = serde_json::json!({ "type": "subscribe", "topics": topics, "presence": true }).to_string();
+    let frame =
+        serde_json::json!({ "type": "subscribe", "topics": topics, "presence": true }).to_string();
     let length = u16::try_from(frame.len()).unwrap().to_be_bytes();
-    stream.write_all(&[&[0x81, 0x80 | 126], &length[..], &[0; 4], frame.as_bytes()].concat()).unwrap();
+    stream
+        .write_all(&[&[0x81, 0x80 | 126], &length[..], &[0; 4], frame.as_bytes()].concat())
+        .unwrap();
     let (mut frames, mut piece) = (String::new(), [0; 4096]);
     while frames.matches("\"state\"").count() < topics.len() {
         let read = stream.read(&mut piece).unwrap();
@@ -94,13 +162,27 @@ fn viewer(clients: SocketAddr, user: u64) -> TcpStream {
 #[test]
 fn unchanged_presence_allocates_nothing() {
     let (runtime, gateway, _node) = start_gateway();
-    let viewers = || (0..4).map(|user| viewer(gateway.clients, user)).collect::<Vec<_>>();
+    let viewers = || {
+        (0..4)
+            .map(|user| viewer(gateway.clients, user))
+            .collect::<Vec<_>>()
+    };
     let (_, viewers) = while_serving(&runtime, viewers);
     // Nothing arrives, so a read lasts for its timeout.
     let quiet_second = || {
-        viewers[0].set_read_timeout(Some(Duration::from_secs(1))).unwrap();
+        viewers[0]
+            .set_read_timeout(Some(Duration::from_secs(1)))
+            .unwrap();
         let _ = (&viewers[0]).read(&mut [0; 4096]);
     };
-    let settled = (0..5).map(|_| while_serving(&runtime, quiet_second).0.count_total).last().unwrap();
-    check("allocations of a topic with presence in a second", settled, 4 * BATCH, 0.5);
+    let settled = (0..5)
+        .map(|_| while_serving(&runtime, quiet_second).0.count_total)
+        .last()
+        .unwrap();
+    check(
+        "allocations of a topic with presence in a second",
+        settled,
+        4 * BATCH,
+        0.5,
+    );
 }

@@ -11,7 +11,8 @@ use super::model::Model;
 
 /// Snapshot of a state with all kinds of content, which fits into one block.
 fn snapshot() -> Vec<u8> {
-    let (mut generator, mut model, mut directory) = (Generator::new(5), Model::default(), Directory::new());
+    let (mut generator, mut model, mut directory) =
+        (Generator::new(5), Model::default(), Directory::new());
     let mut bytes = Vec::new();
     for revision in 1..1500 {
         let entry = generator.entry(&model);
@@ -47,7 +48,12 @@ fn one_flipped_bit_anywhere_is_an_error() {
 fn a_snapshot_that_ends_early_is_an_error() {
     let bytes = snapshot();
     for length in 0..bytes.len() {
-        assert_eq!(read(&bytes[..length]).unwrap_err(), ErrorKind::UnexpectedEof, "{length} of {}", bytes.len());
+        assert_eq!(
+            read(&bytes[..length]).unwrap_err(),
+            ErrorKind::UnexpectedEof,
+            "{length} of {}",
+            bytes.len()
+        );
     }
 }
 
@@ -55,7 +61,10 @@ fn a_snapshot_that_ends_early_is_an_error() {
 fn blocks() -> (Vec<u8>, Vec<Vec<u8>>) {
     let mut directory = Directory::new();
     let mut generator = Generator::new(5);
-    let ops = (1..=9000).map(|serial| Op::Register(generator.register(serial))).map(with_name_of_its_own).collect();
+    let ops = (1..=9000)
+        .map(|serial| Op::Register(generator.register(serial)))
+        .map(with_name_of_its_own)
+        .collect();
     let open = Command::OpenSession(OpenSession {
         gateway: "gw-1".into(),
         nonce: "n".into(),
@@ -63,8 +72,18 @@ fn blocks() -> (Vec<u8>, Vec<Vec<u8>>) {
         lease_ms: 3000,
         addresses: GatewayAddresses::default(),
     });
-    let batch = Command::Batch(Batch { epoch: 1, seq: Some(1), ops });
-    directory.apply(1, &Entry { at_ms: 0, commands: vec![open, batch] });
+    let batch = Command::Batch(Batch {
+        epoch: 1,
+        seq: Some(1),
+        ops,
+    });
+    directory.apply(
+        1,
+        &Entry {
+            at_ms: 0,
+            commands: vec![open, batch],
+        },
+    );
     let mut bytes = Vec::new();
     directory.write_to(&mut bytes).unwrap();
     let mut rest = bytes.split_off(12);
@@ -79,8 +98,13 @@ fn blocks() -> (Vec<u8>, Vec<Vec<u8>>) {
 }
 
 fn with_name_of_its_own(op: Op) -> Op {
-    let Op::Register(register) = op else { return op };
-    Op::Register(Register { user: format!("{} {}", register.user, register.serial).into(), ..register })
+    let Op::Register(register) = op else {
+        return op;
+    };
+    Op::Register(Register {
+        user: format!("{} {}", register.user, register.serial).into(),
+        ..register
+    })
 }
 
 #[test]
@@ -92,17 +116,38 @@ fn a_block_that_is_missing_repeated_or_displaced_is_an_error() {
     assert!(whole.stats().connections > 5000);
     whole.check_invariants().unwrap();
     for at in 0..blocks.len() {
-        let (mut missing, mut repeated, mut displaced) = (blocks.clone(), blocks.clone(), blocks.clone());
+        let (mut missing, mut repeated, mut displaced) =
+            (blocks.clone(), blocks.clone(), blocks.clone());
         missing.remove(at);
         repeated.insert(at, blocks[at].clone());
         displaced.swap(at, (at + 1) % blocks.len());
         let is_last = at + 1 == blocks.len();
         let missing = read(&put_together(&missing)).unwrap_err();
-        assert_eq!(missing, if is_last { ErrorKind::UnexpectedEof } else { ErrorKind::InvalidData }, "block {at}");
-        assert_eq!(read(&put_together(&displaced)).unwrap_err(), ErrorKind::InvalidData, "block {at}");
+        assert_eq!(
+            missing,
+            if is_last {
+                ErrorKind::UnexpectedEof
+            } else {
+                ErrorKind::InvalidData
+            },
+            "block {at}"
+        );
+        assert_eq!(
+            read(&put_together(&displaced)).unwrap_err(),
+            ErrorKind::InvalidData,
+            "block {at}"
+        );
         // Data after the last block is not read.
         let repeated = read(&put_together(&repeated)).map(|_| ());
-        assert_eq!(repeated, if is_last { Ok(()) } else { Err(ErrorKind::InvalidData) }, "block {at}");
+        assert_eq!(
+            repeated,
+            if is_last {
+                Ok(())
+            } else {
+                Err(ErrorKind::InvalidData)
+            },
+            "block {at}"
+        );
     }
 }
 
@@ -120,12 +165,21 @@ fn other_formats_are_told_apart() {
     let kind_of = |bytes: &[u8]| {
         let mut rest = bytes;
         let error = Directory::read_from(&mut rest).unwrap_err();
-        error.get_ref().and_then(|inner| inner.downcast_ref::<SnapshotError>()).cloned()
+        error
+            .get_ref()
+            .and_then(|inner| inner.downcast_ref::<SnapshotError>())
+            .cloned()
     };
     let mut bytes = snapshot();
     bytes[8] = 99;
-    assert_eq!(kind_of(&bytes), Some(SnapshotError::UnknownFormat { found: 99 }));
-    assert_eq!(kind_of(b"SQLite format 3\0"), Some(SnapshotError::NotASnapshot));
+    assert_eq!(
+        kind_of(&bytes),
+        Some(SnapshotError::UnknownFormat { found: 99 })
+    );
+    assert_eq!(
+        kind_of(b"SQLite format 3\0"),
+        Some(SnapshotError::NotASnapshot)
+    );
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! Tests of the directory state machine: against a simple model, against stories, and with damaged
 //! snapshots.
 
-#![expect(clippy::unwrap_used, reason = "a test ends where what it believes is wrong")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test ends where what it believes is wrong"
+)]
 
 mod damage;
 mod generate;

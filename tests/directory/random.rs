@@ -8,7 +8,8 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use switchboard::directory::{
-    Applied, AuditRecord, Command, Connection, ConnectionId, Directory, Entry, Epoch, Event, Op, Stats,
+    Applied, AuditRecord, Command, Connection, ConnectionId, Directory, Entry, Epoch, Event, Op,
+    Stats,
 };
 
 use super::generate::{Generator, USERS};
@@ -87,7 +88,10 @@ const KINDS: [&str; 62] = [
 
 /// Events of the connections and topics that ended with a session.
 fn closed_by(frozen: &Directory, epoch: Epoch) -> Vec<Event> {
-    frozen.closed_by(epoch, None).chain(frozen.left_by(epoch, None)).collect()
+    frozen
+        .closed_by(epoch, None)
+        .chain(frozen.left_by(epoch, None))
+        .collect()
 }
 
 #[test]
@@ -96,17 +100,33 @@ fn the_directory_does_what_the_model_does() {
         drop(Run::new(seed.parse().unwrap()).run());
         return;
     }
-    let fresh = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().subsec_nanos();
+    let fresh = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap()
+        .subsec_nanos();
     let unseen: Vec<Vec<&str>> = std::thread::scope(|scope| {
-        let runs = effort(vec![u64::from(fresh)], vec![1, 2, u64::from(fresh)]).into_iter().map(|seed| {
-            let thread = std::thread::Builder::new().name(format!("SWITCHBOARD_SEED={seed}"));
-            thread.spawn_scoped(scope, move || Run::new(seed).run()).unwrap()
-        });
-        runs.collect::<Vec<_>>().into_iter().map(|run| run.join().expect("the run finds no difference")).collect()
+        let runs = effort(vec![u64::from(fresh)], vec![1, 2, u64::from(fresh)])
+            .into_iter()
+            .map(|seed| {
+                let thread = std::thread::Builder::new().name(format!("SWITCHBOARD_SEED={seed}"));
+                thread
+                    .spawn_scoped(scope, move || Run::new(seed).run())
+                    .unwrap()
+            });
+        runs.collect::<Vec<_>>()
+            .into_iter()
+            .map(|run| run.join().expect("the run finds no difference"))
+            .collect()
     });
-    let never: Vec<_> = KINDS.iter().filter(|kind| unseen.iter().all(|run| run.contains(kind))).collect();
+    let never: Vec<_> = KINDS
+        .iter()
+        .filter(|kind| unseen.iter().all(|run| run.contains(kind)))
+        .collect();
     // One run may lack a few rare kinds.
-    assert!(never.len() <= effort(KINDS.len() / 8, 0), "no run had {never:?}");
+    assert!(
+        never.len() <= effort(KINDS.len() / 8, 0),
+        "no run had {never:?}"
+    );
 }
 
 struct Run {
@@ -174,18 +194,29 @@ impl Run {
     fn compare(&self, entry: &Entry, expected: &Expected, applied: &Applied) {
         assert_eq!(applied.outcomes, expected.outcomes, "{entry:#?}");
         assert_eq!(applied.events, expected.events, "{entry:#?}");
-        let ends: Vec<_> = applied.ends.iter().map(|end| (end.n, closed_by(&end.frozen, end.epoch))).collect();
+        let ends: Vec<_> = applied
+            .ends
+            .iter()
+            .map(|end| (end.n, closed_by(&end.frozen, end.epoch)))
+            .collect();
         assert_eq!(ends, expected.ends, "{entry:#?}");
-        self.directory.check_invariants().unwrap_or_else(|broken| panic!("{broken}\n{entry:#?}"));
+        self.directory
+            .check_invariants()
+            .unwrap_or_else(|broken| panic!("{broken}\n{entry:#?}"));
         for command in &entry.commands {
-            let Command::Batch(batch) = command else { continue };
+            let Command::Batch(batch) = command else {
+                continue;
+            };
             for op in &batch.ops {
                 let serial = match op {
                     Op::Register(register) => register.serial,
                     Op::Unregister { serial, .. } | Op::Meta { serial, .. } => *serial,
                     Op::Join { .. } | Op::Leave { .. } => continue,
                 };
-                self.compare_connection(ConnectionId { epoch: batch.epoch, serial });
+                self.compare_connection(ConnectionId {
+                    epoch: batch.epoch,
+                    serial,
+                });
                 if let Op::Register(register) = op {
                     self.compare_user(&register.user);
                 }
@@ -203,7 +234,13 @@ impl Run {
     fn compare_connection(&self, id: ConnectionId) {
         let found = self.directory.connection(id);
         let there = self.model.connections().get(&id).cloned();
-        assert_eq!(found.as_ref().map(|live| Connection::clone(&live.connection)), there, "{id}");
+        assert_eq!(
+            found
+                .as_ref()
+                .map(|live| Connection::clone(&live.connection)),
+            there,
+            "{id}"
+        );
         if let Some(live) = found {
             assert_eq!(**live.session, self.model.sessions[&id.epoch].session);
         }
@@ -211,8 +248,10 @@ impl Run {
 
     fn compare_user(&self, user: &str) {
         let found = self.directory.connections_of(user);
-        let found: Vec<(ConnectionId, Connection)> =
-            found.iter().map(|live| (live.id, Connection::clone(&live.connection))).collect();
+        let found: Vec<(ConnectionId, Connection)> = found
+            .iter()
+            .map(|live| (live.id, Connection::clone(&live.connection)))
+            .collect();
         assert_eq!(found, self.model.of(user), "{user}");
         assert_eq!(self.directory.is_online(user), !found.is_empty());
     }
@@ -222,32 +261,49 @@ impl Run {
         let (directory, model) = (&self.directory, &self.model);
         USERS.iter().for_each(|user| self.compare_user(user));
         let all: Vec<ConnectionId> = model.connections().into_keys().collect();
-        assert_eq!(directory.scan(None).map(|live| live.id).collect::<Vec<_>>(), all);
+        assert_eq!(
+            directory.scan(None).map(|live| live.id).collect::<Vec<_>>(),
+            all
+        );
         let mut paged = Vec::new();
         while let Some(live) = directory.scan(paged.last().copied()).next() {
             paged.push(live.id);
             assert!(paged.len() <= all.len(), "{paged:?}");
         }
         assert_eq!(paged, all);
-        let sessions: Vec<_> =
-            directory.sessions().map(|live| (live.epoch, live.connections, live.last_batch)).collect();
-        let expected = model
-            .sessions
-            .iter()
-            .map(|(epoch, session)| (*epoch, model.in_session(*epoch).len() as u64, session.done.len() as u64));
+        let sessions: Vec<_> = directory
+            .sessions()
+            .map(|live| (live.epoch, live.connections, live.last_batch))
+            .collect();
+        let expected = model.sessions.iter().map(|(epoch, session)| {
+            (
+                *epoch,
+                model.in_session(*epoch).len() as u64,
+                session.done.len() as u64,
+            )
+        });
         assert_eq!(sessions, expected.collect::<Vec<_>>());
         for (epoch, ..) in sessions {
-            let ids: Vec<_> = directory.scan_session(epoch, None).map(|live| live.id).collect();
+            let ids: Vec<_> = directory
+                .scan_session(epoch, None)
+                .map(|live| live.id)
+                .collect();
             assert_eq!(ids, model.in_session(epoch));
         }
         assert_eq!(directory.gateways(), model.gateways.len() as u64);
         for (name, (nonce, attempt, epoch)) in &model.gateways {
             let gateway = directory.gateway(name).unwrap();
-            assert_eq!((gateway.nonce, gateway.attempt, gateway.epoch), (nonce, *attempt, *epoch));
+            assert_eq!(
+                (gateway.nonce, gateway.attempt, gateway.epoch),
+                (nonce, *attempt, *epoch)
+            );
             let alive = model.sessions.contains_key(epoch).then_some(*epoch);
             assert_eq!(directory.session_of(name).map(|live| live.epoch), alive);
         }
-        let ended: Vec<_> = directory.ended_sessions().map(|ended| (ended.epoch, ended.held, ended.claims)).collect();
+        let ended: Vec<_> = directory
+            .ended_sessions()
+            .map(|ended| (ended.epoch, ended.held, ended.claims))
+            .collect();
         assert_eq!(ended, model.unreclaimed());
         self.compare_requests();
         self.compare_access();
@@ -264,14 +320,27 @@ impl Run {
         let drains: Vec<_> = directory.drains().collect();
         assert_eq!(drains, model.drains.iter().collect::<Vec<_>>());
         let webhooks = directory.webhooks().map(|(id, known)| (id, &**known));
-        assert!(webhooks.eq(model.webhooks.iter().map(|(id, known)| (*id, known))), "{:?}", model.webhooks);
+        assert!(
+            webhooks.eq(model.webhooks.iter().map(|(id, known)| (*id, known))),
+            "{:?}",
+            model.webhooks
+        );
         for epoch in model.sessions.keys() {
-            let asked: Vec<_> =
-                directory.asked(*epoch).map(|asked| (asked.id, asked.since, asked.release.clone())).collect();
+            let asked: Vec<_> = directory
+                .asked(*epoch)
+                .map(|asked| (asked.id, asked.since, asked.release.clone()))
+                .collect();
             let expected = model.involved.iter().filter(|(id, _)| id.epoch == *epoch);
-            let expected = expected.filter_map(|(id, (_, asked))| asked.clone().map(|(since, how)| (*id, since, how)));
+            let expected = expected
+                .filter_map(|(id, (_, asked))| asked.clone().map(|(since, how)| (*id, since, how)));
             assert_eq!(asked, expected.collect::<Vec<_>>());
-            assert_eq!(directory.topics_of(*epoch, None).cloned().collect::<Vec<_>>(), model.topics_of(*epoch));
+            assert_eq!(
+                directory
+                    .topics_of(*epoch, None)
+                    .cloned()
+                    .collect::<Vec<_>>(),
+                model.topics_of(*epoch)
+            );
         }
         for id in model.items.keys() {
             let waits = model.is_live(*id) && matches!(model.items[id].state, State::Waits(_));
@@ -285,28 +354,51 @@ impl Run {
                 .filter(|(of, epoch)| *of == topic.topic && live(epoch))
                 .map(|(_, epoch)| *epoch)
                 .collect();
-            assert_eq!((&directory.sessions_of(&topic.topic), &topic.sessions), (&sessions, &sessions));
+            assert_eq!(
+                (&directory.sessions_of(&topic.topic), &topic.sessions),
+                (&sessions, &sessions)
+            );
         }
-        let bans: Vec<_> =
-            directory.bans().map(|banned| (banned.user.clone(), (banned.made, banned.ban.clone()))).collect();
+        let bans: Vec<_> = directory
+            .bans()
+            .map(|banned| (banned.user.clone(), (banned.made, banned.ban.clone())))
+            .collect();
         assert_eq!(bans, model.bans.clone().into_iter().collect::<Vec<_>>());
-        let mut by_end: Vec<_> =
-            model.bans.iter().filter_map(|(user, (_, ban))| ban.until_ms.map(|until| (until, user.clone()))).collect();
+        let mut by_end: Vec<_> = model
+            .bans
+            .iter()
+            .filter_map(|(user, (_, ban))| ban.until_ms.map(|until| (until, user.clone())))
+            .collect();
         by_end.sort();
-        let ends: Vec<_> =
-            directory.bans_by_end().map(|banned| (banned.ban.until_ms.unwrap(), banned.user.clone())).collect();
+        let ends: Vec<_> = directory
+            .bans_by_end()
+            .map(|banned| (banned.ban.until_ms.unwrap(), banned.user.clone()))
+            .collect();
         assert_eq!(ends, by_end);
-        let revocations: Vec<_> =
-            directory.revocations().map(|(user, revocation)| (user.clone(), revocation)).collect();
-        let expected = model.revocations.iter().map(|(user, (_, revocation))| (user.clone(), *revocation));
+        let revocations: Vec<_> = directory
+            .revocations()
+            .map(|(user, revocation)| (user.clone(), revocation))
+            .collect();
+        let expected = model
+            .revocations
+            .iter()
+            .map(|(user, (_, revocation))| (user.clone(), *revocation));
         assert_eq!(revocations, expected.collect::<Vec<_>>());
-        let mut by_end: Vec<_> =
-            model.revocations.iter().map(|(user, (made, of))| (of.until_ms, user.clone(), *made)).collect();
+        let mut by_end: Vec<_> = model
+            .revocations
+            .iter()
+            .map(|(user, (made, of))| (of.until_ms, user.clone(), *made))
+            .collect();
         by_end.sort();
-        let ends = directory.revocations_by_end().map(|(user, made, until_ms)| (until_ms, user.clone(), made));
+        let ends = directory
+            .revocations_by_end()
+            .map(|(user, made, until_ms)| (until_ms, user.clone(), made));
         assert_eq!(ends.collect::<Vec<_>>(), by_end);
         for id in model.webhooks.keys() {
-            assert_eq!(directory.offline_after_ms(*id), model.patience.get(id).copied().unwrap_or(0));
+            assert_eq!(
+                directory.offline_after_ms(*id),
+                model.patience.get(id).copied().unwrap_or(0)
+            );
         }
         if let Some((user, _)) = bans.first() {
             assert_eq!(directory.bans_after(Some(user)).count(), bans.len() - 1);
@@ -321,7 +413,9 @@ impl Run {
         for key in model.keys.values() {
             assert_eq!(directory.key(&key.hash).map(|key| &**key), Some(key));
         }
-        let audit = directory.audit_before(None).map(|((revision, _), record)| (revision, AuditRecord::clone(record)));
+        let audit = directory
+            .audit_before(None)
+            .map(|((revision, _), record)| (revision, AuditRecord::clone(record)));
         assert!(audit.eq(model.audit.iter().rev().cloned()));
     }
 
@@ -338,7 +432,13 @@ impl Run {
             assert_eq!(stats, exact);
         } else {
             assert!(stats.users >= exact.users);
-            assert_eq!(stats, Stats { users: stats.users, ..exact });
+            assert_eq!(
+                stats,
+                Stats {
+                    users: stats.users,
+                    ..exact
+                }
+            );
         }
     }
 
@@ -362,6 +462,9 @@ impl Run {
         assert_eq!(self.directory.stats(), self.other.stats());
         // The packing of connections depends on earlier states, so the sizes are not exactly equal.
         let (bytes, others) = (self.directory.state_bytes(), self.other.state_bytes());
-        assert!(bytes.abs_diff(others) <= others / 4, "{bytes} and {others} bytes");
+        assert!(
+            bytes.abs_diff(others) <= others / 4,
+            "{bytes} and {others} bytes"
+        );
     }
 }

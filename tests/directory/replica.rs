@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use switchboard::directory::{Connection, ConnectionId, Directory, DrainMark, Epoch, Event, Session};
+use switchboard::directory::{
+    Connection, ConnectionId, Directory, DrainMark, Epoch, Event, Session,
+};
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Replica {
@@ -19,15 +21,25 @@ pub(crate) struct Replica {
 impl Replica {
     /// Copies the current state, like a watcher that starts with a snapshot.
     pub(crate) fn of(directory: &Directory) -> Self {
-        let connections = directory.scan(None).map(|live| (live.id, Connection::clone(&live.connection)));
-        let sessions = directory.sessions().map(|live| (live.epoch, Session::clone(live.session)));
-        let topics =
-            directory.topics("").flat_map(|of| of.sessions.into_iter().map(move |epoch| (of.topic.clone(), epoch)));
+        let connections = directory
+            .scan(None)
+            .map(|live| (live.id, Connection::clone(&live.connection)));
+        let sessions = directory
+            .sessions()
+            .map(|live| (live.epoch, Session::clone(live.session)));
+        let topics = directory.topics("").flat_map(|of| {
+            of.sessions
+                .into_iter()
+                .map(move |epoch| (of.topic.clone(), epoch))
+        });
         Self {
             sessions: sessions.collect(),
             connections: connections.collect(),
             topics: topics.collect(),
-            drains: directory.drains().map(|(gateway, mark)| (gateway.clone(), mark.clone())).collect(),
+            drains: directory
+                .drains()
+                .map(|(gateway, mark)| (gateway.clone(), mark.clone()))
+                .collect(),
             handed: None,
         }
     }
@@ -45,41 +57,84 @@ impl Replica {
                 self.topics.retain(|(_, of)| *of != epoch);
                 self.drains.retain(|_, mark| mark.session != Some(epoch));
             }
-            Event::Opened { id, connection, gateway, first } => {
+            Event::Opened {
+                id,
+                connection,
+                gateway,
+                first,
+            } => {
                 assert_eq!(self.sessions[&id.epoch].gateway, gateway);
                 let handed = self.handed.take();
-                assert_eq!(first, !self.is_online(&connection.user) && handed.is_none(), "{event:?}");
-                assert!(handed.is_none_or(|user| user == connection.user), "{event:?}");
-                assert_eq!(self.connections.insert(id, Connection::clone(&connection)), None);
+                assert_eq!(
+                    first,
+                    !self.is_online(&connection.user) && handed.is_none(),
+                    "{event:?}"
+                );
+                assert!(
+                    handed.is_none_or(|user| user == connection.user),
+                    "{event:?}"
+                );
+                assert_eq!(
+                    self.connections.insert(id, Connection::clone(&connection)),
+                    None
+                );
             }
-            Event::Closed { id, user, gateway, granted, last, .. } => {
+            Event::Closed {
+                id,
+                user,
+                gateway,
+                granted,
+                last,
+                ..
+            } => {
                 assert_eq!(self.sessions[&id.epoch].gateway, gateway);
                 let closed = self.connections.remove(&id).unwrap();
                 assert_eq!((closed.user, closed.granted), (user.clone(), granted));
                 assert!(!last || !self.is_online(&user), "{event:?}");
                 self.handed = Some(user).filter(|user| !last && !self.is_online(user));
             }
-            Event::MetaChanged { id, user, gateway, granted, meta, version } => {
+            Event::MetaChanged {
+                id,
+                user,
+                gateway,
+                granted,
+                meta,
+                version,
+            } => {
                 assert_eq!(self.sessions[&id.epoch].gateway, gateway);
                 let connection = self.connections.get_mut(&id).unwrap();
                 assert_eq!((&connection.user, connection.granted), (&user, granted));
                 connection.meta = Some(Arc::clone(&meta));
                 connection.meta_version = version;
             }
-            Event::ReleaseAsked { id, gateway, .. } => assert_eq!(self.sessions[&id.epoch].gateway, gateway),
+            Event::ReleaseAsked { id, gateway, .. } => {
+                assert_eq!(self.sessions[&id.epoch].gateway, gateway)
+            }
             Event::Attached { epoch, .. } => assert!(self.sessions.contains_key(&epoch)),
-            Event::Drained { gateway, epoch, mark } => {
+            Event::Drained {
+                gateway,
+                epoch,
+                mark,
+            } => {
                 assert!(epoch.is_none_or(|epoch| self.sessions[&epoch].gateway == gateway));
                 match mark {
                     Some(mark) => drop(self.drains.insert(gateway, mark)),
                     None => assert!(self.drains.remove(&gateway).is_some()),
                 }
             }
-            Event::TopicJoined { topic, epoch, gateway } => {
+            Event::TopicJoined {
+                topic,
+                epoch,
+                gateway,
+            } => {
                 assert_eq!(self.sessions[&epoch].gateway, gateway);
                 assert!(self.topics.insert((topic, epoch)));
             }
-            Event::TopicLeft { topic, epoch, gateway } => {
+            Event::TopicLeft {
+                topic,
+                epoch,
+                gateway,
+            } => {
                 assert_eq!(self.sessions[&epoch].gateway, gateway);
                 assert!(self.topics.remove(&(topic, epoch)));
             }
@@ -87,6 +142,8 @@ impl Replica {
     }
 
     fn is_online(&self, user: &str) -> bool {
-        self.connections.values().any(|connection| &*connection.user == user)
+        self.connections
+            .values()
+            .any(|connection| &*connection.user == user)
     }
 }

@@ -15,9 +15,10 @@ use std::sync::Arc;
 
 use switchboard::directory::limits::{BATCHES_IN_FLIGHT_MAX, NAME_BYTES_MAX, TEXT_BYTES_MAX};
 use switchboard::directory::{
-    ApiKey, Applied, AuditRecord, Ban, Batch, BatchDone, Command, ConnectionId, DeadLetter, Directory, Disconnect,
-    Drain, DrainPlan, Entry, Event, FeedPlace, GatewayAddresses, Handover, KeyHash, Op, OpOutcome, OpenSession,
-    Outcome, Per, Policy, Reason, Register, Release, Revocation, Role, Secret, Webhook, WebhookReport, Whom,
+    ApiKey, Applied, AuditRecord, Ban, Batch, BatchDone, Command, ConnectionId, DeadLetter,
+    Directory, Disconnect, Drain, DrainPlan, Entry, Event, FeedPlace, GatewayAddresses, Handover,
+    KeyHash, Op, OpOutcome, OpenSession, Outcome, Per, Policy, Reason, Register, Release,
+    Revocation, Role, Secret, Webhook, WebhookReport, Whom,
 };
 
 #[test]
@@ -33,7 +34,12 @@ fn stories() {
             std::fs::write(&path, told).unwrap();
         } else {
             let first = written.lines().zip(told.lines()).position(|(a, b)| a != b);
-            assert!(written == told, "{}, line {:?}; it should be:\n{told}", path.display(), first.map(|at| at + 1));
+            assert!(
+                written == told,
+                "{}, line {:?}; it should be:\n{told}",
+                path.display(),
+                first.map(|at| at + 1)
+            );
         }
         count += 1;
     }
@@ -46,10 +52,19 @@ fn tell(story: &str) -> String {
     let mut told = Vec::new();
     for block in story.trim_end().split("\n\n") {
         let asked: Vec<&str> = block.lines().take_while(|line| *line != "----").collect();
-        let lines: Vec<&str> = asked.iter().filter(|line| !line.starts_with('#')).copied().collect();
+        let lines: Vec<&str> = asked
+            .iter()
+            .filter(|line| !line.starts_with('#'))
+            .copied()
+            .collect();
         let mut text = asked.join("\n");
         if !lines.is_empty() {
-            write!(text, "\n----\n{}", answer(&mut directory, &lines).trim_end()).unwrap();
+            write!(
+                text,
+                "\n----\n{}",
+                answer(&mut directory, &lines).trim_end()
+            )
+            .unwrap();
             directory.check_invariants().unwrap();
         }
         told.push(text);
@@ -58,7 +73,11 @@ fn tell(story: &str) -> String {
 }
 
 fn answer(directory: &mut Directory, lines: &[&str]) -> String {
-    if let Some(answers) = lines.iter().map(|line| question(directory, line)).collect::<Option<Vec<_>>>() {
+    if let Some(answers) = lines
+        .iter()
+        .map(|line| question(directory, line))
+        .collect::<Option<Vec<_>>>()
+    {
         return answers.concat();
     }
     let mut commands: Vec<Command> = Vec::new();
@@ -83,25 +102,51 @@ fn question(directory: &mut Directory, line: &str) -> Option<String> {
                 writeln!(text, "{user} is offline").unwrap();
             }
             for live in found {
-                let (meta, version) = (live.connection.meta.as_deref().unwrap_or("-"), live.connection.meta_version);
+                let (meta, version) = (
+                    live.connection.meta.as_deref().unwrap_or("-"),
+                    live.connection.meta_version,
+                );
                 let (granted, gateway) = (live.connection.granted, &live.session.gateway);
-                writeln!(text, "{} on {gateway} granted {granted} meta {meta} version {version}", live.id).unwrap();
+                writeln!(
+                    text,
+                    "{} on {gateway} granted {granted} meta {meta} version {version}",
+                    live.id
+                )
+                .unwrap();
             }
         }
         ["stats"] => {
             let stats = directory.stats();
-            write!(text, "{} connections, {} users, {} sessions", stats.connections, stats.users, stats.sessions)
-                .unwrap();
+            write!(
+                text,
+                "{} connections, {} users, {} sessions",
+                stats.connections, stats.users, stats.sessions
+            )
+            .unwrap();
             for ended in directory.ended_sessions() {
                 let claims = if ended.claims { " and its claims" } else { "" };
-                write!(text, "; session {} still holds {}{claims}", ended.epoch, ended.held).unwrap();
+                write!(
+                    text,
+                    "; session {} still holds {}{claims}",
+                    ended.epoch, ended.held
+                )
+                .unwrap();
             }
             text.push('\n');
         }
         ["topics", prefix] => {
             for topic in directory.topics(prefix) {
-                let on = topic.sessions.iter().map(|epoch| &*directory.session(*epoch).unwrap().session.gateway);
-                writeln!(text, "{} on {}", topic.topic, on.collect::<Vec<_>>().join(" ")).unwrap();
+                let on = topic
+                    .sessions
+                    .iter()
+                    .map(|epoch| &*directory.session(*epoch).unwrap().session.gateway);
+                writeln!(
+                    text,
+                    "{} on {}",
+                    topic.topic,
+                    on.collect::<Vec<_>>().join(" ")
+                )
+                .unwrap();
             }
             if text.is_empty() {
                 writeln!(text, "none").unwrap();
@@ -109,12 +154,19 @@ fn question(directory: &mut Directory, line: &str) -> Option<String> {
         }
         ["webhooks"] => {
             for (id, known) in directory.webhooks() {
-                let WebhookReport { next, behind, delivered, dead, .. } = &known.report;
-                let behind = behind
-                    .iter()
-                    .map(|(user, place)| format!(", {} at {}", user.as_deref().unwrap_or("-"), place.revision));
+                let WebhookReport {
+                    next,
+                    behind,
+                    delivered,
+                    dead,
+                    ..
+                } = &known.report;
+                let behind = behind.iter().map(|(user, place)| {
+                    format!(", {} at {}", user.as_deref().unwrap_or("-"), place.revision)
+                });
                 let kept = known.letters.first().zip(known.letters.last());
-                let kept = kept.map(|(first, last)| format!(" (kept: {} to {})", first.number, last.number));
+                let kept = kept
+                    .map(|(first, last)| format!(" (kept: {} to {})", first.number, last.number));
                 let kept = kept.unwrap_or_default();
                 let (url, behind) = (&known.webhook.url, behind.collect::<String>());
                 writeln!(
@@ -142,14 +194,22 @@ fn question(directory: &mut Directory, line: &str) -> Option<String> {
 }
 
 fn keys_text(directory: &Directory) -> String {
-    directory.keys().map(|key| &*key.name).collect::<Vec<_>>().join(" ")
+    directory
+        .keys()
+        .map(|key| &*key.name)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn audit_text(directory: &Directory) -> String {
     let line = |((revision, n), record): ((u64, u32), &Arc<AuditRecord>)| {
         format!("({revision}, {n}) {} of {}", record.action, record.target)
     };
-    directory.audit_before(None).map(line).collect::<Vec<_>>().join("\n")
+    directory
+        .audit_before(None)
+        .map(line)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// Words of a line in order, and its `key=value` pairs.
@@ -160,8 +220,15 @@ struct Words<'a> {
 
 impl<'a> Words<'a> {
     fn of(line: &'a str) -> Self {
-        let (named, plain): (Vec<&str>, Vec<&str>) = line.split_whitespace().partition(|word| word.contains('='));
-        Self { plain, named: named.into_iter().filter_map(|word| word.split_once('=')).collect() }
+        let (named, plain): (Vec<&str>, Vec<&str>) =
+            line.split_whitespace().partition(|word| word.contains('='));
+        Self {
+            plain,
+            named: named
+                .into_iter()
+                .filter_map(|word| word.split_once('='))
+                .collect(),
+        }
     }
 
     fn text(&self, key: &str) -> Option<Arc<str>> {
@@ -193,23 +260,38 @@ fn command(words: &Words<'_>) -> Command {
             nonce: words.text("nonce").unwrap(),
             attempt: words.number("attempt").unwrap(),
             lease_ms: 3000,
-            addresses: GatewayAddresses { peer: words.text("peer"), ..GatewayAddresses::default() },
+            addresses: GatewayAddresses {
+                peer: words.text("peer"),
+                ..GatewayAddresses::default()
+            },
         }),
         ["end", epoch, why] => end(epoch, why, true),
         ["end", epoch, why, "unfenced"] => end(epoch, why, false),
-        ["release_claims", epoch] => Command::ReleaseClaims { epoch: epoch.parse().unwrap() },
+        ["release_claims", epoch] => Command::ReleaseClaims {
+            epoch: epoch.parse().unwrap(),
+        },
         ["disconnect", user] => Command::Disconnect(Disconnect {
             whom: Whom::User {
                 user: user.into(),
                 devices: words.text("device").into_iter().collect(),
                 except: Vec::new(),
             },
-            release: Release { code: words.number("code").unwrap_or(4003) as u16, reason: words.text("reason") },
+            release: Release {
+                code: words.number("code").unwrap_or(4003) as u16,
+                reason: words.text("reason"),
+            },
         }),
-        ["ban", user] => {
-            Command::Ban { user: long_or(user), ban: Ban { until_ms: None, reason: words.text("reason") } }
-        }
-        ["unban", user] => Command::Unban { user: user.into(), made: words.number("made") },
+        ["ban", user] => Command::Ban {
+            user: long_or(user),
+            ban: Ban {
+                until_ms: None,
+                reason: words.text("reason"),
+            },
+        },
+        ["unban", user] => Command::Unban {
+            user: user.into(),
+            made: words.number("made"),
+        },
         ["drain", gateway] => Command::Drain(Drain {
             gateway: gateway.into(),
             session: words.number("session"),
@@ -219,7 +301,9 @@ fn command(words: &Words<'_>) -> Command {
                 ..DrainPlan::default()
             },
         }),
-        ["undrain", gateway] => Command::Undrain { gateway: gateway.into() },
+        ["undrain", gateway] => Command::Undrain {
+            gateway: gateway.into(),
+        },
         ["put_webhook", url] => Command::PutWebhook(Webhook {
             key: words.number("key").unwrap(),
             url: long_or(url),
@@ -228,7 +312,9 @@ fn command(words: &Words<'_>) -> Command {
             user: words.text("user"),
             prefix: None,
         }),
-        ["remove_webhook", id] => Command::RemoveWebhook { id: id.parse().unwrap() },
+        ["remove_webhook", id] => Command::RemoveWebhook {
+            id: id.parse().unwrap(),
+        },
         ["report_webhook", id] => report_webhook(id.parse().unwrap(), words),
         ["adopt_form_4"] => Command::AdoptForm4,
         ["revoke_tokens", user] => Command::RevokeTokens {
@@ -238,13 +324,19 @@ fn command(words: &Words<'_>) -> Command {
                 until_ms: words.number("until").unwrap(),
             },
         },
-        ["forget_revocation", user] => {
-            Command::ForgetRevocation { user: user.into(), made: words.number("made").unwrap() }
-        }
-        ["reclaim", epoch, limit] => Command::Reclaim { epoch: epoch.parse().unwrap(), limit: limit.parse().unwrap() },
-        ["batch", epoch] => {
-            Command::Batch(Batch { epoch: epoch.parse().unwrap(), seq: words.number("seq"), ops: Vec::new() })
-        }
+        ["forget_revocation", user] => Command::ForgetRevocation {
+            user: user.into(),
+            made: words.number("made").unwrap(),
+        },
+        ["reclaim", epoch, limit] => Command::Reclaim {
+            epoch: epoch.parse().unwrap(),
+            limit: limit.parse().unwrap(),
+        },
+        ["batch", epoch] => Command::Batch(Batch {
+            epoch: epoch.parse().unwrap(),
+            seq: words.number("seq"),
+            ops: Vec::new(),
+        }),
         _ => access_command(words),
     }
 }
@@ -256,11 +348,16 @@ fn access_command(words: &Words<'_>) -> Command {
         ["put_key", name, text] => Command::PutKey(key(name, text)),
         ["first_key", name, text] => Command::FirstKey(key(name, text)),
         ["remove_key", name] => Command::RemoveKey { name: name.into() },
-        ["record_audit", action, target] => Command::RecordAudit(vec![audit_record(action, target)]),
-        ["forget_audit", before] => Command::ForgetAudit { before: before.parse().unwrap() },
-        ["seal_webhook", id, secret] => {
-            Command::SealWebhook { id: id.parse().unwrap(), secret: Secret::new(long_or(secret)) }
+        ["record_audit", action, target] => {
+            Command::RecordAudit(vec![audit_record(action, target)])
         }
+        ["forget_audit", before] => Command::ForgetAudit {
+            before: before.parse().unwrap(),
+        },
+        ["seal_webhook", id, secret] => Command::SealWebhook {
+            id: id.parse().unwrap(),
+            secret: Secret::new(long_or(secret)),
+        },
         _ => panic!("no such command: {:?}", words.plain),
     }
 }
@@ -294,17 +391,34 @@ fn audit_record(action: &str, target: &str) -> AuditRecord {
 /// Builds a webhook report. `letters=N` adds the last N dead letters.
 fn report_webhook(id: u64, words: &Words<'_>) -> Command {
     let place = |revision| FeedPlace { revision, n: 0 };
-    let (dead, letters) = (words.number("dead").unwrap_or(0), words.number("letters").unwrap_or(0));
+    let (dead, letters) = (
+        words.number("dead").unwrap_or(0),
+        words.number("letters").unwrap_or(0),
+    );
     let text = words.text("text").unwrap_or_else(|| "{}".into());
-    let letter = |number| DeadLetter { number, at_ms: 0, attempts: 1, error: "no".into(), event: Arc::clone(&text) };
+    let letter = |number| DeadLetter {
+        number,
+        at_ms: 0,
+        attempts: 1,
+        error: "no".into(),
+        event: Arc::clone(&text),
+    };
     let report = WebhookReport {
         next: place(words.number("next").unwrap()),
-        behind: words.text("behind").map(|user| (Some(user), place(1))).into_iter().collect(),
+        behind: words
+            .text("behind")
+            .map(|user| (Some(user), place(1)))
+            .into_iter()
+            .collect(),
         delivered: words.number("delivered").unwrap_or(0),
         dead,
         failing: None,
     };
-    Command::ReportWebhook { id, report, letters: (dead + 1 - letters..=dead).map(letter).collect() }
+    Command::ReportWebhook {
+        id,
+        report,
+        letters: (dead + 1 - letters..=dead).map(letter).collect(),
+    }
 }
 
 fn op(words: &Words<'_>) -> Op {
@@ -319,9 +433,16 @@ fn op(words: &Words<'_>) -> Op {
             remote: words.text("remote"),
             meta: words.text("meta"),
         }),
-        ["unregister", serial, why] => Op::Unregister { serial: serial.parse().unwrap(), reason: reason(why) },
-        ["join", topic] => Op::Join { topics: vec![long_or(topic)] },
-        ["leave", topic] => Op::Leave { topics: vec![topic.into()] },
+        ["unregister", serial, why] => Op::Unregister {
+            serial: serial.parse().unwrap(),
+            reason: reason(why),
+        },
+        ["join", topic] => Op::Join {
+            topics: vec![long_or(topic)],
+        },
+        ["leave", topic] => Op::Leave {
+            topics: vec![topic.into()],
+        },
         ["meta", serial, meta] => Op::Meta {
             serial: serial.parse().unwrap(),
             meta: long_or(meta),
@@ -332,18 +453,35 @@ fn op(words: &Words<'_>) -> Op {
 }
 
 fn end(epoch: &str, why: &str, fenced: bool) -> Command {
-    Command::EndSession { epoch: epoch.parse().unwrap(), reason: reason(why), fenced }
+    Command::EndSession {
+        epoch: epoch.parse().unwrap(),
+        reason: reason(why),
+        fenced,
+    }
 }
 
 /// Parses a policy: `max=N`, `newest=wait`, `newest=immediate` or `oldest=wins`. With `per=device`
 /// it applies to each device.
 fn policy(words: &Words<'_>) -> Policy {
-    let per = if words.text("per").is_some() { Per::Device } else { Per::User };
+    let per = if words.text("per").is_some() {
+        Per::Device
+    } else {
+        Per::User
+    };
     match (words.text("newest").as_deref(), words.text("oldest")) {
-        (Some("wait"), _) => Policy::NewestWins { per, handover: Handover::Wait },
-        (Some("immediate"), _) => Policy::NewestWins { per, handover: Handover::Immediate },
+        (Some("wait"), _) => Policy::NewestWins {
+            per,
+            handover: Handover::Wait,
+        },
+        (Some("immediate"), _) => Policy::NewestWins {
+            per,
+            handover: Handover::Immediate,
+        },
         (_, Some(_)) => Policy::OldestWins { per },
-        _ => Policy::Multi { max: words.number("max").unwrap_or(16) as u32, per },
+        _ => Policy::Multi {
+            max: words.number("max").unwrap_or(16) as u32,
+            per,
+        },
     }
 }
 
@@ -369,19 +507,29 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::Ended(true) => writeln!(text, "ended"),
             Outcome::Ended(false) => writeln!(text, "was not alive"),
             Outcome::ClaimsReleased(released) => writeln!(text, "claims released: {released}"),
-            Outcome::Asked(ids) | Outcome::Banned(Ok(ids)) => writeln!(text, "asked for {}", ids_text(ids)),
+            Outcome::Asked(ids) | Outcome::Banned(Ok(ids)) => {
+                writeln!(text, "asked for {}", ids_text(ids))
+            }
             Outcome::Banned(Err(error)) => writeln!(text, "refused: {error}"),
             Outcome::Unbanned(lifted) => writeln!(text, "lifted: {lifted}"),
             Outcome::Drained(Ok(since)) => writeln!(text, "drained since {since}"),
             Outcome::Undrained(Ok(lifted)) => writeln!(text, "lifted: {lifted}"),
-            Outcome::Drained(Err(error)) | Outcome::Undrained(Err(error)) => writeln!(text, "refused: {error}"),
+            Outcome::Drained(Err(error)) | Outcome::Undrained(Err(error)) => {
+                writeln!(text, "refused: {error}")
+            }
             Outcome::WebhookPut(Ok(id)) => writeln!(text, "w-{id}"),
             Outcome::WebhookPut(Err(error)) => writeln!(text, "refused: {error}"),
             Outcome::WebhookRemoved(existed) => writeln!(text, "removed: {existed}"),
             Outcome::WebhookReported(taken) => writeln!(text, "noted: {taken}"),
             Outcome::Form4Adopted => writeln!(text, "form 4"),
-            Outcome::TokensRevoked(Ok(Revocation { issued_before_ms, until_ms })) => {
-                writeln!(text, "tokens from before {issued_before_ms} are revoked until {until_ms}")
+            Outcome::TokensRevoked(Ok(Revocation {
+                issued_before_ms,
+                until_ms,
+            })) => {
+                writeln!(
+                    text,
+                    "tokens from before {issued_before_ms} are revoked until {until_ms}"
+                )
             }
             Outcome::TokensRevoked(Err(error)) => writeln!(text, "refused: {error}"),
             Outcome::RevocationForgotten(existed) => writeln!(text, "forgotten: {existed}"),
@@ -390,18 +538,32 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::KeyPut(Err(error)) => writeln!(text, "refused: {error}"),
             Outcome::KeyRemoved(existed) => writeln!(text, "removed: {existed}"),
             Outcome::AuditRecorded(valid) => writeln!(text, "recorded: {valid}"),
-            Outcome::AuditForgotten(count) | Outcome::GatewaysForgotten(count) => writeln!(text, "forgotten: {count}"),
+            Outcome::AuditForgotten(count) | Outcome::GatewaysForgotten(count) => {
+                writeln!(text, "forgotten: {count}")
+            }
             Outcome::App(changed) => writeln!(text, "app: {changed:?}"),
             Outcome::Rule(changed) => writeln!(text, "rule: {changed:?}"),
             Outcome::Form8Adopted => writeln!(text, "form 8"),
             Outcome::Attachment(result) => writeln!(text, "attachment: {result:?}"),
             Outcome::Form10Adopted => writeln!(text, "form 10"),
-            Outcome::WebhookSealed(sealed) | Outcome::UrlSealed(sealed) => writeln!(text, "sealed: {sealed}"),
+            Outcome::WebhookSealed(sealed) | Outcome::UrlSealed(sealed) => {
+                writeln!(text, "sealed: {sealed}")
+            }
             Outcome::Reclaimed { left } => writeln!(text, "{left} left"),
             Outcome::Batch(Err(error)) => writeln!(text, "refused: {error}"),
-            Outcome::Batch(Ok(BatchDone { revision: applied_at, ops })) => {
-                let repeated = if *applied_at == revision { "" } else { " already" };
-                let ops = ops.iter().map(|op| format!("\n  {}", op_text(op))).collect::<String>();
+            Outcome::Batch(Ok(BatchDone {
+                revision: applied_at,
+                ops,
+            })) => {
+                let repeated = if *applied_at == revision {
+                    ""
+                } else {
+                    " already"
+                };
+                let ops = ops
+                    .iter()
+                    .map(|op| format!("\n  {}", op_text(op)))
+                    .collect::<String>();
                 writeln!(text, "applied{repeated} at {applied_at}{ops}")
             }
         }
@@ -410,7 +572,11 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
     for (n, event) in applied.events.iter().enumerate() {
         writeln!(text, "({revision}, {n}) {}", event_text(event)).unwrap();
         for end in applied.ends.iter().filter(|end| end.n == n) {
-            for closed in end.frozen.closed_by(end.epoch, None).chain(end.frozen.left_by(end.epoch, None)) {
+            for closed in end
+                .frozen
+                .closed_by(end.epoch, None)
+                .chain(end.frozen.left_by(end.epoch, None))
+            {
                 writeln!(text, "  so {}", event_text(&closed)).unwrap();
             }
         }
@@ -420,9 +586,18 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
 
 fn op_text(outcome: &OpOutcome) -> String {
     match outcome {
-        OpOutcome::Registered { granted, superseded } if superseded.is_empty() => format!("granted {granted}"),
-        OpOutcome::Registered { granted, superseded } => {
-            format!("granted {granted}, in the place of {}", ids_text(superseded))
+        OpOutcome::Registered {
+            granted,
+            superseded,
+        } if superseded.is_empty() => format!("granted {granted}"),
+        OpOutcome::Registered {
+            granted,
+            superseded,
+        } => {
+            format!(
+                "granted {granted}, in the place of {}",
+                ids_text(superseded)
+            )
         }
         OpOutcome::Pending => "waits".into(),
         OpOutcome::Topics { changed } => format!("{changed} topics changed"),
@@ -434,35 +609,91 @@ fn op_text(outcome: &OpOutcome) -> String {
 }
 
 fn ids_text(ids: &[ConnectionId]) -> String {
-    ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ")
+    ids.iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn event_text(event: &Event) -> String {
     let on = |id: &ConnectionId, user: &str, gateway: &str| format!("{id} of {user} on {gateway}");
     match event {
-        Event::SessionOpened { epoch, session } => format!("session {epoch} of {} opened", session.gateway),
-        Event::SessionEnded { epoch, gateway, reason } => format!("session {epoch} of {gateway} ended: {reason:?}"),
-        Event::Opened { id, connection, gateway, first } => {
+        Event::SessionOpened { epoch, session } => {
+            format!("session {epoch} of {} opened", session.gateway)
+        }
+        Event::SessionEnded {
+            epoch,
+            gateway,
+            reason,
+        } => format!("session {epoch} of {gateway} ended: {reason:?}"),
+        Event::Opened {
+            id,
+            connection,
+            gateway,
+            first,
+        } => {
             let online = if *first { ", who is online" } else { "" };
             format!("{} opened{online}", on(id, &connection.user, gateway))
         }
-        Event::Closed { id, user, gateway, granted, reason, last } => {
+        Event::Closed {
+            id,
+            user,
+            gateway,
+            granted,
+            reason,
+            last,
+        } => {
             let offline = if *last { ", who is offline" } else { "" };
-            format!("{} granted {granted} closed: {reason:?}{offline}", on(id, user, gateway))
+            format!(
+                "{} granted {granted} closed: {reason:?}{offline}",
+                on(id, user, gateway)
+            )
         }
-        Event::ReleaseAsked { id, user, gateway, release } => {
-            let reason = release.reason.as_ref().map(|reason| format!(", {reason}")).unwrap_or_default();
-            format!("{} is asked to go: {}{reason}", on(id, user, gateway), release.code)
+        Event::ReleaseAsked {
+            id,
+            user,
+            gateway,
+            release,
+        } => {
+            let reason = release
+                .reason
+                .as_ref()
+                .map(|reason| format!(", {reason}"))
+                .unwrap_or_default();
+            format!(
+                "{} is asked to go: {}{reason}",
+                on(id, user, gateway),
+                release.code
+            )
         }
-        Event::Drained { gateway, epoch, mark } => match mark {
-            Some(mark) => format!("{gateway} (session {epoch:?}) is drained to {:?}", mark.plan.redirect_to),
+        Event::Drained {
+            gateway,
+            epoch,
+            mark,
+        } => match mark {
+            Some(mark) => format!(
+                "{gateway} (session {epoch:?}) is drained to {:?}",
+                mark.plan.redirect_to
+            ),
             None => format!("{gateway} (session {epoch:?}) is drained no longer"),
         },
-        Event::Attached { epoch, attachment } => format!("s-{epoch} is attached to {}", attachment.carrier),
+        Event::Attached { epoch, attachment } => {
+            format!("s-{epoch} is attached to {}", attachment.carrier)
+        }
         Event::TopicJoined { topic, gateway, .. } => format!("{gateway} joined {topic}"),
         Event::TopicLeft { topic, gateway, .. } => format!("{gateway} left {topic}"),
-        Event::MetaChanged { id, user, gateway, meta, version, .. } => {
-            format!("{} has meta {meta} version {version}", on(id, user, gateway))
+        Event::MetaChanged {
+            id,
+            user,
+            gateway,
+            meta,
+            version,
+            ..
+        } => {
+            format!(
+                "{} has meta {meta} version {version}",
+                on(id, user, gateway)
+            )
         }
     }
 }

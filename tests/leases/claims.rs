@@ -132,19 +132,28 @@ impl Model for Claims {
             }
         }
         match state.leaving {
-            ExitProgress::No if !self.keeps(Rule::StopsBeforeReporting) => actions.push(Action::ReportEnd),
+            ExitProgress::No if !self.keeps(Rule::StopsBeforeReporting) => {
+                actions.push(Action::ReportEnd)
+            }
             ExitProgress::No | ExitProgress::Reported => actions.push(Action::Stop),
             ExitProgress::Stopped => actions.push(Action::ReportEnd),
             ExitProgress::StoppedAndReported => {}
         }
         if state.session != Session::Free
-            && matches!(state.leaving, ExitProgress::Reported | ExitProgress::StoppedAndReported)
+            && matches!(
+                state.leaving,
+                ExitProgress::Reported | ExitProgress::StoppedAndReported
+            )
         {
             actions.push(Action::EndByReport);
         }
         match state.session {
             Session::Alive => {
-                actions.push(if state.hinted.is_none() { Action::ProposeEndByHint } else { Action::EndByHint });
+                actions.push(if state.hinted.is_none() {
+                    Action::ProposeEndByHint
+                } else {
+                    Action::EndByHint
+                });
                 if state.lease == 0 {
                     actions.push(Action::EndByExpiry);
                 }
@@ -164,12 +173,19 @@ impl Model for Claims {
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         match action {
-            Action::Send { over } => state.renewals[over] = Some(Renewal { age: 0, acknowledged: false }),
+            Action::Send { over } => {
+                state.renewals[over] = Some(Renewal {
+                    age: 0,
+                    acknowledged: false,
+                })
+            }
             Action::Acknowledge { renewal } => {
                 state.renewals[renewal].as_mut()?.acknowledged = true;
                 state.lease = LEASE;
             }
-            Action::ReachGateway { renewal } => state.serve = state.serve.max(LEASE - state.renewals[renewal]?.age),
+            Action::ReachGateway { renewal } => {
+                state.serve = state.serve.max(LEASE - state.renewals[renewal]?.age)
+            }
             Action::Stop => {
                 state.leaving = if state.leaving == ExitProgress::Reported {
                     ExitProgress::StoppedAndReported
@@ -187,11 +203,26 @@ impl Model for Claims {
             }
             Action::ProposeEndByHint => state.hinted = Some(0),
             Action::EndByHint => {
-                state.session = if self.keeps(Rule::HintsKeepClaims) { Session::Claiming } else { Session::Free };
-                let counted = if self.keeps(Rule::CountsFromApplying) { 0 } else { state.hinted? };
-                state.lease = if self.keeps(Rule::ReleasesAfterLease) { LEASE - counted } else { 0 };
+                state.session = if self.keeps(Rule::HintsKeepClaims) {
+                    Session::Claiming
+                } else {
+                    Session::Free
+                };
+                let counted = if self.keeps(Rule::CountsFromApplying) {
+                    0
+                } else {
+                    state.hinted?
+                };
+                state.lease = if self.keeps(Rule::ReleasesAfterLease) {
+                    LEASE - counted
+                } else {
+                    0
+                };
             }
-            Action::EndByReport | Action::EndByExpiry | Action::ReleaseClaims | Action::ReleaseClaimsAsFormerLeader => {
+            Action::EndByReport
+            | Action::EndByExpiry
+            | Action::ReleaseClaims
+            | Action::ReleaseClaimsAsFormerLeader => {
                 state.session = Session::Free;
             }
             Action::ChangeLeader => {
@@ -221,13 +252,19 @@ impl Model for Claims {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(ONE_SERVES, |_, state: &State| state.session != Session::Free || state.serve == 0),
-            Property::sometimes("a session ends while its gateway serves", |_, state: &State| {
-                state.session == Session::Claiming && state.serve > 0
+            Property::always(ONE_SERVES, |_, state: &State| {
+                state.session != Session::Free || state.serve == 0
             }),
-            Property::sometimes("the claims of an ended session are released", |_, state: &State| {
-                state.session == Session::Free && state.leaving == ExitProgress::No
-            }),
+            Property::sometimes(
+                "a session ends while its gateway serves",
+                |_, state: &State| state.session == Session::Claiming && state.serve > 0,
+            ),
+            Property::sometimes(
+                "the claims of an ended session are released",
+                |_, state: &State| {
+                    state.session == Session::Free && state.leaving == ExitProgress::No
+                },
+            ),
         ]
     }
 }
@@ -246,11 +283,22 @@ fn two_gateways_would_serve_without_any_rule_about_claims() {
         Rule::NewLeaderCountsAnew,
         Rule::StopsBeforeReporting,
     ] {
-        breaks(&format!("claims without {rule:?}"), Claims { without: Some(rule) }, ONE_SERVES);
+        breaks(
+            &format!("claims without {rule:?}"),
+            Claims {
+                without: Some(rule),
+            },
+            ONE_SERVES,
+        );
     }
 }
 
 #[test]
 fn a_release_by_a_replaced_leader_is_safe() {
-    holds("claims without ReleasesOnlyAsLeader", Claims { without: Some(Rule::ReleasesOnlyAsLeader) });
+    holds(
+        "claims without ReleasesOnlyAsLeader",
+        Claims {
+            without: Some(Rule::ReleasesOnlyAsLeader),
+        },
+    );
 }

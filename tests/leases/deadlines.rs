@@ -102,24 +102,41 @@ impl Deadlines {
     }
 
     fn serve(&self) -> u8 {
-        if self.keeps(Rule::Margin) { serve_ticks() } else { LEASE }
+        if self.keeps(Rule::Margin) {
+            serve_ticks()
+        } else {
+            LEASE
+        }
     }
 
     /// Minimum number of ticks that the gateway's clock counts between two that it misses. One
     /// missed tick in a lease is a fifth.
     fn steady_min(&self) -> u8 {
-        if self.keeps(Rule::ClocksAgree) { serve_ticks() } else { serve_ticks() - 1 }
+        if self.keeps(Rule::ClocksAgree) {
+            serve_ticks()
+        } else {
+            serve_ticks() - 1
+        }
     }
 
     fn may_write(&self, state: &State) -> bool {
-        !state.frozen && if self.keeps(Rule::LooksBeforeWriting) { state.serve > 0 } else { !state.fenced }
+        !state.frozen
+            && if self.keeps(Rule::LooksBeforeWriting) {
+                state.serve > 0
+            } else {
+                !state.fenced
+            }
     }
 }
 
 /// Ticks for which the gateway may serve, calculated by the same function as in the service.
 fn serve_ticks() -> u8 {
     let serve = lease::serve(Duration::from_secs(LEASE.into()));
-    assert_eq!(serve.subsec_nanos(), 0, "a share of the lease is whole ticks");
+    assert_eq!(
+        serve.subsec_nanos(),
+        0,
+        "a share of the lease is whole ticks"
+    );
     u8::try_from(serve.as_secs()).expect("less than a lease")
 }
 
@@ -141,10 +158,16 @@ impl Model for Deadlines {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        let renewals = state.renewals.iter().enumerate().filter_map(|(at, renewal)| Some((at, (*renewal)?)));
+        let renewals = state
+            .renewals
+            .iter()
+            .enumerate()
+            .filter_map(|(at, renewal)| Some((at, (*renewal)?)));
         if !state.frozen {
             actions.extend((0..RENEWALS).map(|over| Action::Send { over }));
-            let answers = renewals.clone().filter(|(_, renewal)| renewal.place >= Place::Acknowledged);
+            let answers = renewals
+                .clone()
+                .filter(|(_, renewal)| renewal.place >= Place::Acknowledged);
             actions.extend(answers.map(|(at, _)| Action::ReachGateway(at)));
             actions.push(Action::Freeze);
         } else {
@@ -152,7 +175,9 @@ impl Model for Deadlines {
         }
         actions.extend(renewals.clone().map(|(at, _)| Action::ReachRelay(at)));
         if !self.keeps(Rule::RelayPassesOn) {
-            let waiting = renewals.clone().filter(|(_, renewal)| renewal.place == Place::AtRelay);
+            let waiting = renewals
+                .clone()
+                .filter(|(_, renewal)| renewal.place == Place::AtRelay);
             actions.extend(waiting.map(|(at, _)| Action::RelayAnswers(at)));
         }
         if !state.ended {
@@ -173,7 +198,12 @@ impl Model for Deadlines {
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         match action {
-            Action::Send { over } => state.renewals[over] = Some(Renewal { age: 0, place: Place::Sent }),
+            Action::Send { over } => {
+                state.renewals[over] = Some(Renewal {
+                    age: 0,
+                    place: Place::Sent,
+                })
+            }
             Action::ReachLeader(at) => {
                 state.lease = LEASE;
                 state.renewals[at].as_mut()?.place = Place::Acknowledged;
@@ -187,7 +217,11 @@ impl Model for Deadlines {
             }
             Action::RelayAnswers(at) => state.renewals[at].as_mut()?.place = Place::AnswerAtRelay,
             Action::ReachGateway(at) => {
-                let age = if self.keeps(Rule::CountsFromSending) { state.renewals[at]?.age } else { 0 };
+                let age = if self.keeps(Rule::CountsFromSending) {
+                    state.renewals[at]?.age
+                } else {
+                    0
+                };
                 state.serve = state.serve.max(self.serve().saturating_sub(age));
                 state.fenced = state.fenced && state.serve == 0;
             }
@@ -217,9 +251,10 @@ impl Model for Deadlines {
         vec![
             Property::always(ONE_SERVES, |_, state: &State| !state.trespassed),
             Property::sometimes("a session ends", |_, state: &State| state.ended),
-            Property::sometimes("a gateway serves until the last tick", |_, state: &State| {
-                state.lease == 1 && state.serve == 1
-            }),
+            Property::sometimes(
+                "a gateway serves until the last tick",
+                |_, state: &State| state.lease == 1 && state.serve == 1,
+            ),
         ]
     }
 }
@@ -231,12 +266,29 @@ fn the_gateway_always_stops_before_its_session_ends() {
 
 #[test]
 fn the_gateway_would_serve_too_long_without_any_rule_about_its_deadline() {
-    for rule in [Rule::CountsFromSending, Rule::Margin, Rule::LooksBeforeWriting, Rule::RelayPassesOn] {
-        breaks(&format!("deadlines without {rule:?}"), Deadlines { without: Some(rule) }, ONE_SERVES);
+    for rule in [
+        Rule::CountsFromSending,
+        Rule::Margin,
+        Rule::LooksBeforeWriting,
+        Rule::RelayPassesOn,
+    ] {
+        breaks(
+            &format!("deadlines without {rule:?}"),
+            Deadlines {
+                without: Some(rule),
+            },
+            ONE_SERVES,
+        );
     }
 }
 
 #[test]
 fn clocks_that_differ_by_more_than_the_margin_are_not_safe() {
-    breaks("deadlines with worse clocks", Deadlines { without: Some(Rule::ClocksAgree) }, ONE_SERVES);
+    breaks(
+        "deadlines with worse clocks",
+        Deadlines {
+            without: Some(Rule::ClocksAgree),
+        },
+        ONE_SERVES,
+    );
 }

@@ -107,7 +107,10 @@ enum Action {
 
 impl State {
     fn serves(&self, connection: usize) -> bool {
-        let serving = matches!(self.connections[connection].socket, Socket::Serving | Socket::Leaving);
+        let serving = matches!(
+            self.connections[connection].socket,
+            Socket::Serving | Socket::Leaving
+        );
         serving && !self.gateways[GATEWAY_OF[connection]].fenced
     }
 
@@ -116,7 +119,11 @@ impl State {
     }
 
     fn grant(&mut self, connection: usize, session: usize) {
-        self.owner = Some(Owner { connection, session, visible: true });
+        self.owner = Some(Owner {
+            connection,
+            session,
+            visible: true,
+        });
         self.granted.retain(|earlier| *earlier != connection);
         self.granted.push(connection);
         self.connections[connection].granted = Some(session);
@@ -131,7 +138,9 @@ impl State {
 
     fn end_session(&mut self, gateway: usize, keep_claims: bool) {
         self.gateways[gateway].alive = false;
-        self.pending = self.pending.filter(|(connection, _)| GATEWAY_OF[*connection] != gateway);
+        self.pending = self
+            .pending
+            .filter(|(connection, _)| GATEWAY_OF[*connection] != gateway);
         match &mut self.owner {
             Some(owner) if GATEWAY_OF[owner.connection] != gateway => {}
             Some(owner) if keep_claims => owner.visible = false,
@@ -142,7 +151,8 @@ impl State {
 
     fn close(&mut self, connection: usize) {
         self.connections[connection].socket = Socket::Closed;
-        self.connections[connection].unregisters[self.gateways[GATEWAY_OF[connection]].session] = true;
+        self.connections[connection].unregisters[self.gateways[GATEWAY_OF[connection]].session] =
+            true;
     }
 }
 
@@ -152,10 +162,14 @@ impl Handover {
     }
 
     fn register(&self, state: &mut State, connection: usize, session: usize) {
-        if self.keeps(Rule::DeadSessionsNeverWrite) && !state.is_alive(GATEWAY_OF[connection], session) {
+        if self.keeps(Rule::DeadSessionsNeverWrite)
+            && !state.is_alive(GATEWAY_OF[connection], session)
+        {
             return;
         }
-        let Some(owner) = state.owner else { return state.grant(connection, session) };
+        let Some(owner) = state.owner else {
+            return state.grant(connection, session);
+        };
         if owner.connection == connection || !self.keeps(Rule::NewcomerWaits) {
             state.grant(connection, session);
         } else if state.connections[connection].welcomed && self.keeps(Rule::SinceNeverTakesOver) {
@@ -166,10 +180,14 @@ impl Handover {
     }
 
     fn unregister(&self, state: &mut State, connection: usize, session: usize) {
-        if self.keeps(Rule::DeadSessionsNeverWrite) && !state.is_alive(GATEWAY_OF[connection], session) {
+        if self.keeps(Rule::DeadSessionsNeverWrite)
+            && !state.is_alive(GATEWAY_OF[connection], session)
+        {
             return;
         }
-        state.pending = state.pending.filter(|pending| *pending != (connection, session));
+        state.pending = state
+            .pending
+            .filter(|pending| *pending != (connection, session));
         let named = |owner: Owner| (owner.connection, owner.session) == (connection, session);
         if state.owner.is_some_and(named) || !self.keeps(Rule::OnlyOwnUnregistrationFrees) {
             state.free();
@@ -178,10 +196,18 @@ impl Handover {
 
     /// Forgets values that no longer matter, so that equal situations are equal states.
     fn tidy(&self, state: &mut State) {
-        let State { gateways, connections, owner, pending, granted } = state;
+        let State {
+            gateways,
+            connections,
+            owner,
+            pending,
+            granted,
+        } = state;
         for (number, connection) in connections.iter_mut().enumerate() {
             let gateway = &gateways[GATEWAY_OF[number]];
-            for session in (0..SESSIONS).filter(|session| !gateway.alive || *session < gateway.session) {
+            for session in
+                (0..SESSIONS).filter(|session| !gateway.alive || *session < gateway.session)
+            {
                 if self.keeps(Rule::DeadSessionsNeverWrite) {
                     connection.registers[session] = false;
                     connection.unregisters[session] = false;
@@ -211,7 +237,10 @@ impl Handover {
         }
         actions.push(Action::EndByHint { gateway: number });
         if gateway.fenced {
-            actions.extend([Action::Renew { gateway: number }, Action::Expire { gateway: number }]);
+            actions.extend([
+                Action::Renew { gateway: number },
+                Action::Expire { gateway: number },
+            ]);
         } else {
             actions.push(Action::Fence { gateway: number });
         }
@@ -222,9 +251,15 @@ impl Handover {
         let gateway = &state.gateways[GATEWAY_OF[number]];
         for session in 0..SESSIONS {
             if connection.registers[session] {
-                actions.push(Action::Register { connection: number, session });
+                actions.push(Action::Register {
+                    connection: number,
+                    session,
+                });
             } else if connection.unregisters[session] {
-                actions.push(Action::Unregister { connection: number, session });
+                actions.push(Action::Unregister {
+                    connection: number,
+                    session,
+                });
             }
         }
         match connection.socket {
@@ -233,7 +268,10 @@ impl Handover {
             Socket::Leaving => actions.push(Action::StopSocket { connection: number }),
             Socket::Closed => {}
         }
-        if connection.socket == Socket::Asking && connection.granted == Some(gateway.session) && !gateway.fenced {
+        if connection.socket == Socket::Asking
+            && connection.granted == Some(gateway.session)
+            && !gateway.fenced
+        {
             actions.push(Action::Welcome { connection: number });
         }
     }
@@ -244,7 +282,11 @@ impl Model for Handover {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let gateway = Gateway { session: 0, alive: true, fenced: false };
+        let gateway = Gateway {
+            session: 0,
+            alive: true,
+            fenced: false,
+        };
         let connection = Connection {
             socket: Socket::NotYet,
             welcomed: false,
@@ -286,7 +328,10 @@ impl Model for Handover {
                 state.connections[connection].socket = Socket::Asking;
                 state.connections[connection].registers[session] = true;
             }
-            Action::Register { connection, session } => {
+            Action::Register {
+                connection,
+                session,
+            } => {
                 state.connections[connection].registers[session] = false;
                 self.register(&mut state, connection, session);
             }
@@ -302,8 +347,13 @@ impl Model for Handover {
                     state.connections[connection].socket = Socket::Leaving;
                 }
             }
-            Action::StopSocket { connection } => state.connections[connection].socket = Socket::Closed,
-            Action::Unregister { connection, session } => {
+            Action::StopSocket { connection } => {
+                state.connections[connection].socket = Socket::Closed
+            }
+            Action::Unregister {
+                connection,
+                session,
+            } => {
                 state.connections[connection].unregisters[session] = false;
                 self.unregister(&mut state, connection, session);
             }
@@ -314,8 +364,16 @@ impl Model for Handover {
             Action::EndByHint { gateway } => state.end_session(gateway, true),
             Action::OpenNextSession { gateway } => {
                 let session = state.gateways[gateway].session + 1;
-                state.gateways[gateway] = Gateway { session, alive: true, fenced: false };
-                let here = state.connections.iter_mut().zip(GATEWAY_OF).filter(|(_, at)| *at == gateway);
+                state.gateways[gateway] = Gateway {
+                    session,
+                    alive: true,
+                    fenced: false,
+                };
+                let here = state
+                    .connections
+                    .iter_mut()
+                    .zip(GATEWAY_OF)
+                    .filter(|(_, at)| *at == gateway);
                 for (connection, _) in here {
                     match connection.socket {
                         Socket::Asking | Socket::Serving => {
@@ -335,31 +393,55 @@ impl Model for Handover {
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
             Property::always(ONE_SERVES, |_, state: &State| {
-                (0..GATEWAY_OF.len()).filter(|connection| state.serves(*connection)).count() <= 1
+                (0..GATEWAY_OF.len())
+                    .filter(|connection| state.serves(*connection))
+                    .count()
+                    <= 1
             }),
             Property::always(STAYS, |_, state: &State| {
-                let owns = |number| state.owner.is_some_and(|owner| owner.connection == number && owner.visible);
-                state.connections.iter().enumerate().all(|(number, connection)| {
-                    let gateway = &state.gateways[GATEWAY_OF[number]];
-                    connection.socket != Socket::Serving || !gateway.alive || owns(number)
-                })
+                let owns = |number| {
+                    state
+                        .owner
+                        .is_some_and(|owner| owner.connection == number && owner.visible)
+                };
+                state
+                    .connections
+                    .iter()
+                    .enumerate()
+                    .all(|(number, connection)| {
+                        let gateway = &state.gateways[GATEWAY_OF[number]];
+                        connection.socket != Socket::Serving || !gateway.alive || owns(number)
+                    })
             }),
             Property::always(NO_GHOSTS, |_, state: &State| {
-                state
-                    .owner
-                    .is_none_or(|owner| !owner.visible || state.is_alive(GATEWAY_OF[owner.connection], owner.session))
+                state.owner.is_none_or(|owner| {
+                    !owner.visible || state.is_alive(GATEWAY_OF[owner.connection], owner.session)
+                })
             }),
             Property::always(NEWEST_WINS, |_, state: &State| {
-                let granted = |number| state.granted.iter().position(|connection| *connection == number);
-                let (Some(owner), Some((pending, _))) = (state.owner, state.pending) else { return true };
+                let granted = |number| {
+                    state
+                        .granted
+                        .iter()
+                        .position(|connection| *connection == number)
+                };
+                let (Some(owner), Some((pending, _))) = (state.owner, state.pending) else {
+                    return true;
+                };
                 !state.connections[pending].welcomed || granted(pending) > granted(owner.connection)
             }),
-            Property::sometimes("one connection waits, one owns the user, and one has owned it", |_, state: &State| {
-                state.granted.len() == 2 && state.pending.is_some()
-            }),
-            Property::sometimes("a connection is registered again and still serves", |_, state: &State| {
-                state.gateways[0].session == 1 && state.connections[0].welcomed && state.serves(0)
-            }),
+            Property::sometimes(
+                "one connection waits, one owns the user, and one has owned it",
+                |_, state: &State| state.granted.len() == 2 && state.pending.is_some(),
+            ),
+            Property::sometimes(
+                "a connection is registered again and still serves",
+                |_, state: &State| {
+                    state.gateways[0].session == 1
+                        && state.connections[0].welcomed
+                        && state.serves(0)
+                },
+            ),
         ]
     }
 }
@@ -380,6 +462,12 @@ fn a_user_would_be_at_two_gateways_or_at_none_without_any_rule_about_handover() 
         (Rule::DeadSessionsNeverWrite, NO_GHOSTS),
         (Rule::SinceNeverTakesOver, NEWEST_WINS),
     ] {
-        breaks(&format!("handover without {rule:?}"), Handover { without: Some(rule) }, property);
+        breaks(
+            &format!("handover without {rule:?}"),
+            Handover {
+                without: Some(rule),
+            },
+            property,
+        );
     }
 }

@@ -130,7 +130,8 @@ impl Leaders {
     /// Whether a round that begins now can confirm a renewal: the node must lead, and the log that
     /// it has applied by then must not contain the end of the session.
     fn can_confirm(&self, state: &State, node: usize) -> bool {
-        let overlooks = state.ended && (state.nodes[node].applied || self.keeps(Rule::AppliedToReadIndex));
+        let overlooks =
+            state.ended && (state.nodes[node].applied || self.keeps(Rule::AppliedToReadIndex));
         node == LEADER && !overlooks
     }
 
@@ -169,15 +170,30 @@ impl Leaders {
 
     fn elect(&self, state: &mut State, node: usize) {
         let again = state.nodes[node].believes;
-        let rule = if again { Rule::WholeLeaseFromLeaderAgain } else { Rule::WholeLeaseFromNewLeader };
+        let rule = if again {
+            Rule::WholeLeaseFromLeaderAgain
+        } else {
+            Rule::WholeLeaseFromNewLeader
+        };
         let kept = if again { state.nodes[node].lease } else { 0 };
         let lease = if self.keeps(rule) { LEASE } else { kept };
         let applied = state.nodes[node].applied;
-        state.nodes[node] = Node { believes: true, outlived: false, lease, ending: Ending::No, applied };
+        state.nodes[node] = Node {
+            believes: true,
+            outlived: false,
+            lease,
+            ending: Ending::No,
+            applied,
+        };
         if state.undecided == UndecidedEnding::OfThisTerm {
             state.undecided = UndecidedEnding::OfEarlierTerms;
         }
-        for waiting in state.renewals.iter_mut().flatten().filter_map(|renewal| renewal.waits.as_mut()) {
+        for waiting in state
+            .renewals
+            .iter_mut()
+            .flatten()
+            .filter_map(|renewal| renewal.waits.as_mut())
+        {
             // A round of an earlier term confirms nothing.
             waiting.confirmed &= waiting.node != node;
             if node == OTHER {
@@ -194,7 +210,13 @@ impl Leaders {
         for (number, node) in state.nodes.iter_mut().enumerate() {
             if !node.believes {
                 let applied = node.applied;
-                *node = Node { believes: false, outlived: false, lease: 0, ending: Ending::No, applied };
+                *node = Node {
+                    believes: false,
+                    outlived: false,
+                    lease: 0,
+                    ending: Ending::No,
+                    applied,
+                };
                 for renewal in state.renewals.iter_mut().flatten() {
                     renewal.waits = renewal.waits.filter(|waiting| waiting.node != number);
                 }
@@ -216,8 +238,18 @@ impl Model for Leaders {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        let leader = Node { believes: true, outlived: false, lease: LEASE, ending: Ending::No, applied: false };
-        let follower = Node { believes: false, lease: 0, ..leader.clone() };
+        let leader = Node {
+            believes: true,
+            outlived: false,
+            lease: LEASE,
+            ending: Ending::No,
+            applied: false,
+        };
+        let follower = Node {
+            believes: false,
+            lease: 0,
+            ..leader.clone()
+        };
         vec![State {
             serve: LEASE,
             renewals: [None; RENEWALS],
@@ -230,7 +262,12 @@ impl Model for Leaders {
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
         actions.push(Action::Tick);
         actions.extend((0..RENEWALS).map(|over| Action::Send { over }));
-        for (renewal, sent) in state.renewals.iter().enumerate().filter_map(|(at, sent)| Some((at, (*sent)?))) {
+        for (renewal, sent) in state
+            .renewals
+            .iter()
+            .enumerate()
+            .filter_map(|(at, sent)| Some((at, (*sent)?)))
+        {
             if sent.acknowledged {
                 actions.push(Action::ReachGateway { renewal });
             }
@@ -275,9 +312,19 @@ impl Model for Leaders {
     fn next_state(&self, last: &State, action: Action) -> Option<State> {
         let mut state = last.clone();
         match action {
-            Action::Send { over } => state.renewals[over] = Some(Renewal { age: 0, acknowledged: false, waits: None }),
+            Action::Send { over } => {
+                state.renewals[over] = Some(Renewal {
+                    age: 0,
+                    acknowledged: false,
+                    waits: None,
+                })
+            }
             Action::Arrive { renewal, node } => {
-                state.renewals[renewal].as_mut()?.waits = Some(PendingRenewal { node, since: 0, confirmed: false });
+                state.renewals[renewal].as_mut()?.waits = Some(PendingRenewal {
+                    node,
+                    since: 0,
+                    confirmed: false,
+                });
             }
             Action::Confirm { renewal } => {
                 state.renewals[renewal].as_mut()?.waits.as_mut()?.confirmed = true;
@@ -290,7 +337,9 @@ impl Model for Leaders {
                 let lease = &mut state.nodes[waiting.node].lease;
                 *lease = (*lease).max(LEASE - waiting.since);
             }
-            Action::ReachGateway { renewal } => state.serve = state.serve.max(LEASE - state.renewals[renewal]?.age),
+            Action::ReachGateway { renewal } => {
+                state.serve = state.serve.max(LEASE - state.renewals[renewal]?.age)
+            }
             Action::Elect { node } => self.elect(&mut state, node),
             Action::ElectWithEnding { node } => {
                 state.ended = true;
@@ -330,11 +379,14 @@ impl Model for Leaders {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(ONE_SERVES, |_, state: &State| !state.ended || state.serve == 0),
-            Property::sometimes("a session ends", |_, state: &State| state.ended),
-            Property::sometimes("a leader that was replaced proposes an ending", |_, state: &State| {
-                state.nodes[OTHER].ending == Ending::Proposed
+            Property::always(ONE_SERVES, |_, state: &State| {
+                !state.ended || state.serve == 0
             }),
+            Property::sometimes("a session ends", |_, state: &State| state.ended),
+            Property::sometimes(
+                "a leader that was replaced proposes an ending",
+                |_, state: &State| state.nodes[OTHER].ending == Ending::Proposed,
+            ),
         ]
     }
 }
@@ -354,11 +406,22 @@ fn two_gateways_would_serve_without_any_rule_about_leaders() {
         Rule::EndsOnlyAsLeader,
         Rule::HoldsWhileEnding,
     ] {
-        breaks(&format!("leaders without {rule:?}"), Leaders { without: Some(rule) }, ONE_SERVES);
+        breaks(
+            &format!("leaders without {rule:?}"),
+            Leaders {
+                without: Some(rule),
+            },
+            ONE_SERVES,
+        );
     }
 }
 
 #[test]
 fn an_ending_is_safe_without_a_confirmed_leader() {
-    holds("leaders without ConfirmsBeforeEnding", Leaders { without: Some(Rule::ConfirmsBeforeEnding) });
+    holds(
+        "leaders without ConfirmsBeforeEnding",
+        Leaders {
+            without: Some(Rule::ConfirmsBeforeEnding),
+        },
+    );
 }

@@ -35,26 +35,40 @@ const STEPS_MAX: usize = 60;
 /// Asserts that no forbidden state is reachable, and that every expected state is.
 fn holds<M>(world: &str, model: M)
 where
-    M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>
-        + Send
+    M: Model<
+            State: Clone + Debug + Hash + PartialEq + Send + Sync,
+            Action: Clone + Debug + PartialEq,
+        > + Send
         + Sync
         + 'static,
 {
     let checker = model.checker().spawn_bfs().join();
     checker.assert_properties();
-    println!("{world}: {} states, none of them forbidden", checker.unique_state_count());
+    println!(
+        "{world}: {} states, none of them forbidden",
+        checker.unique_state_count()
+    );
 }
 
 /// Finds a short path to a state that violates `property`, and prints it.
 fn breaks<M>(world: &str, model: M, property: &'static str)
 where
-    M: Model<State: Clone + Debug + Hash + PartialEq + Send + Sync, Action: Clone + Debug + PartialEq>
-        + Send
+    M: Model<
+            State: Clone + Debug + Hash + PartialEq + Send + Sync,
+            Action: Clone + Debug + PartialEq,
+        > + Send
         + Sync
         + 'static,
 {
     let found = HasDiscoveries::AnyOf(BTreeSet::from([property]));
-    let checker = model.checker().finish_when(found).target_max_depth(STEPS_MAX).spawn_bfs().join();
-    let way = checker.discovery(property).unwrap_or_else(|| panic!("{world}: nothing breaks \"{property}\""));
+    let checker = model
+        .checker()
+        .finish_when(found)
+        .target_max_depth(STEPS_MAX)
+        .spawn_bfs()
+        .join();
+    let way = checker
+        .discovery(property)
+        .unwrap_or_else(|| panic!("{world}: nothing breaks \"{property}\""));
     println!("{world} violates \"{property}\": {:?}", way.into_actions());
 }

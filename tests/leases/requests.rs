@@ -69,7 +69,14 @@ impl Model for Requests {
     type Action = Action;
 
     fn init_states(&self) -> Vec<State> {
-        vec![State { lease: LEASE, serve: LEASE, blocked: None, lag: None, idle: false, ended: false }]
+        vec![State {
+            lease: LEASE,
+            serve: LEASE,
+            blocked: None,
+            lag: None,
+            idle: false,
+            ended: false,
+        }]
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
@@ -91,7 +98,11 @@ impl Model for Requests {
         match action {
             Action::Ask => {
                 state.blocked = state.blocked.or(Some(0));
-                state.lag = if self.keeps(Rule::LagsSinceOldest) { state.lag.or(Some(0)) } else { Some(0) };
+                state.lag = if self.keeps(Rule::LagsSinceOldest) {
+                    state.lag.or(Some(0))
+                } else {
+                    Some(0)
+                };
             }
             Action::Handle => {
                 state.blocked = None;
@@ -110,7 +121,8 @@ impl Model for Requests {
                 state.blocked = older(state.blocked);
                 state.lag = older(state.lag);
                 state.idle |= state.blocked.is_some_and(|blocked| blocked > LEASE);
-                let extends = state.lag.is_none_or(|lag| lag <= LEASE) || !self.keeps(Rule::LaggingEchoEndsLease);
+                let extends = state.lag.is_none_or(|lag| lag <= LEASE)
+                    || !self.keeps(Rule::LaggingEchoEndsLease);
                 if extends {
                     state.lease = LEASE;
                 }
@@ -127,9 +139,14 @@ impl Model for Requests {
             Property::always(NOT_BLOCKED, |_, state: &State| {
                 state.ended || state.blocked.is_none_or(|blocked| blocked <= HANDOVER_MAX)
             }),
-            Property::always(ONE_SERVES, |_, state: &State| !state.ended || state.serve == 0),
+            Property::always(ONE_SERVES, |_, state: &State| {
+                !state.ended || state.serve == 0
+            }),
             Property::always(NOT_ENDED, |_, state: &State| !state.ended || state.idle),
-            Property::sometimes("a gateway that ignores a request is ended", |_, state: &State| state.ended),
+            Property::sometimes(
+                "a gateway that ignores a request is ended",
+                |_, state: &State| state.ended,
+            ),
         ]
     }
 }
@@ -146,6 +163,12 @@ fn a_handover_would_be_blocked_or_unsafe_without_any_rule_about_echoes() {
         (Rule::LagsSinceOldest, NOT_BLOCKED),
         (Rule::AcknowledgesOnlyExtensions, ONE_SERVES),
     ] {
-        breaks(&format!("requests without {rule:?}"), Requests { without: Some(rule) }, property);
+        breaks(
+            &format!("requests without {rule:?}"),
+            Requests {
+                without: Some(rule),
+            },
+            property,
+        );
     }
 }

@@ -153,10 +153,18 @@ impl Stalls {
     }
 
     fn excuse(&self, state: &mut State, stall: i8) {
-        let waiting = if self.keeps(Rule::CalmCountsWaiting) { state.heard } else { state.lease };
+        let waiting = if self.keeps(Rule::CalmCountsWaiting) {
+            state.heard
+        } else {
+            state.lease
+        };
         let left = state.lease.max(waiting) + stall;
         if self.keeps(Rule::ExcusesStalls) {
-            let cap = if self.keeps(Rule::ExcusesAtMostALease) { LEASE - state.moved } else { STALL_MAX };
+            let cap = if self.keeps(Rule::ExcusesAtMostALease) {
+                LEASE - state.moved
+            } else {
+                STALL_MAX
+            };
             let gap = stall.min(cap);
             state.moved = (state.moved + gap).min(LEASE);
             state.lease += gap;
@@ -165,7 +173,11 @@ impl Stalls {
             }
         }
         if self.keeps(Rule::CalmAfterStalls) {
-            let calm = if self.keeps(Rule::CalmIsNotRenewed) { left.min(CALM) } else { CALM };
+            let calm = if self.keeps(Rule::CalmIsNotRenewed) {
+                left.min(CALM)
+            } else {
+                CALM
+            };
             state.lease = state.lease.max(calm);
         }
     }
@@ -235,7 +247,11 @@ impl Model for Stalls {
                 }
             }
             Action::ChangeLeader => {
-                state = Self::state(if self.keeps(Rule::NewLeaderGivesLease) { LEASE } else { 0 });
+                state = Self::state(if self.keeps(Rule::NewLeaderGivesLease) {
+                    LEASE
+                } else {
+                    0
+                });
             }
             Action::Stall => state.stall = Some(0),
             Action::Wake => {
@@ -262,12 +278,24 @@ impl Model for Stalls {
 
 #[test]
 fn a_stall_of_any_length_ends_no_session_that_renews_in_time() {
-    holds("stalls", Stalls { without: None, stalls: true });
+    holds(
+        "stalls",
+        Stalls {
+            without: None,
+            stalls: true,
+        },
+    );
 }
 
 #[test]
 fn a_silent_session_ends_after_a_lease() {
-    holds("no stalls", Stalls { without: None, stalls: false });
+    holds(
+        "no stalls",
+        Stalls {
+            without: None,
+            stalls: false,
+        },
+    );
 }
 
 #[test]
@@ -283,6 +311,13 @@ fn a_stall_would_end_gateways_that_renew_or_none_at_all_without_any_rule_about_s
         (Rule::CalmIsNotRenewed, GONE_IN_TIME),
         (Rule::CalmCountsWaiting, NOT_ENDED),
     ] {
-        breaks(&format!("stalls without {rule:?}"), Stalls { without: Some(rule), stalls: true }, property);
+        breaks(
+            &format!("stalls without {rule:?}"),
+            Stalls {
+                without: Some(rule),
+                stalls: true,
+            },
+            property,
+        );
     }
 }

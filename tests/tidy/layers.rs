@@ -37,7 +37,19 @@ const RUNTIME_ARROWS: [(&str, &[&str]); 15] = [
     ("text_file", &["threads"]),
     ("secret_file", &["text_file"]),
     ("secrets", &["random", "lock", "secret_file", "text_file"]),
-    ("net", &["random", "clock", "lock", "secrets", "signature", "simulation", "text_file", "threads"]),
+    (
+        "net",
+        &[
+            "random",
+            "clock",
+            "lock",
+            "secrets",
+            "signature",
+            "simulation",
+            "text_file",
+            "threads",
+        ],
+    ),
 ];
 
 /// Parts of `src/gateway/` that each part may import.
@@ -51,15 +63,45 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 27] = [
     ("settings", &["tokens"]),
     ("replica", &["metrics", "settings"]),
     ("transport", &["settings"]),
-    ("connection", &["delivery_results", "lease", "metrics", "settings", "tokens", "transport"]),
+    (
+        "connection",
+        &[
+            "delivery_results",
+            "lease",
+            "metrics",
+            "settings",
+            "tokens",
+            "transport",
+        ],
+    ),
     ("destinations", &["replica"]),
     ("table", &["connection"]),
-    ("upstream", &["connection", "metrics", "replica", "settings", "tokens"]),
-    ("delivery", &["connection", "delivery_results", "lease", "metrics", "replica", "settings", "table"]),
-    ("streams", &["connection", "delivery", "metrics", "replica", "table"]),
+    (
+        "upstream",
+        &["connection", "metrics", "replica", "settings", "tokens"],
+    ),
+    (
+        "delivery",
+        &[
+            "connection",
+            "delivery_results",
+            "lease",
+            "metrics",
+            "replica",
+            "settings",
+            "table",
+        ],
+    ),
+    (
+        "streams",
+        &["connection", "delivery", "metrics", "replica", "table"],
+    ),
     ("presence", &["connection", "lease", "replica", "table"]),
     ("probe", &["lease", "replica", "table"]),
-    ("session", &["connection", "lease", "metrics", "settings", "table"]),
+    (
+        "session",
+        &["connection", "lease", "metrics", "settings", "table"],
+    ),
     (
         "peers",
         &[
@@ -76,12 +118,36 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 27] = [
             "transport",
         ],
     ),
-    ("readiness", &["lease", "replica", "session", "settings", "table"]),
+    (
+        "readiness",
+        &["lease", "replica", "session", "settings", "table"],
+    ),
     (
         "admission",
-        &["connection", "lease", "metrics", "peers", "readiness", "replica", "settings", "table", "tokens", "upstream"],
+        &[
+            "connection",
+            "lease",
+            "metrics",
+            "peers",
+            "readiness",
+            "replica",
+            "settings",
+            "table",
+            "tokens",
+            "upstream",
+        ],
     ),
-    ("backend", &["delivery", "feed", "peers", "readiness", "replica", "settings"]),
+    (
+        "backend",
+        &[
+            "delivery",
+            "feed",
+            "peers",
+            "readiness",
+            "replica",
+            "settings",
+        ],
+    ),
     ("removed_apps", &["connection", "delivery", "peers"]),
     (
         "driver",
@@ -159,15 +225,52 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
     ("backend", &["nodes"]),
     ("error", &["answer"]),
     ("limits", &["policy"]),
-    ("telemetry", &["app_metrics", "gauge_sets", "metric_table", "process_metrics"]),
+    (
+        "telemetry",
+        &[
+            "app_metrics",
+            "gauge_sets",
+            "metric_table",
+            "process_metrics",
+        ],
+    ),
     ("request_metrics", &["telemetry"]),
     ("console", &["backend", "error"]),
-    ("context", &["backend", "error", "limits", "request_metrics", "telemetry", "token_bucket"]),
+    (
+        "context",
+        &[
+            "backend",
+            "error",
+            "limits",
+            "request_metrics",
+            "telemetry",
+            "token_bucket",
+        ],
+    ),
     ("marks", &["error"]),
-    ("pusher", &["app_metrics", "backend", "courier", "telemetry"]),
+    (
+        "pusher",
+        &["app_metrics", "backend", "courier", "telemetry"],
+    ),
     ("testing", &["backend"]),
-    ("extract", &["answer", "backend", "context", "error", "limits", "rule", "spelling"]),
-    ("audit", &["backend", "context", "error", "extract", "policy", "rule", "telemetry"]),
+    (
+        "extract",
+        &[
+            "answer", "backend", "context", "error", "limits", "rule", "spelling",
+        ],
+    ),
+    (
+        "audit",
+        &[
+            "backend",
+            "context",
+            "error",
+            "extract",
+            "policy",
+            "rule",
+            "telemetry",
+        ],
+    ),
     ("route", &["context", "extract", "limits", "rule"]),
     (
         "middleware",
@@ -227,14 +330,52 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
             "spelling",
         ],
     ),
-    ("openapi", &["compat", "limits", "policy", "route", "routes", "rule"]),
-    ("stream", &["answer", "context", "error", "extract", "middleware", "route", "routes", "rule", "telemetry"]),
-    ("catalog", &["answer", "compat", "context", "openapi", "route", "routes", "rule", "stream"]),
+    (
+        "openapi",
+        &["compat", "limits", "policy", "route", "routes", "rule"],
+    ),
+    (
+        "stream",
+        &[
+            "answer",
+            "context",
+            "error",
+            "extract",
+            "middleware",
+            "route",
+            "routes",
+            "rule",
+            "telemetry",
+        ],
+    ),
+    (
+        "catalog",
+        &[
+            "answer", "compat", "context", "openapi", "route", "routes", "rule", "stream",
+        ],
+    ),
     (
         "router",
-        &["backend", "catalog", "compat", "console", "context", "limits", "middleware", "route", "routes", "rule"],
+        &[
+            "backend",
+            "catalog",
+            "compat",
+            "console",
+            "context",
+            "limits",
+            "middleware",
+            "route",
+            "routes",
+            "rule",
+        ],
     ),
-    ("fuzz", &["answer", "compat", "error", "extract", "limits", "marks", "router", "routes", "testing"]),
+    (
+        "fuzz",
+        &[
+            "answer", "compat", "error", "extract", "limits", "marks", "router", "routes",
+            "testing",
+        ],
+    ),
 ];
 
 /// Parts of `src/node/` that each part may import.
@@ -247,7 +388,10 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
     ("webhook_secrets", &["leases", "log"]),
     ("app_secrets", &["log"]),
     ("gateway_versions", &["log"]),
-    ("app_upkeep", &["app_secrets", "gateway_versions", "leases", "log"]),
+    (
+        "app_upkeep",
+        &["app_secrets", "gateway_versions", "leases", "log"],
+    ),
     ("store_choice", &["leases", "log"]),
     ("store_move", &["log", "store_choice"]),
     (
@@ -264,11 +408,30 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
         ],
     ),
     ("readiness", &["log", "requests"]),
-    ("links", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
+    (
+        "links",
+        &[
+            "app_secrets",
+            "changes",
+            "leases",
+            "log",
+            "metrics",
+            "requests",
+        ],
+    ),
     ("webhooks", &["feed", "leases", "log", "webhook_secrets"]),
     ("api", &["feed", "log", "readiness", "requests"]),
     ("backup_schedule", &["api", "log"]),
-    ("settings", &["app_upkeep", "backup_schedule", "changes", "log", "webhooks"]),
+    (
+        "settings",
+        &[
+            "app_upkeep",
+            "backup_schedule",
+            "changes",
+            "log",
+            "webhooks",
+        ],
+    ),
     ("upkeep", &["leases", "log"]),
     ("gauges", &["app_secrets", "changes", "log", "readiness"]),
     ("destinations", &["log"]),
@@ -343,13 +506,37 @@ const PUSH_ARROWS: [(&str, &[&str]); 28] = [
             "view",
         ],
     ),
-    ("session_streams", &["deliver_url", "departure", "links", "reattachments", "router", "view"]),
+    (
+        "session_streams",
+        &[
+            "deliver_url",
+            "departure",
+            "links",
+            "reattachments",
+            "router",
+            "view",
+        ],
+    ),
     ("broadcast", &["request", "router", "view"]),
     ("processes", &["request", "router", "view"]),
     ("named", &["request", "router", "view"]),
-    ("detached", &["gateway_search", "named", "request", "router", "view"]),
+    (
+        "detached",
+        &["gateway_search", "named", "request", "router", "view"],
+    ),
     ("storing", &["key", "request", "router", "stored", "view"]),
-    ("call", &["custom_bodies", "deliver_url", "links", "request", "router", "trace", "view"]),
+    (
+        "call",
+        &[
+            "custom_bodies",
+            "deliver_url",
+            "links",
+            "request",
+            "router",
+            "trace",
+            "view",
+        ],
+    ),
     ("tally", &["hops", "request", "router", "view"]),
 ];
 
@@ -370,10 +557,31 @@ const RAFT_ARROWS: [(&str, &[&str]); 34] = [
     ("entry", &["runtime", "settings"]),
     ("layout", &["entry", "settings"]),
     ("member_history", &["entry", "settings"]),
-    ("membership_version", &["entry", "member_history", "settings"]),
-    ("log", &["blocking", "counters", "damage", "disk", "entry", "layout", "settings"]),
+    (
+        "membership_version",
+        &["entry", "member_history", "settings"],
+    ),
+    (
+        "log",
+        &[
+            "blocking", "counters", "damage", "disk", "entry", "layout", "settings",
+        ],
+    ),
     ("simulation", &["blocking", "log"]),
-    ("snapshot", &["blocking", "damage", "disk", "entry", "layout", "machine", "member_history", "settings", "status"]),
+    (
+        "snapshot",
+        &[
+            "blocking",
+            "damage",
+            "disk",
+            "entry",
+            "layout",
+            "machine",
+            "member_history",
+            "settings",
+            "status",
+        ],
+    ),
     (
         "apply",
         &[
@@ -389,10 +597,34 @@ const RAFT_ARROWS: [(&str, &[&str]); 34] = [
             "snapshot",
         ],
     ),
-    ("data_dir", &["counters", "disk", "entry", "log", "machine", "member_history", "settings", "snapshot"]),
+    (
+        "data_dir",
+        &[
+            "counters",
+            "disk",
+            "entry",
+            "log",
+            "machine",
+            "member_history",
+            "settings",
+            "snapshot",
+        ],
+    ),
     ("leadership", &["apply", "entry", "settings"]),
     ("compaction", &["apply", "counters", "log", "settings"]),
-    ("elections", &["apply", "delays", "entry", "leadership", "log", "runtime", "settings", "tasks"]),
+    (
+        "elections",
+        &[
+            "apply",
+            "delays",
+            "entry",
+            "leadership",
+            "log",
+            "runtime",
+            "settings",
+            "tasks",
+        ],
+    ),
     (
         "net",
         &[
@@ -411,8 +643,29 @@ const RAFT_ARROWS: [(&str, &[&str]); 34] = [
             "stream",
         ],
     ),
-    ("propose", &["apply", "counters", "disk", "entry", "leadership", "settings"]),
-    ("reads", &["apply", "counters", "entry", "leadership", "net", "settings", "tasks"]),
+    (
+        "propose",
+        &[
+            "apply",
+            "counters",
+            "disk",
+            "entry",
+            "leadership",
+            "settings",
+        ],
+    ),
+    (
+        "reads",
+        &[
+            "apply",
+            "counters",
+            "entry",
+            "leadership",
+            "net",
+            "settings",
+            "tasks",
+        ],
+    ),
     (
         "membership",
         &[
@@ -450,7 +703,20 @@ const RAFT_ARROWS: [(&str, &[&str]); 34] = [
             "tasks",
         ],
     ),
-    ("observer", &["apply", "counters", "entry", "leadership", "membership", "net", "settings", "status", "tasks"]),
+    (
+        "observer",
+        &[
+            "apply",
+            "counters",
+            "entry",
+            "leadership",
+            "membership",
+            "net",
+            "settings",
+            "status",
+            "tasks",
+        ],
+    ),
     (
         "offline",
         &[
@@ -512,7 +778,17 @@ const RAFT_ARROWS: [(&str, &[&str]); 34] = [
         ],
     ),
     // For jepsen/fuzz and for tests.
-    ("fuzz", &["data_dir", "log", "membership_version", "net", "settings", "snapshot"]),
+    (
+        "fuzz",
+        &[
+            "data_dir",
+            "log",
+            "membership_version",
+            "net",
+            "settings",
+            "snapshot",
+        ],
+    ),
 ];
 
 /// Table of arrows of one crate.
@@ -524,14 +800,42 @@ struct Layers {
 }
 
 const LAYERS: [Layers; 7] = [
-    Layers { folder: "src/", arrows: &ARROWS, code: Where::All },
-    Layers { folder: "src/runtime/", arrows: &RUNTIME_ARROWS, code: Where::All },
+    Layers {
+        folder: "src/",
+        arrows: &ARROWS,
+        code: Where::All,
+    },
+    Layers {
+        folder: "src/runtime/",
+        arrows: &RUNTIME_ARROWS,
+        code: Where::All,
+    },
     // Tests of a part may use parts above it.
-    Layers { folder: "src/gateway/", arrows: &GATEWAY_ARROWS, code: Where::Shipped },
-    Layers { folder: "src/api/", arrows: &API_ARROWS, code: Where::Shipped },
-    Layers { folder: "src/node/", arrows: &NODE_ARROWS, code: Where::Shipped },
-    Layers { folder: "src/push/", arrows: &PUSH_ARROWS, code: Where::Shipped },
-    Layers { folder: "raft/src/", arrows: &RAFT_ARROWS, code: Where::Shipped },
+    Layers {
+        folder: "src/gateway/",
+        arrows: &GATEWAY_ARROWS,
+        code: Where::Shipped,
+    },
+    Layers {
+        folder: "src/api/",
+        arrows: &API_ARROWS,
+        code: Where::Shipped,
+    },
+    Layers {
+        folder: "src/node/",
+        arrows: &NODE_ARROWS,
+        code: Where::Shipped,
+    },
+    Layers {
+        folder: "src/push/",
+        arrows: &PUSH_ARROWS,
+        code: Where::Shipped,
+    },
+    Layers {
+        folder: "raft/src/",
+        arrows: &RAFT_ARROWS,
+        code: Where::Shipped,
+    },
 ];
 
 /// Recovery reaches through the layers of a package, so each of its files stands in one of them.
@@ -557,31 +861,62 @@ fn arrows_point_down() {
 
 /// Imports that the table of a crate does not allow, and entries of the table that point up.
 fn upward_imports(layers: &Layers) -> Vec<String> {
-    let Layers { folder, arrows, code } = layers;
+    let Layers {
+        folder,
+        arrows,
+        code,
+    } = layers;
     let mut findings = Vec::new();
     for (position, (part, below)) in arrows.iter().enumerate() {
-        let upward = below.iter().filter(|name| !arrows[..position].iter().any(|(lower, _)| lower == *name));
-        findings.extend(upward.map(|name| format!("the table lets {part} import {name}, which is not below it")));
+        let upward = below
+            .iter()
+            .filter(|name| !arrows[..position].iter().any(|(lower, _)| lower == *name));
+        findings.extend(
+            upward
+                .map(|name| format!("the table lets {part} import {name}, which is not below it")),
+        );
     }
     let root = in_layers(&read(&format!("{folder}lib.rs")), folder, "::");
     for source in sources() {
         let is_checked = |line| *code == Where::All || !source.is_test(line);
-        let (path, text) = (in_layers(&source.path, folder, "/"), in_layers(&source.code, folder, "::"));
-        let Some(part) = part_of(&path, folder).filter(|_| is_checked(0)) else { continue };
-        let Some((_, below)) = arrows.iter().find(|(name, _)| *name == part) else {
-            findings.push(format!("{}: {part} has no place in the table of arrows", source.path));
+        let (path, text) = (
+            in_layers(&source.path, folder, "/"),
+            in_layers(&source.code, folder, "::"),
+        );
+        let Some(part) = part_of(&path, folder).filter(|_| is_checked(0)) else {
             continue;
         };
-        for (line, name) in imports(&text).into_iter().filter(|(line, _)| is_checked(*line)) {
+        let Some((_, below)) = arrows.iter().find(|(name, _)| *name == part) else {
+            findings.push(format!(
+                "{}: {part} has no place in the table of arrows",
+                source.path
+            ));
+            continue;
+        };
+        for (line, name) in imports(&text)
+            .into_iter()
+            .filter(|(line, _)| is_checked(*line))
+        {
             let name = home_of(name, &root);
             if name != part && !below.contains(&name) {
-                findings.push(format!("{}:{line}: {part} must not import {name}", source.path));
+                findings.push(format!(
+                    "{}:{line}: {part} must not import {name}",
+                    source.path
+                ));
             }
         }
-        for (line, steps) in climbs(&source.code).into_iter().filter(|(line, _)| is_checked(*line)) {
-            if steps >= depth(&source.path, folder) + usize::from(source.is_test(line) && !source.is_test(0)) {
-                findings
-                    .push(format!("{}:{line}: name other parts by crate::, so that the arrow is seen", source.path));
+        for (line, steps) in climbs(&source.code)
+            .into_iter()
+            .filter(|(line, _)| is_checked(*line))
+        {
+            if steps
+                >= depth(&source.path, folder)
+                    + usize::from(source.is_test(line) && !source.is_test(0))
+            {
+                findings.push(format!(
+                    "{}:{line}: name other parts by crate::, so that the arrow is seen",
+                    source.path
+                ));
             }
         }
     }
@@ -590,15 +925,29 @@ fn upward_imports(layers: &Layers) -> Vec<String> {
 
 /// Text in which each file of `recovery` has the name of its part.
 fn in_layers(text: &str, folder: &str, separator: &str) -> String {
-    RECOVERY.iter().filter(|(package, ..)| *package == folder).fold(text.to_owned(), |text, (_, file, part)| {
-        text.replace(&format!("recovery{separator}{file}"), &format!("{part}{separator}{file}"))
-    })
+    RECOVERY
+        .iter()
+        .filter(|(package, ..)| *package == folder)
+        .fold(text.to_owned(), |text, (_, file, part)| {
+            text.replace(
+                &format!("recovery{separator}{file}"),
+                &format!("{part}{separator}{file}"),
+            )
+        })
 }
 
 /// Part from which the root of a package imports a name; otherwise the name itself.
 fn home_of<'a>(name: &'a str, root: &'a str) -> &'a str {
-    let paths = root.split("use ").skip(1).filter_map(|rest| rest.split_once(';')?.0.split_once("::"));
-    let has_name = |names: &str| names.split(|c: char| !c.is_alphanumeric() && c != '_').any(|own| own == name);
-    let mut homes = paths.filter(|(_, names)| has_name(names) && !root.contains(&format!("mod {name};")));
+    let paths = root
+        .split("use ")
+        .skip(1)
+        .filter_map(|rest| rest.split_once(';')?.0.split_once("::"));
+    let has_name = |names: &str| {
+        names
+            .split(|c: char| !c.is_alphanumeric() && c != '_')
+            .any(|own| own == name)
+    };
+    let mut homes =
+        paths.filter(|(_, names)| has_name(names) && !root.contains(&format!("mod {name};")));
     homes.next().map_or(name, |(home, _)| home)
 }

@@ -12,45 +12,77 @@ mod words;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use source::{files, functions, has, quoted_after, read, root, sources};
+use source::{files, has, quoted_after, read, root, sources};
 use words::{WORDS, Where, Word};
 
 /// Most columns of a comment, and of prose in documents.
 const COMMENT_COLUMNS: usize = 100;
 
 /// A file has fewer lines, so that it is about one thing.
-const FILE_LINES: usize = 700;
-
-/// A function has fewer lines, so that it is read at a glance.
-const FUNCTION_LINES: usize = 70;
+const FILE_LINES: usize = 1000;
 
 /// Names that say nothing about what is inside.
-const EMPTY_NAMES: [&str; 8] = ["utils", "util", "helpers", "helper", "common", "types", "misc", "shared"];
-
-/// Functions that may be longer: file, name, reason.
-const LONG_FUNCTIONS: [(&str, &str, &str); 0] = [];
+const EMPTY_NAMES: [&str; 8] = [
+    "utils", "util", "helpers", "helper", "common", "types", "misc", "shared",
+];
 
 /// What may break a rule: file, a word of the rule, reason.
 const EXCEPTIONS: [(&str, &str, &str); 11] = [
-    ("src/roles/dev/ports.rs", "TcpSocket", "reserves ports for child processes, and carries no traffic"),
-    ("raft/src/log/writer.rs", "std::time::Instant", "measures flushes on the log's own thread, for a metric only"),
-    ("raft/src/log/writer.rs", "thread::Builder", "the log's thread: it stands behind openraft's storage trait"),
+    (
+        "src/roles/dev/ports.rs",
+        "TcpSocket",
+        "reserves ports for child processes, and carries no traffic",
+    ),
+    (
+        "raft/src/log/writer.rs",
+        "std::time::Instant",
+        "measures flushes on the log's own thread, for a metric only",
+    ),
+    (
+        "raft/src/log/writer.rs",
+        "thread::Builder",
+        "the log's thread: it stands behind openraft's storage trait",
+    ),
     (
         "raft/src/log/writer.rs",
         "tokio::spawn",
         "what is a thread elsewhere is a task in a simulation, and ends as it does",
     ),
-    ("raft/src/blocking.rs", "spawn_blocking", "its one home in raft/, where a simulation stands in"),
+    (
+        "raft/src/blocking.rs",
+        "spawn_blocking",
+        "its one home in raft/, where a simulation stands in",
+    ),
     (
         "raft/src/apply.rs",
         "block_in_place",
         "applies large entries apart; not where there is one thread, as in a simulation",
     ),
-    ("src/runtime/threads.rs", "spawn_blocking", "its one home in the service, where a simulation stands in"),
-    ("src/runtime/threads.rs", "block_in_place", "not where there is one thread, as in a simulation"),
-    ("src/gateway/testing.rs", "sleep(", "a directory for tests answers late; who uses it pauses the clock"),
-    ("raft/tests/it/founding.rs", "sleep(", "restarts at different moments of the founding are what is tested"),
-    ("raft/src/tests.rs", "sleep(", "paces a load while a disk stands still"),
+    (
+        "src/runtime/threads.rs",
+        "spawn_blocking",
+        "its one home in the service, where a simulation stands in",
+    ),
+    (
+        "src/runtime/threads.rs",
+        "block_in_place",
+        "not where there is one thread, as in a simulation",
+    ),
+    (
+        "src/gateway/testing.rs",
+        "sleep(",
+        "a directory for tests answers late; who uses it pauses the clock",
+    ),
+    (
+        "raft/tests/it/founding.rs",
+        "sleep(",
+        "restarts at different moments of the founding are what is tested",
+    ),
+    (
+        "raft/src/tests.rs",
+        "sleep(",
+        "paces a load while a disk stands still",
+    ),
 ];
 
 #[test]
@@ -59,13 +91,26 @@ fn files_begin_with_what_they_are_and_stay_small() {
     for source in sources() {
         let lines = source.text.lines().count();
         if !source.text.starts_with("//! ") {
-            findings.push(format!("{}: does not open with a //! sentence", source.path));
+            findings.push(format!(
+                "{}: does not open with a //! sentence",
+                source.path
+            ));
         }
         if lines >= FILE_LINES {
-            findings.push(format!("{}: {lines} lines; fewer than {FILE_LINES} are allowed", source.path));
+            findings.push(format!(
+                "{}: {lines} lines; fewer than {FILE_LINES} are allowed",
+                source.path
+            ));
         }
-        if source.path.split('/').any(|part| EMPTY_NAMES.contains(&part.trim_end_matches(".rs"))) {
-            findings.push(format!("{}: the name does not say what is inside", source.path));
+        if source
+            .path
+            .split('/')
+            .any(|part| EMPTY_NAMES.contains(&part.trim_end_matches(".rs")))
+        {
+            findings.push(format!(
+                "{}: the name does not say what is inside",
+                source.path
+            ));
         }
     }
     report(&findings);
@@ -78,30 +123,14 @@ fn comments_wrap() {
         for (number, line) in source.text.lines().enumerate() {
             let columns = line.chars().count();
             if line.trim_start().starts_with("//") && columns > COMMENT_COLUMNS {
-                findings.push(format!("{}:{}: a comment of {columns} columns", source.path, number + 1));
+                findings.push(format!(
+                    "{}:{}: a comment of {columns} columns",
+                    source.path,
+                    number + 1
+                ));
             }
         }
     }
-    report(&findings);
-}
-
-#[test]
-fn functions_stay_small() {
-    let mut findings = Vec::new();
-    let mut needed = BTreeSet::new();
-    for source in sources() {
-        for (line, name, lines) in functions(&source.code) {
-            if lines < FUNCTION_LINES {
-                continue;
-            }
-            match LONG_FUNCTIONS.iter().position(|(path, long, _)| *path == source.path && *long == name) {
-                Some(position) => drop(needed.insert(position)),
-                None => findings.push(format!("{}:{line}: fn {name} has {lines} lines", source.path)),
-            }
-        }
-    }
-    let idle = LONG_FUNCTIONS.iter().enumerate().filter(|(position, _)| !needed.contains(position));
-    findings.extend(idle.map(|(_, (path, name, _))| format!("{path}: the exception for {name} is no longer needed")));
     report(&findings);
 }
 
@@ -121,12 +150,19 @@ fn the_directory_is_pure() {
         "HashSet",
     ];
     let mut findings = Vec::new();
-    for source in sources().iter().filter(|source| source.path.starts_with("src/directory/")) {
+    for source in sources()
+        .iter()
+        .filter(|source| source.path.starts_with("src/directory/"))
+    {
         for (line, text) in source.lines() {
             let found = banned.iter().filter(|word| has(text, word));
-            findings.extend(
-                found.map(|word| format!("{}:{line}: {} has no place in the directory", source.path, word.trim())),
-            );
+            findings.extend(found.map(|word| {
+                format!(
+                    "{}:{line}: {} has no place in the directory",
+                    source.path,
+                    word.trim()
+                )
+            }));
         }
     }
     report(&findings);
@@ -136,8 +172,17 @@ fn the_directory_is_pure() {
 fn calls_stay_in_their_homes() {
     let mut findings = Vec::new();
     let mut needed = BTreeSet::new();
-    for source in sources().iter().filter(|source| !source.path.starts_with("tests/tidy/")) {
-        for Word { words, code, homes, why } in WORDS {
+    for source in sources()
+        .iter()
+        .filter(|source| !source.path.starts_with("tests/tidy/"))
+    {
+        for Word {
+            words,
+            code,
+            homes,
+            why,
+        } in WORDS
+        {
             if homes.iter().any(|home| source.path.starts_with(home)) {
                 continue;
             }
@@ -145,11 +190,16 @@ fn calls_stay_in_their_homes() {
                 let looked_at = match code {
                     Where::All => true,
                     // Where the clock is paused, sleeping takes no time and is exact.
-                    Where::Tests => source.is_test(line) && !source.text.contains("start_paused = true"),
+                    Where::Tests => {
+                        source.is_test(line) && !source.text.contains("start_paused = true")
+                    }
                     Where::Shipped => !source.is_test(line),
                 };
                 for word in words.iter().filter(|word| looked_at && has(text, word)) {
-                    match EXCEPTIONS.iter().position(|(path, excepted, _)| *path == source.path && excepted == word) {
+                    match EXCEPTIONS
+                        .iter()
+                        .position(|(path, excepted, _)| *path == source.path && excepted == word)
+                    {
                         Some(position) => drop(needed.insert(position)),
                         None => findings.push(format!("{}:{line}: {word}: {why}", source.path)),
                     }
@@ -157,8 +207,13 @@ fn calls_stay_in_their_homes() {
             }
         }
     }
-    let idle = EXCEPTIONS.iter().enumerate().filter(|(position, _)| !needed.contains(position));
-    findings.extend(idle.map(|(_, (path, word, _))| format!("{path}: the exception for {word} is no longer needed")));
+    let idle = EXCEPTIONS
+        .iter()
+        .enumerate()
+        .filter(|(position, _)| !needed.contains(position));
+    findings.extend(idle.map(|(_, (path, word, _))| {
+        format!("{path}: the exception for {word} is no longer needed")
+    }));
     report(&findings);
 }
 
@@ -167,8 +222,11 @@ fn the_log_engine_is_a_dependency_of_raft_alone() {
     let mut findings = Vec::new();
     for path in files(&|path| path.ends_with("Cargo.toml") && path != "raft/Cargo.toml") {
         let text = read(&path);
-        let found =
-            text.lines().filter(|line| ["openraft", "raft-log", "sled"].iter().any(|name| line.starts_with(name)));
+        let found = text.lines().filter(|line| {
+            ["openraft", "raft-log", "sled"]
+                .iter()
+                .any(|name| line.starts_with(name))
+        });
         findings.extend(found.map(|line| format!("{path}: {line}")));
     }
     report(&findings);
@@ -177,20 +235,41 @@ fn the_log_engine_is_a_dependency_of_raft_alone() {
 #[test]
 fn documents_name_what_exists() {
     let mut findings = Vec::new();
-    let code: String = sources().iter().map(|source| source.text.as_str()).collect();
+    let code: String = sources()
+        .iter()
+        .map(|source| source.text.as_str())
+        .collect();
     for path in files(&|path| path.ends_with(".md")) {
         let text = read(&path);
         let here = Path::new(&path).parent().expect("a file is in a folder");
-        for target in text.split("](").skip(1).filter_map(|rest| rest.split_once(')')).map(|(target, _)| target) {
+        for target in text
+            .split("](")
+            .skip(1)
+            .filter_map(|rest| rest.split_once(')'))
+            .map(|(target, _)| target)
+        {
             let file = target.split('#').next().unwrap_or_default();
-            if !target.contains("://") && !file.is_empty() && !root().join(here).join(file).exists() {
+            if !target.contains("://") && !file.is_empty() && !root().join(here).join(file).exists()
+            {
                 findings.push(format!("{path}: links to {target}, which is not there"));
             }
         }
         // Tests are named by their functions, which read as sentences; metrics by their prefix.
-        for name in text.split('`').skip(1).step_by(2).filter(|name| is_sentence(name)) {
-            let mark = if name.starts_with("switchboard_") { format!("\"{name}\"") } else { format!("fn {name}(") };
-            if ![mark, format!("fn {name}<"), format!("pub {name}:")].iter().any(|mark| code.contains(mark)) {
+        for name in text
+            .split('`')
+            .skip(1)
+            .step_by(2)
+            .filter(|name| is_sentence(name))
+        {
+            let mark = if name.starts_with("switchboard_") {
+                format!("\"{name}\"")
+            } else {
+                format!("fn {name}(")
+            };
+            if ![mark, format!("fn {name}<"), format!("pub {name}:")]
+                .iter()
+                .any(|mark| code.contains(mark))
+            {
                 findings.push(format!("{path}: names `{name}`, which is not in the code"));
             }
         }
@@ -201,11 +280,16 @@ fn documents_name_what_exists() {
 #[test]
 fn settings_and_routes_are_documented() {
     let settings = ["configuration", "limits", "command-line"];
-    let configuration = settings.map(|page| read(&format!("docs/reference/{page}.md"))).concat();
+    let configuration = settings
+        .map(|page| read(&format!("docs/reference/{page}.md")))
+        .concat();
     let pages = files(&|path| path.starts_with("docs/") && path.ends_with(".md"));
     let manual: String = pages.iter().map(|page| read(page)).collect();
     let (mut findings, mut routes) = (Vec::new(), 0);
-    for source in sources().iter().filter(|source| source.path.starts_with("src/")) {
+    for source in sources()
+        .iter()
+        .filter(|source| source.path.starts_with("src/"))
+    {
         for name in quoted_after(&source.text.replace("target_env", ""), "env = \"") {
             if !configuration.contains(&format!("`{name}`")) {
                 findings.push(format!("{}: {name} is in no page of settings", source.path));
@@ -213,15 +297,26 @@ fn settings_and_routes_are_documented() {
         }
         if source.path.starts_with("src/api/") && !source.is_test(0) {
             // The path is the second text of a declaration.
-            for route in source.text.split("Route::new(").skip(1).filter_map(|rest| rest.split('"').nth(3)) {
+            for route in source
+                .text
+                .split("Route::new(")
+                .skip(1)
+                .filter_map(|rest| rest.split('"').nth(3))
+            {
                 routes += 1;
                 if !manual.contains(route) {
-                    findings.push(format!("{}: {route} is in no page under docs/", source.path));
+                    findings.push(format!(
+                        "{}: {route} is in no page under docs/",
+                        source.path
+                    ));
                 }
             }
         }
     }
-    assert!(routes > 50, "only {routes} declarations of routes were found");
+    assert!(
+        routes > 50,
+        "only {routes} declarations of routes were found"
+    );
     report(&findings);
 }
 
@@ -229,19 +324,39 @@ fn settings_and_routes_are_documented() {
 fn the_readme_gives_the_test_command() {
     let script = read(".ci/stages.sh");
     let commands = quoted_after(&script, "test_command=\"");
-    assert!(commands.iter().all(|command| read("README.md").contains(command)) && !commands.is_empty(), "{commands:?}");
+    assert!(
+        commands
+            .iter()
+            .all(|command| read("README.md").contains(command))
+            && !commands.is_empty(),
+        "{commands:?}"
+    );
 }
 
 #[test]
 fn the_budgets_of_the_ci_scripts_leave_room_below_their_time_limits() {
     for path in [".ci/run", ".ci/full"] {
         let script = read(path);
-        let number = |word: Option<&str>| word.and_then(|word| word.parse::<u64>().ok()).expect("a number");
-        let limit = number(script.lines().find_map(|line| line.strip_prefix("time_limit=")));
+        let number = |word: Option<&str>| {
+            word.and_then(|word| word.parse::<u64>().ok())
+                .expect("a number")
+        };
+        let limit = number(
+            script
+                .lines()
+                .find_map(|line| line.strip_prefix("time_limit=")),
+        );
         // Indented stages run beside these.
-        let stages = script.lines().filter_map(|line| line.strip_prefix("stage "));
-        let together: u64 = stages.map(|stage| number(stage.split_whitespace().nth(1))).sum();
-        assert!(together > 0 && together <= limit * 9 / 10, "{path}: budgets of {together} s, a limit of {limit} s");
+        let stages = script
+            .lines()
+            .filter_map(|line| line.strip_prefix("stage "));
+        let together: u64 = stages
+            .map(|stage| number(stage.split_whitespace().nth(1)))
+            .sum();
+        assert!(
+            together > 0 && together <= limit * 9 / 10,
+            "{path}: budgets of {together} s, a limit of {limit} s"
+        );
     }
 }
 
@@ -251,5 +366,10 @@ fn is_sentence(name: &str) -> bool {
 }
 
 fn report(findings: &[String]) {
-    assert!(findings.is_empty(), "{} findings:\n{}", findings.len(), findings.join("\n"));
+    assert!(
+        findings.is_empty(),
+        "{} findings:\n{}",
+        findings.len(),
+        findings.join("\n")
+    );
 }

@@ -15,12 +15,17 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        self.code.lines().enumerate().map(|(number, line)| (number + 1, line))
+        self.code
+            .lines()
+            .enumerate()
+            .map(|(number, line)| (number + 1, line))
     }
 
     /// Whether this line is part of a test or a benchmark.
     pub(crate) fn is_test(&self, line: usize) -> bool {
-        self.tests.iter().any(|(first, last)| (first..=last).contains(&&line))
+        self.tests
+            .iter()
+            .any(|(first, last)| (first..=last).contains(&&line))
     }
 }
 
@@ -44,10 +49,16 @@ pub(crate) fn files(wanted: &dyn Fn(&str) -> bool) -> Vec<String> {
         for entry in fs::read_dir(root().join(&folder)).expect("a folder can be read") {
             let entry = entry.expect("an entry can be read");
             let name = entry.file_name().to_string_lossy().into_owned();
-            let path = if folder.is_empty() { name.clone() } else { format!("{folder}/{name}") };
+            let path = if folder.is_empty() {
+                name.clone()
+            } else {
+                format!("{folder}/{name}")
+            };
             if !entry.file_type().expect("an entry has a type").is_dir() {
                 found.extend(wanted(&path).then_some(path));
-            } else if name == ".ci" || !(name.starts_with('.') || MADE_BY_TOOLS.contains(&name.as_str())) {
+            } else if name == ".ci"
+                || !(name.starts_with('.') || MADE_BY_TOOLS.contains(&name.as_str()))
+            {
                 folders.push(path);
             }
         }
@@ -60,12 +71,18 @@ pub(crate) fn files(wanted: &dyn Fn(&str) -> bool) -> Vec<String> {
 pub(crate) fn sources() -> &'static [Source] {
     static SOURCES: OnceLock<Vec<Source>> = OnceLock::new();
     SOURCES.get_or_init(|| {
-        let mut sources: Vec<Source> = files(&|path| path.ends_with(".rs")).into_iter().map(source).collect();
+        let mut sources: Vec<Source> = files(&|path| path.ends_with(".rs"))
+            .into_iter()
+            .map(source)
+            .collect();
         let of_tests: Vec<String> = sources.iter().flat_map(test_modules).collect();
         for source in &mut sources {
             let path = format!("/{}", source.path);
             let in_folder = path.contains("/tests/") || path.contains("/benches/");
-            if in_folder || path.ends_with("/testing.rs") || of_tests.iter().any(|module| is_of(&source.path, module)) {
+            if in_folder
+                || path.ends_with("/testing.rs")
+                || of_tests.iter().any(|module| is_of(&source.path, module))
+            {
                 source.tests = vec![(0, usize::MAX)];
             }
         }
@@ -79,22 +96,42 @@ fn source(path: String) -> Source {
     let text = read(&path);
     let code = code_of(&text);
     let line_of = |at: usize| code[..at].matches('\n').count() + 1;
-    let items = code.match_indices(FOR_TESTS).map(|(at, _)| (line_of(at), line_of(end_of_item(&code, at))));
+    let items = code
+        .match_indices(FOR_TESTS)
+        .map(|(at, _)| (line_of(at), line_of(end_of_item(&code, at))));
     let tests = items.collect();
-    Source { path, text, code, tests }
+    Source {
+        path,
+        text,
+        code,
+        tests,
+    }
 }
 
 /// Paths, without their ends, of the modules of this file that are compiled for tests only.
 fn test_modules(source: &Source) -> Vec<String> {
     let stem = source.path.trim_end_matches(".rs");
-    let folder = ["/mod", "/lib", "/main"].iter().find_map(|end| stem.strip_suffix(end)).unwrap_or(stem);
-    let declared = source.code.split(FOR_TESTS).skip(1).filter_map(|rest| rest.trim_start().strip_prefix("mod "));
-    let names = declared.filter_map(|rest| rest.split_once(';')).map(|(name, _)| name);
-    names.filter(|name| !name.contains('{')).map(|name| format!("{folder}/{name}")).collect()
+    let folder = ["/mod", "/lib", "/main"]
+        .iter()
+        .find_map(|end| stem.strip_suffix(end))
+        .unwrap_or(stem);
+    let declared = source
+        .code
+        .split(FOR_TESTS)
+        .skip(1)
+        .filter_map(|rest| rest.trim_start().strip_prefix("mod "));
+    let names = declared
+        .filter_map(|rest| rest.split_once(';'))
+        .map(|(name, _)| name);
+    names
+        .filter(|name| !name.contains('{'))
+        .map(|name| format!("{folder}/{name}"))
+        .collect()
 }
 
 fn is_of(path: &str, module: &str) -> bool {
-    path.strip_prefix(module).is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
+    path.strip_prefix(module)
+        .is_some_and(|rest| rest == ".rs" || rest.starts_with('/'))
 }
 
 /// Where the item, variant or arm ends that an attribute stands before.
@@ -121,9 +158,16 @@ fn code_of(text: &str) -> String {
     let mut rest = text;
     while let Some(first) = rest.chars().next() {
         let skipped = not_code(rest, code.chars().next_back());
-        let taken = if skipped == 0 { first.len_utf8() } else { skipped };
+        let taken = if skipped == 0 {
+            first.len_utf8()
+        } else {
+            skipped
+        };
         let (part, after) = rest.split_at(taken);
-        code.extend(part.chars().map(|c| if skipped > 0 && c != '\n' { ' ' } else { c }));
+        code.extend(
+            part.chars()
+                .map(|c| if skipped > 0 && c != '\n' { ' ' } else { c }),
+        );
         rest = after;
     }
     code
@@ -142,10 +186,14 @@ fn not_code(text: &str, before: Option<char>) -> usize {
         return upto(closing(text, '"'), 1);
     }
     let is_name = before.is_some_and(|c| c.is_alphanumeric() || c == '_');
-    let hashes = text.strip_prefix('r').map_or(0, |rest| rest.len() - rest.trim_start_matches('#').len());
+    let hashes = text
+        .strip_prefix('r')
+        .map_or(0, |rest| rest.len() - rest.trim_start_matches('#').len());
     if !is_name && text.starts_with('r') && text[1 + hashes..].starts_with('"') {
         let end = format!("\"{}", "#".repeat(hashes));
-        return text[hashes + 2..].find(&end).map_or(text.len(), |at| hashes + 2 + at + end.len());
+        return text[hashes + 2..]
+            .find(&end)
+            .map_or(text.len(), |at| hashes + 2 + at + end.len());
     }
     // A character, unless it is a lifetime.
     let mut next = text.chars().skip(1);
@@ -169,31 +217,6 @@ fn closing(text: &str, quote: char) -> Option<usize> {
         .map(|(at, _)| at)
 }
 
-/// Line, name and number of lines of every function with a body.
-pub(crate) fn functions(code: &str) -> Vec<(usize, &str, usize)> {
-    let mut found = Vec::new();
-    for (at, _) in code.match_indices("fn ") {
-        let name = code[at + 3..].split(|c: char| !c.is_alphanumeric() && c != '_').next().unwrap_or_default();
-        if name.is_empty() || code[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_') {
-            continue;
-        }
-        // A comma does not end a function.
-        let end = body_end(code, at);
-        let lines = code[at..end].matches('\n').count() + 1;
-        found.push((code[..at].matches('\n').count() + 1, name, lines));
-    }
-    found
-}
-
-/// Where a function ends: with its body, or without one.
-fn body_end(code: &str, at: usize) -> usize {
-    let mut end = end_of_item(code, at);
-    while code[end..].starts_with(',') {
-        end = end_of_item(code, end + 1);
-    }
-    end
-}
-
 /// Line and name of every part of the crate that is named by `crate::`.
 pub(crate) fn imports(code: &str) -> Vec<(usize, &str)> {
     let is_name = |c: char| c.is_alphanumeric() || c == '_';
@@ -202,28 +225,51 @@ pub(crate) fn imports(code: &str) -> Vec<(usize, &str)> {
         let line = code[..at].matches('\n').count() + 1;
         let rest = &code[at + mark.len()..];
         let names = match rest.strip_prefix('{') {
-            Some(list) => list.split('}').next().unwrap_or_default().split(',').map(str::trim).collect(),
+            Some(list) => list
+                .split('}')
+                .next()
+                .unwrap_or_default()
+                .split(',')
+                .map(str::trim)
+                .collect(),
             None => vec![rest],
         };
         let first = |name: &str| name.find(|c| !is_name(c)).unwrap_or(name.len());
-        found.extend(names.into_iter().map(|name| (line, &name[..first(name)])).filter(|(_, name)| !name.is_empty()));
+        found.extend(
+            names
+                .into_iter()
+                .map(|name| (line, &name[..first(name)]))
+                .filter(|(_, name)| !name.is_empty()),
+        );
     }
     found
 }
 
 /// Line and number of steps of every path that climbs.
 pub(crate) fn climbs(code: &str) -> Vec<(usize, usize)> {
-    let climbing = code.lines().enumerate().filter(|(_, line)| line.contains("super::"));
+    let climbing = code
+        .lines()
+        .enumerate()
+        .filter(|(_, line)| line.contains("super::"));
     climbing
         .map(|(number, line)| {
-            (number + 1, (1..9).rev().find(|steps| line.contains(&"super::".repeat(*steps))).unwrap_or(0))
+            (
+                number + 1,
+                (1..9)
+                    .rev()
+                    .find(|steps| line.contains(&"super::".repeat(*steps)))
+                    .unwrap_or(0),
+            )
         })
         .collect()
 }
 
 /// The part of a crate that a file belongs to, if it is in the crate's folder.
 pub(crate) fn part_of<'a>(path: &'a str, folder: &str) -> Option<&'a str> {
-    let (part, inside) = path.strip_prefix(folder)?.split_once('/').unwrap_or((&path[folder.len()..], ""));
+    let (part, inside) = path
+        .strip_prefix(folder)?
+        .split_once('/')
+        .unwrap_or((&path[folder.len()..], ""));
     if !inside.is_empty() && root().join(folder).join(part).join("Cargo.toml").exists() {
         return None;
     }
@@ -243,10 +289,16 @@ pub(crate) fn has(line: &str, word: &str) -> bool {
         line.split_once("std::time::{")
             .is_some_and(|(_, names)| names.split([',', '}', ' ']).any(|listed| listed == name))
     });
-    listed || line.match_indices(word).any(|(at, _)| !word.starts_with(is_name) || !line[..at].ends_with(is_name))
+    listed
+        || line
+            .match_indices(word)
+            .any(|(at, _)| !word.starts_with(is_name) || !line[..at].ends_with(is_name))
 }
 
 /// Every text that begins after `mark` and ends at the next quote.
 pub(crate) fn quoted_after<'a>(text: &'a str, mark: &str) -> Vec<&'a str> {
-    text.split(mark).skip(1).filter_map(|rest| rest.split('"').next()).collect()
+    text.split(mark)
+        .skip(1)
+        .filter_map(|rest| rest.split('"').next())
+        .collect()
 }

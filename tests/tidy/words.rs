@@ -27,7 +27,11 @@ pub(crate) const WORDS: [Word; 13] = [
         words: &["DefaultHasher", "to_ne_bytes", "from_ne_bytes"],
         code: Where::Shipped,
         // These two indexes stay in memory, and no output depends on their order.
-        homes: &["src/directory/users.rs", "src/node/changes/user_index.rs", JEPSEN],
+        homes: &[
+            "src/directory/users.rs",
+            "src/node/changes/user_index.rs",
+            JEPSEN,
+        ],
         why: "a value that is stored or sent must not depend on the version of Rust, or on the processor",
     },
     Word {
@@ -37,17 +41,35 @@ pub(crate) const WORDS: [Word; 13] = [
         why: "time goes through tokio's clock and src/runtime/clock.rs, so that it can be paused and simulated",
     },
     Word {
-        words: &["TcpListener", "TcpStream", "TcpSocket", "UdpSocket", "UnixStream", "UnixListener"],
+        words: &[
+            "TcpListener",
+            "TcpStream",
+            "TcpSocket",
+            "UdpSocket",
+            "UnixStream",
+            "UnixListener",
+        ],
         code: Where::Shipped,
         // The SDK runs in programs of others, so no simulator stands in.
         homes: &["src/runtime/net/", "src/client/worker/", JEPSEN],
         why: "every socket is opened by src/runtime/net, so that a simulator can stand in there",
     },
     Word {
-        words: &["fastrand", "rand::", "getrandom", "std::hash::RandomState", "BuildHasher, RandomState"],
+        words: &[
+            "fastrand",
+            "rand::",
+            "getrandom",
+            "std::hash::RandomState",
+            "BuildHasher, RandomState",
+        ],
         code: Where::Shipped,
         // `ring` blinds RSA signatures with random numbers, which do not show in the result.
-        homes: &["src/runtime/random.rs", "src/client/random.rs", "src/gateway/tokens/signatures.rs", JEPSEN],
+        homes: &[
+            "src/runtime/random.rs",
+            "src/client/random.rs",
+            "src/gateway/tokens/signatures.rs",
+            JEPSEN,
+        ],
         why: "every choice comes from the one seeded source, so that a run can be repeated",
     },
     Word {
@@ -71,17 +93,33 @@ pub(crate) const WORDS: [Word; 13] = [
     Word {
         words: &["println!", "eprintln!", "print!", "eprint!"],
         code: Where::Shipped,
-        homes: &["src/cli/", "src/roles/", "src/command_line.rs", "src/main.rs", JEPSEN],
+        homes: &[
+            "src/cli/",
+            "src/roles/",
+            "src/command_line.rs",
+            "src/main.rs",
+            JEPSEN,
+        ],
         why: "a process logs; only what a person has typed prints",
     },
     Word {
-        words: &["tokio::spawn", "task::spawn(", "task::spawn_local", "mem::forget"],
+        words: &[
+            "tokio::spawn",
+            "task::spawn(",
+            "task::spawn_local",
+            "mem::forget",
+        ],
         code: Where::Shipped,
         homes: &[],
         why: "whoever spawns owns: tasks live in a set of their parent",
     },
     Word {
-        words: &["thread::spawn", "thread::Builder", "spawn_blocking", "block_in_place"],
+        words: &[
+            "thread::spawn",
+            "thread::Builder",
+            "spawn_blocking",
+            "block_in_place",
+        ],
         code: Where::Shipped,
         homes: &[JEPSEN],
         why: "threads and blocking calls can't be simulated",

@@ -94,11 +94,17 @@ impl Server {
     async fn push(&self, pushes: &[(&str, &str)]) {
         let Some(link) = &self.link else {
             let (share, written) = self.begin_request();
-            pushes.iter().for_each(|(user, message)| self.deliver(user, message, share.clone()));
+            pushes
+                .iter()
+                .for_each(|(user, message)| self.deliver(user, message, share.clone()));
             drop(share);
             return until_written(written).await;
         };
-        let lines = pushes.iter().flat_map(|(user, message)| [user, " ", message, "\n"]).chain(["\n"]).collect();
+        let lines = pushes
+            .iter()
+            .flat_map(|(user, message)| [user, " ", message, "\n"])
+            .chain(["\n"])
+            .collect();
         let (signal, read) = oneshot::channel();
         link.send((lines, signal)).expect("the exit stays");
         read.await.expect("the exit answers");
@@ -107,7 +113,9 @@ impl Server {
     /// Share for the messages of a request, and the end that waits for their writes.
     fn begin_request(&self) -> (Option<Share>, Option<oneshot::Receiver<()>>) {
         let channel = (self.answer == Answer::AfterWrite).then(oneshot::channel);
-        channel.map(|(share, written)| (Arc::new(share), written)).unzip()
+        channel
+            .map(|(share, written)| (Arc::new(share), written))
+            .unzip()
     }
 
     fn deliver(&self, user: &str, message: &str, share: Option<Share>) {
@@ -125,14 +133,23 @@ async fn until_written(written: Option<oneshot::Receiver<()>>) {
 }
 
 fn link_address(address: &str) -> String {
-    format!("{}:{LINK_PORT}", address.split_once(':').expect("an address has a port").0)
+    format!(
+        "{}:{LINK_PORT}",
+        address.split_once(':').expect("an address has a port").0
+    )
 }
 
 /// Serves for ever.
 pub(crate) async fn serve(address: &str, answer: Answer) {
-    let (address, exit) = address.split_once(EXIT).map_or((address, None), |(own, exit)| (own, Some(exit)));
+    let (address, exit) = address
+        .split_once(EXIT)
+        .map_or((address, None), |(own, exit)| (own, Some(exit)));
     let (link, lines) = mpsc::unbounded_channel();
-    let server = Arc::new(Server { answer, outboxes: RwLock::default(), link: exit.map(|_| link) });
+    let server = Arc::new(Server {
+        answer,
+        outboxes: RwLock::default(),
+        link: exit.map(|_| link),
+    });
     match exit {
         Some(exit) => tokio::spawn(forward(link_address(exit), lines)),
         None => tokio::spawn(receive(link_address(address), Arc::clone(&server))),
@@ -141,13 +158,18 @@ pub(crate) async fn serve(address: &str, answer: Answer) {
         .route("/ws", get(upgrade))
         .route("/v1/users/{user}/push", post(push))
         .route("/v1/push:batch", post(push_batch));
-    let listener = TcpListener::bind(address).await.expect("the address is free");
+    let listener = TcpListener::bind(address)
+        .await
+        .expect("the address is free");
     let listener = listener.tap_io(|stream| drop(stream.set_nodelay(true)));
-    axum::serve(listener, routes.with_state(server)).await.expect("it never ends");
+    axum::serve(listener, routes.with_state(server))
+        .await
+        .expect("it never ends");
 }
 
 async fn forward(exit: String, mut requests: mpsc::UnboundedReceiver<Forwarded>) -> io::Result<()> {
-    let (mut stream, mut gathered, mut unread) = (connect(&exit).await, Vec::new(), VecDeque::new());
+    let (mut stream, mut gathered, mut unread) =
+        (connect(&exit).await, Vec::new(), VecDeque::new());
     let mut answers = [0; 256];
     loop {
         tokio::select! {
@@ -169,7 +191,12 @@ async fn receive(address: String, server: Arc<Server>) -> io::Result<()> {
     let (mut stream, _) = TcpListener::bind(address).await?.accept().await?;
     stream.set_nodelay(true)?;
     let ((reader, writer), (requests, unanswered)) = (stream.split(), mpsc::unbounded_channel());
-    try_join(read_requests(reader, &server, requests), answer_requests(writer, unanswered)).await.map(drop)
+    try_join(
+        read_requests(reader, &server, requests),
+        answer_requests(writer, unanswered),
+    )
+    .await
+    .map(drop)
 }
 
 async fn read_requests(
@@ -184,7 +211,9 @@ async fn read_requests(
             Some((user, message)) => server.deliver(user, message, request.0.clone()),
             None => {
                 let (_, written) = std::mem::replace(&mut request, server.begin_request());
-                requests.send(written).expect("the answers end after the requests");
+                requests
+                    .send(written)
+                    .expect("the answers end after the requests");
             }
         }
         line.clear();
@@ -206,14 +235,25 @@ async fn answer_requests(
     Ok(())
 }
 
-async fn push(State(server): State<Arc<Server>>, Path(user): Path<String>, body: String) -> &'static str {
+async fn push(
+    State(server): State<Arc<Server>>,
+    Path(user): Path<String>,
+    body: String,
+) -> &'static str {
     server.push(&[(&user, &body)]).await;
     RESULT
 }
 
 async fn push_batch(State(server): State<Arc<Server>>, body: String) -> String {
     let Batch { items } = serde_json::from_str(&body).expect("the callers send batches");
-    server.push(&items.iter().map(|item| (item.user, item.data.get())).collect::<Vec<_>>()).await;
+    server
+        .push(
+            &items
+                .iter()
+                .map(|item| (item.user, item.data.get()))
+                .collect::<Vec<_>>(),
+        )
+        .await;
     format!(r#"{{"results":[{}]}}"#, vec![RESULT; items.len()].join(","))
 }
 
@@ -226,9 +266,18 @@ async fn upgrade(
     if query.contains_key("welcome") {
         let _ = outbox.send((r#"{"type":"welcome"}"#.into(), None));
     }
-    server.outboxes.write().expect("no handler panics").insert(query.remove("user").unwrap_or_default(), outbox);
-    let buffer = query.get("buffer").and_then(|bytes| bytes.parse().ok()).unwrap_or(BUFFER);
-    upgrade.read_buffer_size(buffer).on_upgrade(|socket| write(socket, messages))
+    server
+        .outboxes
+        .write()
+        .expect("no handler panics")
+        .insert(query.remove("user").unwrap_or_default(), outbox);
+    let buffer = query
+        .get("buffer")
+        .and_then(|bytes| bytes.parse().ok())
+        .unwrap_or(BUFFER);
+    upgrade
+        .read_buffer_size(buffer)
+        .on_upgrade(|socket| write(socket, messages))
 }
 
 async fn write(mut socket: WebSocket, mut messages: mpsc::UnboundedReceiver<Queued>) {

@@ -60,30 +60,54 @@ pub(super) struct Call {
 impl Call {
     /// Call with a payload of its own. Consecutive numbers go to different clients.
     pub(super) fn numbered(number: usize) -> Self {
-        let (user, data) = (format!("u{}", number * 7919 % CLIENTS), format!("{}{number:x>99}", char::from(MARK)));
-        Self { user, data, wait: Duration::ZERO, timeout: CALL_TIMEOUT }
+        let (user, data) = (
+            format!("u{}", number * 7919 % CLIENTS),
+            format!("{}{number:x>99}", char::from(MARK)),
+        );
+        Self {
+            user,
+            data,
+            wait: Duration::ZERO,
+            timeout: CALL_TIMEOUT,
+        }
     }
 
     /// Call that its client receives and never answers.
     pub(super) fn unanswered(number: usize, timeout: Duration) -> Self {
-        Self { data: format!("{}{UNANSWERED:x>99}", char::from(MARK)), timeout, ..Self::numbered(number) }
+        Self {
+            data: format!("{}{UNANSWERED:x>99}", char::from(MARK)),
+            timeout,
+            ..Self::numbered(number)
+        }
     }
 
     /// Call that waits for a user without a connection. Each number has a user of its own.
     pub(super) fn to_absent_user(number: usize, wait: Duration) -> Self {
-        Self { user: format!("absent-{number}"), wait, ..Self::numbered(number) }
+        Self {
+            user: format!("absent-{number}"),
+            wait,
+            ..Self::numbered(number)
+        }
     }
 }
 
 /// Callers of one system. Each sends its next request after the answer to the previous one.
 pub(super) enum Callers {
     /// `wrk` with a script, and the pushes in each request.
-    Wrk { url: String, script: PathBuf, batch: usize },
+    Wrk {
+        url: String,
+        script: PathBuf,
+        batch: usize,
+    },
     /// 64 publishers of batches to NATS.
     Nats { address: String },
     /// 64 callers in this process, with one push or call in a request. Unlike `wrk`, they know the
     /// request of each response.
-    Single { address: String, protocol: Protocol, exchange: Exchange },
+    Single {
+        address: String,
+        protocol: Protocol,
+        exchange: Exchange,
+    },
     /// One caller with a batch every [`PACE`].
     Paced { address: String, protocol: Protocol },
     /// 64 concurrent calls of `pushToUser`.
@@ -110,12 +134,18 @@ fn requests(protocol: Protocol, batch: usize) -> Vec<(String, String)> {
             let messages = users.map(|n| format!("PUB u{n} {}\r\n{data}\r\n", data.len()));
             (String::new(), messages.collect::<String>() + "PING\r\n")
         }
-        (Protocol::Http, users) if batch == 1 => {
-            (users.map(|n| format!("/v1/users/u{n}/push")).collect(), format!(r#"{{"data":"{data}"}}"#))
-        }
+        (Protocol::Http, users) if batch == 1 => (
+            users.map(|n| format!("/v1/users/u{n}/push")).collect(),
+            format!(r#"{{"data":"{data}"}}"#),
+        ),
         (Protocol::Http, users) => {
-            let items: Vec<_> = users.map(|n| format!(r#"{{"user":"u{n}","data":"{data}"}}"#)).collect();
-            (String::from("/v1/push:batch"), format!(r#"{{"items":[{}]}}"#, items.join(",")))
+            let items: Vec<_> = users
+                .map(|n| format!(r#"{{"user":"u{n}","data":"{data}"}}"#))
+                .collect();
+            (
+                String::from("/v1/push:batch"),
+                format!(r#"{{"items":[{}]}}"#, items.join(",")),
+            )
         }
     };
     (0..CLIENTS / batch).map(request).collect()
@@ -128,8 +158,10 @@ impl Callers {
         if system.protocol == Protocol::Nats {
             return Self::Nats { address };
         }
-        let requests: String =
-            requests(Protocol::Http, batch).iter().map(|(path, body)| format!(r#"{{"{path}", '{body}'}},"#)).collect();
+        let requests: String = requests(Protocol::Http, batch)
+            .iter()
+            .map(|(path, body)| format!(r#"{{"{path}", '{body}'}},"#))
+            .collect();
         let text = format!(
             "local all, at = {{{requests}}}, 0
              function init() for i, one in ipairs(all) do all[i] = wrk.format('POST', one[1], nil, one[2]) end end
@@ -137,24 +169,38 @@ impl Callers {
         );
         let script = dir.join(format!("{address}.lua"));
         std::fs::write(&script, text).expect("a file can be written");
-        Self::Wrk { url: format!("http://{address}"), script, batch }
+        Self::Wrk {
+            url: format!("http://{address}"),
+            script,
+            batch,
+        }
     }
 
     /// 64 callers without pauses, which check each reply.
     pub(super) fn single(system: &System, exchange: Exchange) -> Self {
-        Self::Single { address: system.entrance.clone(), protocol: system.protocol, exchange }
+        Self::Single {
+            address: system.entrance.clone(),
+            protocol: system.protocol,
+            exchange,
+        }
     }
 
     /// One caller of batches, slow enough that each write to a client has one message.
     pub(super) fn paced(system: &System) -> Self {
-        Self::Paced { address: system.entrance.clone(), protocol: system.protocol }
+        Self::Paced {
+            address: system.entrance.clone(),
+            protocol: system.protocol,
+        }
     }
 
     /// Addition to the name of a system that has several kinds of callers in one comparison.
     pub(super) fn remark(&self) -> &'static str {
         match self {
             Self::NodeLibrary(_) => ", Node library",
-            Self::Single { exchange: Exchange::Push, .. } => ", push",
+            Self::Single {
+                exchange: Exchange::Push,
+                ..
+            } => ", push",
             _ => "",
         }
     }
@@ -163,8 +209,15 @@ impl Callers {
     pub(super) async fn run(&mut self, time: Duration, clients: &Clients) -> u64 {
         match self {
             Self::Wrk { url, script, batch } => wrk(url, script, time).await * *batch as u64,
-            Self::Nats { address } => join_all((0..CALLERS).map(|n| publish(address, n, time))).await.into_iter().sum(),
-            Self::Single { address, protocol, exchange } => send_singles(address, *protocol, *exchange, time).await,
+            Self::Nats { address } => join_all((0..CALLERS).map(|n| publish(address, n, time)))
+                .await
+                .into_iter()
+                .sum(),
+            Self::Single {
+                address,
+                protocol,
+                exchange,
+            } => send_singles(address, *protocol, *exchange, time).await,
             Self::Paced { address, protocol } => keep_pace(address, *protocol, time, clients).await,
             Self::NodeLibrary(library) => library.call(time, usize::MAX).await,
             Self::OwnServers(load) => load.run(time).await,
@@ -188,9 +241,18 @@ impl<'a> Caller<'a> {
         let mut stream = BufReader::new(connect(address).await);
         if protocol == Protocol::Nats {
             let options = r#"{"verbose":false,"headers":true,"no_responders":true}"#;
-            stream.write_all(format!("CONNECT {options}\r\n").as_bytes()).await.expect("NATS reads");
+            stream
+                .write_all(format!("CONNECT {options}\r\n").as_bytes())
+                .await
+                .expect("NATS reads");
         }
-        Self { address, protocol, stream, inbox: None, calls: 0 }
+        Self {
+            address,
+            protocol,
+            stream,
+            inbox: None,
+            calls: 0,
+        }
     }
 
     /// Sends one of the prepared requests, and waits for its answer.
@@ -200,10 +262,20 @@ impl<'a> Caller<'a> {
             assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
             return;
         }
-        self.stream.write_all(body.as_bytes()).await.expect("NATS reads");
+        self.stream
+            .write_all(body.as_bytes())
+            .await
+            .expect("NATS reads");
         let mut lines = String::new();
         while !lines.ends_with("PONG\r\n") {
-            assert_ne!(self.stream.read_line(&mut lines).await.expect("NATS answers"), 0, "{lines}");
+            assert_ne!(
+                self.stream
+                    .read_line(&mut lines)
+                    .await
+                    .expect("NATS answers"),
+                0,
+                "{lines}"
+            );
         }
     }
 
@@ -213,22 +285,46 @@ impl<'a> Caller<'a> {
         let got = match self.protocol {
             Protocol::Http => self.post_call(call).await?,
             // A server of NATS keeps no state of a request, so the timeout is that of the caller.
-            Protocol::Nats => {
-                timeout(call.timeout, self.request(call)).await.map_err(|_| "timeout of the caller")??
-            }
+            Protocol::Nats => timeout(call.timeout, self.request(call))
+                .await
+                .map_err(|_| "timeout of the caller")??,
         };
-        assert_eq!(got, reply(&call.user, &call.data), "a reply belongs to its call");
+        assert_eq!(
+            got,
+            reply(&call.user, &call.data),
+            "a reply belongs to its call"
+        );
         Ok(())
     }
 
-    async fn post_call(&mut self, Call { user, data, wait, timeout }: &Call) -> Result<String, String> {
+    async fn post_call(
+        &mut self,
+        Call {
+            user,
+            data,
+            wait,
+            timeout,
+        }: &Call,
+    ) -> Result<String, String> {
         let (wait_ms, timeout_ms) = (wait.as_millis(), timeout.as_millis());
-        let body = format!(r#"{{"event":"ask","data":"{data}","wait_ms":{wait_ms},"timeout_ms":{timeout_ms}}}"#);
-        let response = post(self.stream.get_mut(), self.address, &format!("/v1/users/{user}/call"), &body).await;
-        let (head, body) = response.split_once("\r\n\r\n").expect("a response has a head");
+        let body = format!(
+            r#"{{"event":"ask","data":"{data}","wait_ms":{wait_ms},"timeout_ms":{timeout_ms}}}"#
+        );
+        let response = post(
+            self.stream.get_mut(),
+            self.address,
+            &format!("/v1/users/{user}/call"),
+            &body,
+        )
+        .await;
+        let (head, body) = response
+            .split_once("\r\n\r\n")
+            .expect("a response has a head");
         let status = head.split(' ').nth(1).unwrap_or_default();
         let reply = string_after(body, r#""reply":""#).filter(|_| status == "200");
-        reply.map(str::to_owned).ok_or_else(|| format!("{status} {body}"))
+        reply
+            .map(str::to_owned)
+            .ok_or_else(|| format!("{status} {body}"))
     }
 
     /// Sends a request as the libraries of NATS do: one subscription for all replies, and a subject
@@ -241,14 +337,25 @@ impl<'a> Caller<'a> {
             inbox
         });
         self.calls += 1;
-        commands += &format!("PUB {user} {inbox}.{} {}\r\n{data}\r\n", self.calls, data.len());
-        self.stream.write_all(commands.as_bytes()).await.expect("NATS reads");
+        commands += &format!(
+            "PUB {user} {inbox}.{} {}\r\n{data}\r\n",
+            self.calls,
+            data.len()
+        );
+        self.stream
+            .write_all(commands.as_bytes())
+            .await
+            .expect("NATS reads");
         loop {
             let line = self.read_line().await;
             match line.split(' ').next() {
                 Some("MSG") => return Ok(self.read_line().await),
                 Some("HMSG") => return Err(self.read_line().await),
-                Some("PING") => self.stream.write_all(b"PONG\r\n").await.expect("NATS reads"),
+                Some("PING") => self
+                    .stream
+                    .write_all(b"PONG\r\n")
+                    .await
+                    .expect("NATS reads"),
                 _ => assert!(line.starts_with("INFO"), "{line}"),
             }
         }
@@ -256,13 +363,25 @@ impl<'a> Caller<'a> {
 
     async fn read_line(&mut self) -> String {
         let mut line = String::new();
-        assert_ne!(self.stream.read_line(&mut line).await.expect("NATS answers"), 0, "NATS hung up");
+        assert_ne!(
+            self.stream
+                .read_line(&mut line)
+                .await
+                .expect("NATS answers"),
+            0,
+            "NATS hung up"
+        );
         line.truncate(line.trim_end().len());
         line
     }
 }
 
-async fn send_singles(address: &str, protocol: Protocol, exchange: Exchange, time: Duration) -> u64 {
+async fn send_singles(
+    address: &str,
+    protocol: Protocol,
+    exchange: Exchange,
+    time: Duration,
+) -> u64 {
     let (began, pushes, sent) = (Instant::now(), requests(protocol, 1), Cell::new(0));
     let send = async |_| {
         let mut caller = Caller::connect(address, protocol).await;
@@ -270,7 +389,10 @@ async fn send_singles(address: &str, protocol: Protocol, exchange: Exchange, tim
             let number = sent.replace(sent.get() + 1);
             match exchange {
                 Exchange::Push => caller.ask(&pushes[number % pushes.len()]).await,
-                Exchange::Call => caller.call(&Call::numbered(number)).await.expect("the client answers"),
+                Exchange::Call => caller
+                    .call(&Call::numbered(number))
+                    .await
+                    .expect("the client answers"),
             }
         }
     };
@@ -280,18 +402,33 @@ async fn send_singles(address: &str, protocol: Protocol, exchange: Exchange, tim
 
 async fn wrk(url: &str, script: &Path, time: Duration) -> u64 {
     let mut command = Command::new("wrk");
-    command.args(["-t1", &format!("-c{CALLERS}"), &format!("-d{}s", time.as_secs()), "-s"]).arg(script).arg(url);
+    command
+        .args([
+            "-t1",
+            &format!("-c{CALLERS}"),
+            &format!("-d{}s", time.as_secs()),
+            "-s",
+        ])
+        .arg(script)
+        .arg(url);
     let output = command.output().await.expect("wrk runs");
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(!report.contains("Non-2xx"), "{report}");
-    let requests = report.lines().find_map(|line| line.trim().split_once(" requests in")?.0.parse().ok());
+    let requests = report
+        .lines()
+        .find_map(|line| line.trim().split_once(" requests in")?.0.parse().ok());
     requests.unwrap_or_else(|| panic!("{report}{}", String::from_utf8_lossy(&output.stderr)))
 }
 
 async fn publish(address: &str, number: usize, time: Duration) -> u64 {
     let (began, batches) = (Instant::now(), requests(Protocol::Nats, BATCH));
     let (mut caller, mut answered) = (Caller::connect(address, Protocol::Nats).await, 0);
-    for batch in batches.iter().cycle().skip(number).take_while(|_| began.elapsed() < time) {
+    for batch in batches
+        .iter()
+        .cycle()
+        .skip(number)
+        .take_while(|_| began.elapsed() < time)
+    {
         caller.ask(batch).await;
         answered += BATCH as u64;
     }
@@ -299,15 +436,21 @@ async fn publish(address: &str, number: usize, time: Duration) -> u64 {
 }
 
 async fn keep_pace(address: &str, protocol: Protocol, time: Duration, clients: &Clients) -> u64 {
-    let (mut caller, batches) = (Caller::connect(address, protocol).await, requests(protocol, BATCH));
-    let (began, received, mut ticks, mut answered) = (Instant::now(), clients.received(), interval(PACE), 0);
+    let (mut caller, batches) = (
+        Caller::connect(address, protocol).await,
+        requests(protocol, BATCH),
+    );
+    let (began, received, mut ticks, mut answered) =
+        (Instant::now(), clients.received(), interval(PACE), 0);
     // A burst after a delay would queue several messages for one client.
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut batches = batches.iter().cycle();
     while began.elapsed() < time {
         ticks.tick().await;
         if received + answered < clients.received() + PACED_IN_FLIGHT_MAX {
-            caller.ask(batches.next().expect("a cycle has no end")).await;
+            caller
+                .ask(batches.next().expect("a cycle has no end"))
+                .await;
             answered += BATCH as u64;
         }
     }
@@ -321,21 +464,43 @@ impl NodeLibrary {
     /// Starts the process for the API at this address; `None` without Node.
     pub(super) fn start(api: &str) -> Option<Self> {
         let mut command = Command::new(installed_as(&["node"])?);
-        command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/cluster/peers/library-callers.mjs"));
-        command.args([format!("http://{api}"), CALLERS.to_string(), CLIENTS.to_string(), payload()]);
+        command.arg(
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/cluster/peers/library-callers.mjs"),
+        );
+        command.args([
+            format!("http://{api}"),
+            CALLERS.to_string(),
+            CLIENTS.to_string(),
+            payload(),
+        ]);
         Some(Self(
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("Node starts"),
+            command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .kill_on_drop(true)
+                .spawn()
+                .expect("Node starts"),
         ))
     }
 
     /// Pushes until the first of the two limits, and returns the number of pushes.
     pub(super) async fn call(&mut self, time: Duration, pushes_max: usize) -> u64 {
-        let (input, output) =
-            (self.0.stdin.as_mut().expect("it is piped"), self.0.stdout.as_mut().expect("it is piped"));
-        input.write_all(format!("{} {pushes_max}\n", time.as_millis()).as_bytes()).await.expect("Node reads");
+        let (input, output) = (
+            self.0.stdin.as_mut().expect("it is piped"),
+            self.0.stdout.as_mut().expect("it is piped"),
+        );
+        input
+            .write_all(format!("{} {pushes_max}\n", time.as_millis()).as_bytes())
+            .await
+            .expect("Node reads");
         let mut line = String::new();
-        BufReader::new(output).read_line(&mut line).await.expect("Node answers");
-        line.trim().parse().expect("Node prints a count, or else its error above")
+        BufReader::new(output)
+            .read_line(&mut line)
+            .await
+            .expect("Node answers");
+        line.trim()
+            .parse()
+            .expect("Node prints a count, or else its error above")
     }
 }
 
@@ -344,7 +509,13 @@ pub(super) async fn push_rounds(address: &str, callers: usize, batch: usize, rou
     let requests = requests(Protocol::Http, batch);
     let share = async |number: usize| {
         let mut caller = Caller::connect(address, Protocol::Http).await;
-        for request in requests.iter().cycle().take(requests.len() * rounds).skip(number).step_by(callers) {
+        for request in requests
+            .iter()
+            .cycle()
+            .take(requests.len() * rounds)
+            .skip(number)
+            .step_by(callers)
+        {
             caller.ask(request).await;
         }
     };

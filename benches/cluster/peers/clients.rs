@@ -68,13 +68,19 @@ impl Dialect {
     fn react(self, user: &str, payload: &[u8]) -> (Option<String>, bool) {
         let answer = |text: &str| (Some(text.to_owned()), false);
         match self {
-            Self::Switchboard if payload.starts_with(br#"{"type":"ping""#) => answer(r#"{"type":"pong"}"#),
-            Self::Switchboard if payload.starts_with(br#"{"type":"call""#) => (answer_call(user, payload), false),
-            Self::Switchboard | Self::OwnServer => (None, payload.starts_with(br#"{"type":"welcome""#)),
-            Self::Plain => (None, false),
-            Self::Nats if payload.starts_with(b"INFO") => {
-                answer(&format!("CONNECT {{\"verbose\":false}}\r\nSUB {user} 1\r\nPING\r\n"))
+            Self::Switchboard if payload.starts_with(br#"{"type":"ping""#) => {
+                answer(r#"{"type":"pong"}"#)
             }
+            Self::Switchboard if payload.starts_with(br#"{"type":"call""#) => {
+                (answer_call(user, payload), false)
+            }
+            Self::Switchboard | Self::OwnServer => {
+                (None, payload.starts_with(br#"{"type":"welcome""#))
+            }
+            Self::Plain => (None, false),
+            Self::Nats if payload.starts_with(b"INFO") => answer(&format!(
+                "CONNECT {{\"verbose\":false}}\r\nSUB {user} 1\r\nPING\r\n"
+            )),
             Self::Nats => (answer_nats(user, payload), payload.starts_with(b"PONG")),
             Self::SocketIo if payload.starts_with(b"0{") => answer("40"),
             Self::SocketIo if payload == b"2" => answer("3"),
@@ -90,13 +96,21 @@ fn reply_if_due(user: &str, data: &str) -> Option<String> {
 /// Answer to a `call` frame of Switchboard.
 fn answer_call(user: &str, frame: &[u8]) -> Option<String> {
     let frame = str::from_utf8(frame).ok()?;
-    let (id, data) = (string_after(frame, r#""id":""#)?, string_after(frame, r#""data":""#)?);
-    Some(format!(r#"{{"type":"answer","re":"{id}","data":"{}"}}"#, reply_if_due(user, data)?))
+    let (id, data) = (
+        string_after(frame, r#""id":""#)?,
+        string_after(frame, r#""data":""#)?,
+    );
+    Some(format!(
+        r#"{{"type":"answer","re":"{id}","data":"{}"}}"#,
+        reply_if_due(user, data)?
+    ))
 }
 
 /// Acknowledgement of an event of Socket.IO that has an id: `42ID["ask","DATA"]`.
 fn acknowledge(user: &str, frame: &[u8]) -> Option<String> {
-    let (id, event) = str::from_utf8(frame.strip_prefix(b"42")?).ok()?.split_once('[')?;
+    let (id, event) = str::from_utf8(frame.strip_prefix(b"42")?)
+        .ok()?
+        .split_once('[')?;
     let data = event.strip_prefix(r#""ask",""#)?.strip_suffix(r#""]"#)?;
     Some(format!(r#"43{id}["{}"]"#, reply_if_due(user, data)?))
 }
@@ -109,7 +123,10 @@ fn answer_nats(user: &str, frame: &[u8]) -> Option<String> {
             answers += "PONG\r\n";
         } else if line.starts_with("MSG ")
             && let Some(data) = lines.next()
-            && let Some(inbox) = line.split(' ').nth(3).filter(|word| word.starts_with("_INBOX."))
+            && let Some(inbox) = line
+                .split(' ')
+                .nth(3)
+                .filter(|word| word.starts_with("_INBOX."))
             && let Some(reply) = reply_if_due(user, data)
         {
             answers += &format!("PUB {inbox} {}\r\n{reply}\r\n", reply.len());
@@ -122,7 +139,10 @@ fn answer_nats(user: &str, frame: &[u8]) -> Option<String> {
 /// Python's `monotonic_ns` read the same clock.
 fn latency(server: &str, frame: &[u8]) -> Option<Duration> {
     let mut fields = str::from_utf8(frame).ok()?.split('@').skip(1);
-    let (sent, sender) = (Duration::from_nanos(fields.next()?.parse().ok()?), fields.next()?);
+    let (sent, sender) = (
+        Duration::from_nanos(fields.next()?.parse().ok()?),
+        fields.next()?,
+    );
     let now = clock_gettime(ClockId::Monotonic);
     (sender != server).then(|| Duration::new(now.tv_sec as u64, now.tv_nsec as u32) - sent)
 }
@@ -155,18 +175,29 @@ impl Clients {
     async fn gather(addresses: &[String], dialect: Dialect, at_once: usize) -> Self {
         let (counts, mut tasks) = (Arc::<Counts>::default(), JoinSet::new());
         let arrive = async |n: usize| {
-            let mut client = Client::upgrade(&addresses[n % addresses.len()], dialect, format!("u{n}")).await;
-            let confirmed =
-                async { while dialect != Dialect::Plain && !client.read(&counts).await.expect("it is open") {} };
-            timeout(PATIENCE, confirmed).await.expect("the server confirms its client");
+            let mut client =
+                Client::upgrade(&addresses[n % addresses.len()], dialect, format!("u{n}")).await;
+            let confirmed = async {
+                while dialect != Dialect::Plain && !client.read(&counts).await.expect("it is open")
+                {
+                }
+            };
+            timeout(PATIENCE, confirmed)
+                .await
+                .expect("the server confirms its client");
             client
         };
-        let mut arrivals = stream::iter(0..CLIENTS).map(arrive).buffer_unordered(at_once);
+        let mut arrivals = stream::iter(0..CLIENTS)
+            .map(arrive)
+            .buffer_unordered(at_once);
         while let Some(mut client) = arrivals.next().await {
             let counts = Arc::clone(&counts);
             tasks.spawn(async move { while client.read(&counts).await.is_some() {} });
         }
-        Self { counts: Arc::clone(&counts), _tasks: tasks }
+        Self {
+            counts: Arc::clone(&counts),
+            _tasks: tasks,
+        }
     }
 
     pub(super) fn received(&self) -> u64 {
@@ -186,10 +217,18 @@ impl Clients {
     pub(super) async fn expect(&self, total: u64) {
         let give_up = Instant::now() + ARRIVAL;
         while self.received() < total {
-            assert!(Instant::now() < give_up, "{} messages did not arrive", total - self.received());
+            assert!(
+                Instant::now() < give_up,
+                "{} messages did not arrive",
+                total - self.received()
+            );
             sleep(Duration::from_millis(2)).await;
         }
-        assert_eq!(self.received(), total, "more messages arrived than were sent");
+        assert_eq!(
+            self.received(),
+            total,
+            "more messages arrived than were sent"
+        );
     }
 
     /// Waits until no more messages arrive, and returns their number.
@@ -218,13 +257,34 @@ struct Client {
 impl Client {
     async fn upgrade(address: &str, dialect: Dialect, user: String) -> Self {
         let (mut stream, mut held) = (connect(address).await, Vec::with_capacity(READ_BYTES));
-        stream.write_all(upgrade_to(address, &dialect.target(&user)).as_bytes()).await.expect("the server reads");
+        stream
+            .write_all(upgrade_to(address, &dialect.target(&user)).as_bytes())
+            .await
+            .expect("the server reads");
         loop {
-            assert_ne!(stream.read_buf(&mut held).await.expect("the server answers"), 0, "{address} hung up");
+            assert_ne!(
+                stream
+                    .read_buf(&mut held)
+                    .await
+                    .expect("the server answers"),
+                0,
+                "{address} hung up"
+            );
             if let Some(head) = held.windows(4).position(|four| four == b"\r\n\r\n") {
-                assert!(held.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&held));
+                assert!(
+                    held.starts_with(b"HTTP/1.1 101"),
+                    "{}",
+                    String::from_utf8_lossy(&held)
+                );
                 held.drain(..head + 4);
-                return Self { stream, dialect, server: address.to_owned(), user, held, is_read_counted: false };
+                return Self {
+                    stream,
+                    dialect,
+                    server: address.to_owned(),
+                    user,
+                    held,
+                    is_read_counted: false,
+                };
             }
         }
     }
@@ -234,7 +294,12 @@ impl Client {
         let (header, length) = loop {
             match frame(&self.held).filter(|(header, length)| self.held.len() >= header + length) {
                 Some(lengths) => break lengths,
-                None => self.stream.read_buf(&mut self.held).await.ok().filter(|read| *read > 0)?,
+                None => self
+                    .stream
+                    .read_buf(&mut self.held)
+                    .await
+                    .ok()
+                    .filter(|read| *read > 0)?,
             };
             self.is_read_counted = false;
         };
@@ -247,12 +312,19 @@ impl Client {
         if matches!(self.dialect, Dialect::OwnServer | Dialect::SocketIo)
             && let Some(latency) = latency(&self.server, payload)
         {
-            counts.latencies.lock().expect("no client panics").push(latency);
+            counts
+                .latencies
+                .lock()
+                .expect("no client panics")
+                .push(latency);
         }
         let (answer, is_confirmed) = self.dialect.react(&self.user, payload);
         self.held.drain(..header + length);
         if let Some(answer) = answer {
-            self.stream.write_all(&masked(answer.as_bytes())).await.ok()?;
+            self.stream
+                .write_all(&masked(answer.as_bytes()))
+                .await
+                .ok()?;
         }
         Some(is_confirmed)
     }

@@ -31,17 +31,28 @@ pub(super) struct Backend {
 impl Backend {
     /// Two carriers. The directory nodes count, too.
     pub(super) async fn switchboard(cluster: &Cluster) -> Self {
-        let carriers = [cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await];
+        let carriers = [
+            cluster.gateway(1, "3s").await,
+            cluster.gateway(2, "3s").await,
+        ];
         Self {
             addresses: carriers.iter().map(|carrier| carrier.api.clone()).collect(),
-            pids: carriers.iter().chain(&cluster.nodes).map(Process::pid).collect(),
+            pids: carriers
+                .iter()
+                .chain(&cluster.nodes)
+                .map(Process::pid)
+                .collect(),
             _processes: Box::new(carriers),
         }
     }
 
     pub(super) async fn redis(cluster: &Cluster, host: usize) -> Option<Self> {
         let (redis, address) = servers::redis(cluster, host).await?;
-        Some(Self { addresses: vec![address], pids: redis.ids(), _processes: Box::new(redis) })
+        Some(Self {
+            addresses: vec![address],
+            pids: redis.ids(),
+            _processes: Box::new(redis),
+        })
     }
 }
 
@@ -72,20 +83,34 @@ impl Fleet {
         }
         let system = System {
             name,
-            pids: programs.iter().map(Program::id).chain(backend.pids.iter().copied()).collect(),
+            pids: programs
+                .iter()
+                .map(Program::id)
+                .chain(backend.pids.iter().copied())
+                .collect(),
             entrance: addresses[0].clone(),
             exit_pid: programs[programs.len() - 1].id(),
             protocol: Protocol::Http,
             clients: Clients::spread(&addresses, dialect).await,
             _processes: Box::new((programs, backend)),
         };
-        Self { addresses, system: Rc::new(system) }
+        Self {
+            addresses,
+            system: Rc::new(system),
+        }
     }
 
     /// Pushes of the first server to the users of the first half of the servers, and the positions
     /// of the other half.
     pub(super) fn to_first_half(&self, rate: f64) -> (Load, Range<usize>) {
         let count = self.addresses.len();
-        (Load::of_one(&self.addresses[0], &users_at(count, |n| n < count / 2), rate), count / 2..count)
+        (
+            Load::of_one(
+                &self.addresses[0],
+                &users_at(count, |n| n < count / 2),
+                rate,
+            ),
+            count / 2..count,
+        )
     }
 }

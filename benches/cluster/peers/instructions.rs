@@ -43,15 +43,39 @@ enum Load {
 
 /// Batches have one caller, so that each write to a client has one message.
 const CASES: [Case; 4] = [
-    Case { name: "single", what: "one server", is_across: false, load: Load::Requests { callers: CALLERS, batch: 1 } },
-    Case { name: "across", what: "across", is_across: true, load: Load::Requests { callers: CALLERS, batch: 1 } },
+    Case {
+        name: "single",
+        what: "one server",
+        is_across: false,
+        load: Load::Requests {
+            callers: CALLERS,
+            batch: 1,
+        },
+    },
+    Case {
+        name: "across",
+        what: "across",
+        is_across: true,
+        load: Load::Requests {
+            callers: CALLERS,
+            batch: 1,
+        },
+    },
     Case {
         name: "batch",
         what: "across, 100 a request",
         is_across: true,
-        load: Load::Requests { callers: 1, batch: BATCH },
+        load: Load::Requests {
+            callers: 1,
+            batch: BATCH,
+        },
     },
-    Case { name: "library", what: "across, Node library", is_across: true, load: Load::NodeLibrary },
+    Case {
+        name: "library",
+        what: "across, Node library",
+        is_across: true,
+        load: Load::NodeLibrary,
+    },
 ];
 
 /// Server under callgrind.
@@ -71,12 +95,23 @@ fn folder() -> PathBuf {
 fn callgrind(name: &str) -> Vec<String> {
     let file = format!("--callgrind-out-file={}", folder().join(name).display());
     // Valgrind runs one thread at a time; by default a busy one starves the others.
-    ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", &file].map(str::to_owned).into()
+    [
+        "valgrind",
+        "--quiet",
+        "--tool=callgrind",
+        "--fair-sched=yes",
+        &file,
+    ]
+    .map(str::to_owned)
+    .into()
 }
 
 impl Profiled {
     async fn control(&self, command: &str) {
-        let output = Command::new("callgrind_control").args([command, &self.pid.to_string()]).output().await;
+        let output = Command::new("callgrind_control")
+            .args([command, &self.pid.to_string()])
+            .output()
+            .await;
         let output = output.expect("callgrind_control comes with valgrind");
         assert!(output.status.success(), "{output:?}");
     }
@@ -84,7 +119,8 @@ impl Profiled {
     /// Writes the profile since the last `--zero`, and reads it.
     async fn dump(&self, number: usize, case: &Case) -> Profile {
         self.control("--dump").await;
-        let [dumped, kept] = [&number.to_string(), case.name].map(|end| folder().join(self.name).with_extension(end));
+        let [dumped, kept] = [&number.to_string(), case.name]
+            .map(|end| folder().join(self.name).with_extension(end));
         std::fs::rename(dumped, &kept).expect("callgrind numbers its dumps from 1");
         Profile::of(&std::fs::read_to_string(kept).expect("a profile is text"))
     }
@@ -96,11 +132,20 @@ async fn count(servers: &[Profiled; 2], clients: &Clients) -> Vec<Profile> {
     let ([entrance, exit], pushes, mut profiles) = (servers, ROUNDS * CLIENTS, Vec::new());
     let mut library = NodeLibrary::start(&entrance.api);
     for (number, case) in (1..).zip(&CASES) {
-        let api = if case.is_across { &entrance.api } else { &exit.api };
+        let api = if case.is_across {
+            &entrance.api
+        } else {
+            &exit.api
+        };
         let mut push = async |rounds: usize| {
             match case.load {
                 Load::Requests { callers, batch } => push_rounds(api, callers, batch, rounds).await,
-                Load::NodeLibrary => drop(library.as_mut()?.call(LIBRARY_WITHIN, rounds * CLIENTS).await),
+                Load::NodeLibrary => drop(
+                    library
+                        .as_mut()?
+                        .call(LIBRARY_WITHIN, rounds * CLIENTS)
+                        .await,
+                ),
             }
             Some(())
         };
@@ -111,9 +156,17 @@ async fn count(servers: &[Profiled; 2], clients: &Clients) -> Vec<Profile> {
             server.control("--zero").await;
         }
         push(ROUNDS).await;
-        let [first, second] =
-            [entrance.dump(number, case).await, exit.dump(number, case).await].map(|all| all.per(pushes));
-        assert_eq!(clients.settled().await - received, pushes as u64, "{}: messages at the clients", case.what);
+        let [first, second] = [
+            entrance.dump(number, case).await,
+            exit.dump(number, case).await,
+        ]
+        .map(|all| all.per(pushes));
+        assert_eq!(
+            clients.settled().await - received,
+            pushes as u64,
+            "{}: messages at the clients",
+            case.what
+        );
         println!(
             "  {}: {} in {}, {} in {}",
             case.what,
@@ -122,7 +175,11 @@ async fn count(servers: &[Profiled; 2], clients: &Clients) -> Vec<Profile> {
             shown(second.total()),
             exit.name
         );
-        profiles.push(if case.is_across { first.plus(second) } else { second });
+        profiles.push(if case.is_across {
+            first.plus(second)
+        } else {
+            second
+        });
     }
     profiles
 }
@@ -130,22 +187,48 @@ async fn count(servers: &[Profiled; 2], clients: &Clients) -> Vec<Profile> {
 async fn of_floor(cluster: &Cluster) -> Vec<Profile> {
     let [a, b] = [88, 89].map(|n| format!("{}:8000", cluster.host(n)));
     let start = async |name, api: &String, addresses: &str| {
-        let program = Program::start_under(&callgrind(name), &[Answer::AfterWrite.role(), addresses]);
+        let program =
+            Program::start_under(&callgrind(name), &[Answer::AfterWrite.role(), addresses]);
         drop(connect_within(api, READY).await);
-        (Profiled { name, pid: program.id(), api: api.clone() }, program)
+        (
+            Profiled {
+                name,
+                pid: program.id(),
+                api: api.clone(),
+            },
+            program,
+        )
     };
     let (exit, _exit) = start("bare-exit", &b, &b).await;
     let (entrance, _entrance) = start("bare-entrance", &a, &format!("{a}{EXIT}{b}")).await;
-    count(&[entrance, exit], &Clients::connect(&b, Dialect::Plain).await).await
+    count(
+        &[entrance, exit],
+        &Clients::connect(&b, Dialect::Plain).await,
+    )
+    .await
 }
 
 async fn of_gateways(cluster: &Cluster) -> Vec<Profile> {
     let start = async |name, n| {
         let gateway = cluster.gateway_under(callgrind(name), n, LEASE).await;
-        (Profiled { name, pid: gateway.pid(), api: gateway.api.clone() }, gateway)
+        (
+            Profiled {
+                name,
+                pid: gateway.pid(),
+                api: gateway.api.clone(),
+            },
+            gateway,
+        )
     };
-    let ((entrance, _entrance), (exit, gateway)) = (start("gateway-entrance", 1).await, start("gateway-exit", 2).await);
-    count(&[entrance, exit], &Clients::connect(&gateway.clients, Dialect::Switchboard).await).await
+    let ((entrance, _entrance), (exit, gateway)) = (
+        start("gateway-entrance", 1).await,
+        start("gateway-exit", 2).await,
+    );
+    count(
+        &[entrance, exit],
+        &Clients::connect(&gateway.clients, Dialect::Switchboard).await,
+    )
+    .await
 }
 
 pub(crate) async fn run(table: &mut Table) {
@@ -156,13 +239,27 @@ pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let (floors, own) = (of_floor(&cluster).await, of_gateways(&cluster).await);
     for (index, (part, _)) in PARTS.iter().enumerate() {
-        let cell =
-            |(own, floor): (&Profile, &Profile)| format!("{:.1} ({:.1})", own.0[index] / 1e3, floor.0[index] / 1e3);
-        println!("  | {part} | {} |", own.iter().zip(&floors).map(cell).collect::<Vec<_>>().join(" | "));
+        let cell = |(own, floor): (&Profile, &Profile)| {
+            format!("{:.1} ({:.1})", own.0[index] / 1e3, floor.0[index] / 1e3)
+        };
+        println!(
+            "  | {part} | {} |",
+            own.iter()
+                .zip(&floors)
+                .map(cell)
+                .collect::<Vec<_>>()
+                .join(" | ")
+        );
     }
     for ((case, own), floor) in CASES.iter().zip(own).zip(floors) {
         let beside = Some(("bare, answer after the write", floor.total()));
-        table.line(&format!("push, {}", case.what), "instructions", Target::None, own.total(), beside);
+        table.line(
+            &format!("push, {}", case.what),
+            "instructions",
+            Target::None,
+            own.total(),
+            beside,
+        );
     }
     println!("  profiles: {}", folder().display());
 }

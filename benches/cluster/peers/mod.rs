@@ -53,7 +53,11 @@ impl Plan {
             (false, true) => (5, 1, false),
             (false, false) => (5, 2, true),
         };
-        Self { rounds, turn: Duration::from_secs(seconds), has_extras }
+        Self {
+            rounds,
+            turn: Duration::from_secs(seconds),
+            has_extras,
+        }
     }
 }
 
@@ -81,11 +85,16 @@ impl System {
         }
         Self {
             name,
-            pids: gateways.iter().chain(&cluster.nodes).map(|process| process.pid()).collect(),
+            pids: gateways
+                .iter()
+                .chain(&cluster.nodes)
+                .map(|process| process.pid())
+                .collect(),
             entrance: gateways[0].api.clone(),
             exit_pid: gateways[gateway_count - 1].pid(),
             protocol: Protocol::Http,
-            clients: Clients::connect(&gateways[gateway_count - 1].clients, Dialect::Switchboard).await,
+            clients: Clients::connect(&gateways[gateway_count - 1].clients, Dialect::Switchboard)
+                .await,
             _processes: Box::new(gateways),
         }
     }
@@ -111,23 +120,49 @@ struct Cost {
 
 impl Contender {
     async fn take_turn(&mut self, time: Duration) -> Cost {
-        let System { name, pids, clients, .. } = &*self.system;
-        let cpu = || [cpu_seconds, kernel_seconds].map(|of| pids.iter().copied().map(of).sum::<f64>());
-        let (before, received, reads, began) = (cpu(), clients.received(), clients.reads(), Instant::now());
+        let System {
+            name,
+            pids,
+            clients,
+            ..
+        } = &*self.system;
+        let cpu =
+            || [cpu_seconds, kernel_seconds].map(|of| pids.iter().copied().map(of).sum::<f64>());
+        let (before, received, reads, began) =
+            (cpu(), clients.received(), clients.reads(), Instant::now());
         let answered = self.callers.run(time, clients).await;
         let took = began.elapsed();
         let received = clients.settled().await - received;
-        assert!(received >= answered && answered > 0, "{name}: {received} of {answered} messages arrived");
+        assert!(
+            received >= answered && answered > 0,
+            "{name}: {received} of {answered} messages arrived"
+        );
         let (after, received) = (cpu(), received as f64);
         let [cpu_us, kernel_us] = [0, 1].map(|part| (after[part] - before[part]) * 1e6 / received);
         let messages_per_read = received / (clients.reads() - reads) as f64;
-        Cost { name, cpu_us, kernel_us, messages_per_read, messages_per_s: received / took.as_secs_f64() }
+        Cost {
+            name,
+            cpu_us,
+            kernel_us,
+            messages_per_read,
+            messages_per_s: received / took.as_secs_f64(),
+        }
     }
 }
 
 /// Contenders for those systems that are installed.
-fn contenders(systems: &[Option<Rc<System>>], callers: impl Fn(&System) -> Callers) -> Vec<Contender> {
-    systems.iter().flatten().map(|system| Contender { callers: callers(system), system: Rc::clone(system) }).collect()
+fn contenders(
+    systems: &[Option<Rc<System>>],
+    callers: impl Fn(&System) -> Callers,
+) -> Vec<Contender> {
+    systems
+        .iter()
+        .flatten()
+        .map(|system| Contender {
+            callers: callers(system),
+            system: Rc::clone(system),
+        })
+        .collect()
 }
 
 /// Measures the contenders in turns, and returns the medians of each.
@@ -143,14 +178,22 @@ async fn in_turns(plan: Plan, what: &str, mut contenders: Vec<Contender>) -> Vec
         let of = |field: fn(&Cost) -> f64| median(&turns.iter().map(field).collect::<Vec<_>>());
         let (name, (cpu_us, low, high)) = (contender.system.name, of(|cost| cost.cpu_us));
         let kernel_us = of(|cost| cost.kernel_us).0;
-        let (messages_per_read, messages_per_s) =
-            (of(|cost| cost.messages_per_read).0, of(|cost| cost.messages_per_s).0);
+        let (messages_per_read, messages_per_s) = (
+            of(|cost| cost.messages_per_read).0,
+            of(|cost| cost.messages_per_s).0,
+        );
         println!(
             "  {what}, {name}{}: {cpu_us:.1} us ({low:.1} to {high:.1}), {kernel_us:.1} in the kernel; \
              {messages_per_s:.0}/s, {messages_per_read:.2} messages in a read",
             contender.callers.remark()
         );
-        Cost { name, cpu_us, kernel_us, messages_per_read, messages_per_s }
+        Cost {
+            name,
+            cpu_us,
+            kernel_us,
+            messages_per_read,
+            messages_per_s,
+        }
     };
     contenders.iter().zip(&turns).map(medians).collect()
 }
@@ -165,9 +208,19 @@ impl Report<'_> {
     /// Adds the first cost beside each other one. The target applies beside the rival.
     fn cpu(&mut self, what: &str, costs: &[Cost], rival: &str, target: Target) {
         for other in &costs[1..] {
-            let target = if other.name == rival { target } else { Target::None };
+            let target = if other.name == rival {
+                target
+            } else {
+                Target::None
+            };
             let beside = Some((other.name, other.cpu_us));
-            self.table.line(&format!("CPU time of a push, {what}"), "us", target, costs[0].cpu_us, beside);
+            self.table.line(
+                &format!("CPU time of a push, {what}"),
+                "us",
+                target,
+                costs[0].cpu_us,
+                beside,
+            );
         }
         self.bars.extend(costs.iter().map(|cost| Bar {
             label: format!("{what}: {}", cost.name),
@@ -178,9 +231,18 @@ impl Report<'_> {
 
     /// Adds the messages that share a read of a client. A read has at least one write of a server.
     fn reads(&mut self, what: &str, costs: &[Cost]) {
-        let (what, own) = (format!("read of a client, {what}"), costs[0].messages_per_read);
+        let (what, own) = (
+            format!("read of a client, {what}"),
+            costs[0].messages_per_read,
+        );
         for other in &costs[1..] {
-            self.table.line(&what, "messages", Target::None, own, Some((other.name, other.messages_per_read)));
+            self.table.line(
+                &what,
+                "messages",
+                Target::None,
+                own,
+                Some((other.name, other.messages_per_read)),
+            );
         }
     }
 }
@@ -189,12 +251,22 @@ pub(crate) async fn run(table: &mut Table) {
     if installed_as(&["wrk"]).is_none() {
         return;
     }
-    let (plan, mut report) = (Plan::of_flags(), Report { table, bars: Vec::new() });
+    let (plan, mut report) = (
+        Plan::of_flags(),
+        Report {
+            table,
+            bars: Vec::new(),
+        },
+    );
     one_server(plan, &mut report).await;
     across(plan, &mut report).await;
     batches(plan, &mut report).await;
     latency(plan, report.table).await;
-    plot::draw("pushes", "Server CPU time of a push in microseconds", &report.bars);
+    plot::draw(
+        "pushes",
+        "Server CPU time of a push in microseconds",
+        &report.bars,
+    );
 }
 
 async fn one_server(plan: Plan, report: &mut Report<'_>) {
@@ -206,40 +278,78 @@ async fn one_server(plan: Plan, report: &mut Report<'_>) {
         Some(servers::bare(&cluster, Answer::AfterWrite).await),
     ];
     let systems = systems.map(|system| system.map(Rc::new));
-    let costs =
-        in_turns(plan, what, contenders(&systems, |system| Callers::saturating(cluster.dir(), system, 1))).await;
+    let costs = in_turns(
+        plan,
+        what,
+        contenders(&systems, |system| {
+            Callers::saturating(cluster.dir(), system, 1)
+        }),
+    )
+    .await;
     report.cpu(what, &costs, servers::NCHAN, Target::RatioAtMost(1.2));
 }
 
 async fn across(plan: Plan, report: &mut Report<'_>) {
     let cluster = Cluster::start().await;
-    let secured = if plan.has_extras { Some(super::tls::start_encrypted().await) } else { None };
+    let secured = if plan.has_extras {
+        Some(super::tls::start_encrypted().await)
+    } else {
+        None
+    };
     let own = Rc::new(System::switchboard("Switchboard", &cluster, 2).await);
     let floor = Rc::new(servers::bare_pair(&cluster, Answer::AfterWrite).await);
     let mut systems = vec![
         Some(Rc::clone(&own)),
         servers::nchan_with_redis(&cluster).await.map(Rc::new),
-        Some(Rc::new(servers::bare_pair(&cluster, Answer::BeforeWrite).await)),
+        Some(Rc::new(
+            servers::bare_pair(&cluster, Answer::BeforeWrite).await,
+        )),
         Some(Rc::clone(&floor)),
     ];
     if let Some(secured) = &secured {
-        systems.push(servers::socket_io(&cluster, RedisAdapter::Sharded).await.map(Rc::new));
-        systems.push(Some(Rc::new(System::switchboard("Switchboard, encrypted streams", secured, 2).await)));
+        systems.push(
+            servers::socket_io(&cluster, RedisAdapter::Sharded)
+                .await
+                .map(Rc::new),
+        );
+        systems.push(Some(Rc::new(
+            System::switchboard("Switchboard, encrypted streams", secured, 2).await,
+        )));
     }
-    let mut all = contenders(&systems, |system| Callers::saturating(cluster.dir(), system, 1));
+    let mut all = contenders(&systems, |system| {
+        Callers::saturating(cluster.dir(), system, 1)
+    });
     let single_count = all.len();
     all.extend([own, floor].into_iter().filter_map(|system| {
-        Some(Contender { callers: Callers::NodeLibrary(Box::new(NodeLibrary::start(&system.entrance)?)), system })
+        Some(Contender {
+            callers: Callers::NodeLibrary(Box::new(NodeLibrary::start(&system.entrance)?)),
+            system,
+        })
     }));
     let costs = in_turns(plan, "across", all).await;
     let (singles, library) = costs.split_at(single_count);
-    report.cpu("across", singles, servers::NCHAN_WITH_REDIS, Target::RatioAtMost(1.0));
+    report.cpu(
+        "across",
+        singles,
+        servers::NCHAN_WITH_REDIS,
+        Target::RatioAtMost(1.0),
+    );
     if let [own, floor] = *library {
-        let rival = singles.iter().copied().find(|cost| cost.name == servers::NCHAN_WITH_REDIS);
+        let rival = singles
+            .iter()
+            .copied()
+            .find(|cost| cost.name == servers::NCHAN_WITH_REDIS);
         let costs: Vec<_> = [own].into_iter().chain(rival).chain([floor]).collect();
-        report.cpu("across, Node library", &costs, servers::NCHAN_WITH_REDIS, Target::RatioAtMost(0.6));
+        report.cpu(
+            "across, Node library",
+            &costs,
+            servers::NCHAN_WITH_REDIS,
+            Target::RatioAtMost(0.6),
+        );
         // Nchan has no library, and its bar is among those of single requests.
-        report.bars.retain(|bar| bar.label != format!("across, Node library: {}", servers::NCHAN_WITH_REDIS));
+        report.bars.retain(|bar| {
+            bar.label != format!("across, Node library: {}", servers::NCHAN_WITH_REDIS)
+        });
     }
 }
 
@@ -253,7 +363,9 @@ async fn batches(plan: Plan, report: &mut Report<'_>) {
     ];
     let systems = systems.map(|system| system.map(Rc::new));
     let paced = contenders(&systems, Callers::paced);
-    let saturated = contenders(&systems, |system| Callers::saturating(cluster.dir(), system, BATCH));
+    let saturated = contenders(&systems, |system| {
+        Callers::saturating(cluster.dir(), system, BATCH)
+    });
     // Under saturation, the servers differ in the messages of a write, and so in their work.
     for (what, all, target) in [
         ("100 a request, paced", paced, Target::RatioAtMost(1.2)),
@@ -269,21 +381,55 @@ async fn batches(plan: Plan, report: &mut Report<'_>) {
 /// round trips of a packet.
 async fn latency(plan: Plan, table: &mut Table) {
     let cluster = Cluster::start().await;
-    let (entrance, exit) = (cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await);
-    let (receivers, echo) = (Receivers::gather(&entrance, &exit).await, format!("{}:9000", cluster.host(99)));
-    let (_programs, [bare_api, bare_exit]) = servers::start_bare_pair(&cluster, Answer::AfterWrite, [85, 86]);
+    let (entrance, exit) = (
+        cluster.gateway(1, "3s").await,
+        cluster.gateway(2, "3s").await,
+    );
+    let (receivers, echo) = (
+        Receivers::gather(&entrance, &exit).await,
+        format!("{}:9000", cluster.host(99)),
+    );
+    let (_programs, [bare_api, bare_exit]) =
+        servers::start_bare_pair(&cluster, Answer::AfterWrite, [85, 86]);
     let of_bare = Receivers::at((&bare_api, &bare_exit), "&welcome", None).await;
     let (mut pushes, mut bare, mut packets) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
-        pushes.push(receivers.times(&entrance.api, RATE, plan.turn).await.percentile_ms(0.5));
-        bare.push(of_bare.times(&bare_api, RATE, plan.turn).await.percentile_ms(0.5));
-        packets.push(floors::ping_pong(&echo, CALLERS, Some(RATE), plan.turn).await.percentile_ms(0.5));
+        pushes.push(
+            receivers
+                .times(&entrance.api, RATE, plan.turn)
+                .await
+                .percentile_ms(0.5),
+        );
+        bare.push(
+            of_bare
+                .times(&bare_api, RATE, plan.turn)
+                .await
+                .percentile_ms(0.5),
+        );
+        packets.push(
+            floors::ping_pong(&echo, CALLERS, Some(RATE), plan.turn)
+                .await
+                .percentile_ms(0.5),
+        );
     }
-    println!("  latency p50 of each round: pushes {pushes:.3?} ms, bare {bare:.3?} ms, packets {packets:.3?} ms");
-    for (name, times, target) in
-        [("TCP there and back, same pace", packets, Target::RatioAtMost(2.5)), ("two bare servers", bare, Target::None)]
-    {
+    println!(
+        "  latency p50 of each round: pushes {pushes:.3?} ms, bare {bare:.3?} ms, packets {packets:.3?} ms"
+    );
+    for (name, times, target) in [
+        (
+            "TCP there and back, same pace",
+            packets,
+            Target::RatioAtMost(2.5),
+        ),
+        ("two bare servers", bare, Target::None),
+    ] {
         let beside = Some((name, median(&times).0 * 1e3));
-        table.line("latency of a push across, p50", "us", target, median(&pushes).0 * 1e3, beside);
+        table.line(
+            "latency of a push across, p50",
+            "us",
+            target,
+            median(&pushes).0 * 1e3,
+            beside,
+        );
     }
 }

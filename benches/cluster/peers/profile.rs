@@ -7,10 +7,32 @@ use std::collections::HashMap;
 pub(super) const PARTS: [(&str, &[&str]); 9] = [
     (
         "HTTP and WebSocket libraries",
-        &["hyper", "http", "axum", "tower", "matchit", "tungstenite", "tokio_tungstenite", "bytes::"],
+        &[
+            "hyper",
+            "http",
+            "axum",
+            "tower",
+            "matchit",
+            "tungstenite",
+            "tokio_tungstenite",
+            "bytes::",
+        ],
     ),
-    ("tokio and futures: wake-ups, timers, channels", &["tokio", "futures", "mio::"]),
-    ("allocator and copies", &["mi_", "mimalloc", "malloc", "_int_free", "memcpy", "memmove"]),
+    (
+        "tokio and futures: wake-ups, timers, channels",
+        &["tokio", "futures", "mio::"],
+    ),
+    (
+        "allocator and copies",
+        &[
+            "mi_",
+            "mimalloc",
+            "malloc",
+            "_int_free",
+            "memcpy",
+            "memmove",
+        ],
+    ),
     (
         "JSON of request and answer, MessagePack of the link",
         &[
@@ -24,7 +46,11 @@ pub(super) const PARTS: [(&str, &[&str]); 9] = [
     ),
     (
         "API: limits, access rules, ids, metrics",
-        &["switchboard_api", "switchboard_runtime::net::http", "<F as axum::handler"],
+        &[
+            "switchboard_api",
+            "switchboard_runtime::net::http",
+            "<F as axum::handler",
+        ],
     ),
     (
         "lookup and routing",
@@ -36,7 +62,10 @@ pub(super) const PARTS: [(&str, &[&str]); 9] = [
             "switchboard_runtime::net::framed",
         ],
     ),
-    ("delivery: fence, outbox, replay buffer, results", &["switchboard_", "cluster::"]),
+    (
+        "delivery: fence, outbox, replay buffer, results",
+        &["switchboard_", "cluster::"],
+    ),
     (
         "idempotency keys: digests and their memory",
         &[
@@ -69,14 +98,25 @@ impl Profile {
                 }
                 // The next line has the instructions of the callee.
                 Some(("calls", _)) => drop(lines.next()),
-                None if line.starts_with(|first: char| first.is_ascii_digit() || "+-*".contains(first)) => {
-                    parts[current] += line.split(' ').nth(1).map_or(0.0, |count| count.parse().expect("a count"));
+                None if line
+                    .starts_with(|first: char| first.is_ascii_digit() || "+-*".contains(first)) =>
+                {
+                    parts[current] += line
+                        .split(' ')
+                        .nth(1)
+                        .map_or(0.0, |count| count.parse().expect("a count"));
                 }
                 _ => {}
             }
         }
-        let total = text.lines().find_map(|line| line.strip_prefix("totals:")?.trim().parse().ok());
-        assert_eq!(Some(Self(parts).total()), total, "the parts add up to the sum of the profile");
+        let total = text
+            .lines()
+            .find_map(|line| line.strip_prefix("totals:")?.trim().parse().ok());
+        assert_eq!(
+            Some(Self(parts).total()),
+            total,
+            "the parts add up to the sum of the profile"
+        );
         Self(parts)
     }
 
@@ -95,7 +135,12 @@ impl Profile {
 
 /// Part of a function. Of two words at the same position, the longer one decides.
 fn part_of(function: &str) -> usize {
-    let words = PARTS.iter().enumerate().flat_map(|(part, (_, words))| words.iter().map(move |word| (part, word)));
-    let found = words.filter_map(|(part, word)| Some((function.find(word)?, std::cmp::Reverse(word.len()), part)));
+    let words = PARTS
+        .iter()
+        .enumerate()
+        .flat_map(|(part, (_, words))| words.iter().map(move |word| (part, word)));
+    let found = words.filter_map(|(part, word)| {
+        Some((function.find(word)?, std::cmp::Reverse(word.len()), part))
+    });
     found.min().map_or(PARTS.len() - 1, |(.., part)| part)
 }

@@ -28,13 +28,32 @@ pub(super) const NATS: &str = "two NATS servers";
 pub(crate) const JOINING: Duration = Duration::from_secs(1);
 
 /// System with callers of HTTP at `entrance`, and clients at `exit`, in the last program.
-async fn of_http(name: &'static str, programs: Vec<Program>, [entrance, exit]: [&str; 2], dialect: Dialect) -> System {
-    drop((connect_within(entrance, PATIENCE).await, connect_within(exit, PATIENCE).await));
+async fn of_http(
+    name: &'static str,
+    programs: Vec<Program>,
+    [entrance, exit]: [&str; 2],
+    dialect: Dialect,
+) -> System {
+    drop((
+        connect_within(entrance, PATIENCE).await,
+        connect_within(exit, PATIENCE).await,
+    ));
     sleep(JOINING).await;
     let clients = Clients::connect(exit, dialect).await;
-    let (pids, entrance) = (programs.iter().flat_map(Program::ids).collect(), entrance.to_owned());
+    let (pids, entrance) = (
+        programs.iter().flat_map(Program::ids).collect(),
+        entrance.to_owned(),
+    );
     let exit_pid = programs.last().expect("a system has a server").id();
-    System { name, pids, entrance, exit_pid, protocol: Protocol::Http, clients, _processes: Box::new(programs) }
+    System {
+        name,
+        pids,
+        entrance,
+        exit_pid,
+        protocol: Protocol::Http,
+        clients,
+        _processes: Box::new(programs),
+    }
 }
 
 pub(super) async fn bare(cluster: &Cluster, answer: Answer) -> System {
@@ -57,9 +76,18 @@ pub(super) async fn bare_pair(cluster: &Cluster, answer: Answer) -> System {
 }
 
 /// Starts two bare servers. Returns the addresses of the entrance and of the exit, too.
-pub(super) fn start_bare_pair(cluster: &Cluster, answer: Answer, hosts: [usize; 2]) -> (Vec<Program>, [String; 2]) {
+pub(super) fn start_bare_pair(
+    cluster: &Cluster,
+    answer: Answer,
+    hosts: [usize; 2],
+) -> (Vec<Program>, [String; 2]) {
     let [a, b] = hosts.map(|n| format!("{}:8000", cluster.host(n)));
-    ([&format!("{a}{EXIT}{b}"), &b].map(|address| Program::start(&[answer.role(), address])).into(), [a, b])
+    (
+        [&format!("{a}{EXIT}{b}"), &b]
+            .map(|address| Program::start(&[answer.role(), address]))
+            .into(),
+        [a, b],
+    )
 }
 
 /// Messages that Nchan keeps for each channel.
@@ -72,20 +100,35 @@ pub(crate) enum Retention {
 }
 
 /// Starts nginx with one worker.
-pub(crate) fn nginx(dir: &Path, address: &str, redis: Option<&str>, retention: Retention) -> Option<Program> {
+pub(crate) fn nginx(
+    dir: &Path,
+    address: &str,
+    redis: Option<&str>,
+    retention: Retention,
+) -> Option<Program> {
     let program = installed_as(&["nginx"])?;
     if !Path::new(MODULE).exists() {
         skip("Nchan: libnginx-mod-nchan is not installed");
         return None;
     }
-    let file = |extension: &str| dir.join(format!("{address}.{extension}")).display().to_string();
+    let file = |extension: &str| {
+        dir.join(format!("{address}.{extension}"))
+            .display()
+            .to_string()
+    };
     let (mode, limits) = match retention {
         Retention::Last => ("nostore", "nchan_message_buffer_length 1;"),
-        Retention::History => ("distributed", "nchan_message_buffer_length 1000; nchan_message_timeout 1d;"),
+        Retention::History => (
+            "distributed",
+            "nchan_message_buffer_length 1000; nchan_message_timeout 1d;",
+        ),
     };
     let (upstream, pass) = redis.map_or_else(Default::default, |redis| {
         let mode = format!("nchan_redis_storage_mode {mode};");
-        (format!("upstream store {{ nchan_redis_server redis://{redis}; {mode} }}"), "nchan_redis_pass store;")
+        (
+            format!("upstream store {{ nchan_redis_server redis://{redis}; {mode} }}"),
+            "nchan_redis_pass store;",
+        )
     });
     // With its default of shared memory, Nchan drops messages after a few fast turns.
     let text = format!(
@@ -97,7 +140,12 @@ pub(crate) fn nginx(dir: &Path, address: &str, redis: Option<&str>, retention: R
         file("pid")
     );
     std::fs::write(file("conf"), text).expect("a file can be written");
-    Some(Program::run(Command::new(program).args(["-c", &file("conf"), "-e", &file("log")])))
+    Some(Program::run(Command::new(program).args([
+        "-c",
+        &file("conf"),
+        "-e",
+        &file("log"),
+    ])))
 }
 
 pub(crate) async fn redis(cluster: &Cluster, n: usize) -> Option<(Program, String)> {
@@ -121,7 +169,10 @@ pub(super) async fn nchan(cluster: &Cluster) -> Option<System> {
 }
 
 pub(super) async fn nchan_with_redis(cluster: &Cluster) -> Option<System> {
-    let ((redis, store), [a, b]) = (redis(cluster, 92).await?, [93, 94].map(|n| format!("{}:8000", cluster.host(n))));
+    let ((redis, store), [a, b]) = (
+        redis(cluster, 92).await?,
+        [93, 94].map(|n| format!("{}:8000", cluster.host(n))),
+    );
     let start = |address| nginx(cluster.dir(), address, Some(&store), Retention::Last);
     let programs = vec![redis, start(&a)?, start(&b)?];
     Some(of_http(NCHAN_WITH_REDIS, programs, [&a, &b], Dialect::Plain).await)
@@ -132,7 +183,10 @@ pub(super) async fn nchan_with_redis(cluster: &Cluster) -> Option<System> {
 pub(super) fn packages(folder: &str, libraries: &[&str]) -> Option<PathBuf> {
     let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
     let mut install = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/packages"));
-    install.args(libraries).arg(folder).env("CARGO_TARGET_TMPDIR", scratch);
+    install
+        .args(libraries)
+        .arg(folder)
+        .env("CARGO_TARGET_TMPDIR", scratch);
     if !install.output().is_ok_and(|output| output.status.success()) {
         skip(&format!("{folder}: its packages can't be installed"));
         return None;
@@ -150,19 +204,39 @@ pub(super) enum RedisAdapter {
 pub(super) async fn socket_io(cluster: &Cluster, adapter: RedisAdapter) -> Option<System> {
     let (name, adapter, [redis_host, hosts @ ..]) = match adapter {
         RedisAdapter::Sharded => ("two Socket.IO with Redis", "sharded", [95, 96, 97]),
-        RedisAdapter::Classic => ("two Socket.IO with Redis, classic adapter", "classic", [82, 83, 84]),
+        RedisAdapter::Classic => (
+            "two Socket.IO with Redis, classic adapter",
+            "classic",
+            [82, 83, 84],
+        ),
     };
-    let (node, script) =
-        (installed_as(&["node"])?, packages("benches/cluster/peers/socket-io", &[])?.join("server.js"));
-    let ((redis, store), hosts) = (redis(cluster, redis_host).await?, hosts.map(|n| cluster.host(n)));
-    let start = |host: &String| Program::run(Command::new(&node).arg(&script).args([host, "8000", &store, adapter]));
-    let (programs, [a, b]) =
-        (vec![redis, start(&hosts[0]), start(&hosts[1])], hosts.map(|host| format!("{host}:8000")));
+    let (node, script) = (
+        installed_as(&["node"])?,
+        packages("benches/cluster/peers/socket-io", &[])?.join("server.js"),
+    );
+    let ((redis, store), hosts) = (
+        redis(cluster, redis_host).await?,
+        hosts.map(|n| cluster.host(n)),
+    );
+    let start = |host: &String| {
+        Program::run(
+            Command::new(&node)
+                .arg(&script)
+                .args([host, "8000", &store, adapter]),
+        )
+    };
+    let (programs, [a, b]) = (
+        vec![redis, start(&hosts[0]), start(&hosts[1])],
+        hosts.map(|host| format!("{host}:8000")),
+    );
     Some(of_http(name, programs, [&a, &b], Dialect::SocketIo).await)
 }
 
 pub(super) async fn nats(cluster: &Cluster) -> Option<System> {
-    let (program, [a, b]) = (installed_as(&["nats-server"])?, [98, 99].map(|n| cluster.host(n)));
+    let (program, [a, b]) = (
+        installed_as(&["nats-server"])?,
+        [98, 99].map(|n| cluster.host(n)),
+    );
     let start = |host: &str| {
         let file = cluster.dir().join(format!("{host}.nats"));
         let text = format!(

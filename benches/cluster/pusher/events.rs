@@ -30,8 +30,15 @@ struct Lane {
 impl Lane {
     async fn open(server: &Server, n: usize) -> Self {
         let channel = format!("lane-{n}");
-        let socket = subscriber(&server.clients[1], n, APP, &channel, None).await.0;
-        let mut lane = Self { channel, api: server.api.clone(), http: Client::default(), socket };
+        let socket = subscriber(&server.clients[1], n, APP, &channel, None)
+            .await
+            .0;
+        let mut lane = Self {
+            channel,
+            api: server.api.clone(),
+            http: Client::default(),
+            socket,
+        };
         lane.trigger().await;
         lane
     }
@@ -40,12 +47,20 @@ impl Lane {
     async fn trigger(&mut self) -> Instant {
         let body = json!({ "name": "tick", "channel": self.channel, "data": "x".repeat(128) });
         let post = async {
-            let answer = APP.post(&self.http, &self.api, "events", &body, PATIENCE).await.expect("an answer");
+            let answer = APP
+                .post(&self.http, &self.api, "events", &body, PATIENCE)
+                .await
+                .expect("an answer");
             assert_eq!(answer.status, 200, "{}", answer.body);
         };
         let arrival = async {
-            let event = timeout(PATIENCE, self.socket.event()).await.expect("the event arrives");
-            assert!(matches!(&event, SocketEvent::Frame(frame) if frame["event"] == "tick"), "{event:?}");
+            let event = timeout(PATIENCE, self.socket.event())
+                .await
+                .expect("the event arrives");
+            assert!(
+                matches!(&event, SocketEvent::Frame(frame) if frame["event"] == "tick"),
+                "{event:?}"
+            );
             Instant::now()
         };
         tokio::join!(post, arrival).1
@@ -70,8 +85,11 @@ impl Lane {
 
 async fn drive(server: &Server, gap: Duration, time: Duration) -> Times {
     let lanes = join_all((0..LANES).map(|n| Lane::open(server, n))).await;
-    let (start, interval, mut times) = (Instant::now(), gap.mul_f64(LANES as f64), Times::default());
-    let tasks = (0..).zip(lanes).map(|(n, lane)| tokio::spawn(lane.run(start + gap * n, interval, start + time)));
+    let (start, interval, mut times) =
+        (Instant::now(), gap.mul_f64(LANES as f64), Times::default());
+    let tasks = (0..)
+        .zip(lanes)
+        .map(|(n, lane)| tokio::spawn(lane.run(start + gap * n, interval, start + time)));
     for lane in join_all(tasks).await {
         times.extend(lane.expect("no lane panics"));
     }

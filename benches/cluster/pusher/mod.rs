@@ -19,8 +19,16 @@ use crate::crowd::{Crowd, PATIENCE, Pace, connect_from};
 use crate::processes::{Cluster, Process};
 use crate::table::{Table, Target};
 
-const APP: PusherApp = PusherApp { id: "1", key: "key-1", secret: "secret-1" };
-const WITHOUT_GRACE: PusherApp = PusherApp { id: "2", key: "key-2", secret: "secret-2" };
+const APP: PusherApp = PusherApp {
+    id: "1",
+    key: "key-1",
+    secret: "secret-1",
+};
+const WITHOUT_GRACE: PusherApp = PusherApp {
+    id: "2",
+    key: "key-2",
+    secret: "secret-2",
+};
 
 /// Idle connections, and their public channels. A debug build only shows that the part runs.
 const IDLE: usize = if cfg!(debug_assertions) { 1000 } else { 10_000 };
@@ -51,7 +59,10 @@ struct Server {
 /// Measures connections, events and presence.
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
-    let gateways = [cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await];
+    let gateways = [
+        cluster.gateway(1, "3s").await,
+        cluster.gateway(2, "3s").await,
+    ];
     let ours = Server {
         clients: gateways.each_ref().map(|gateway| gateway.clients.clone()),
         api: gateways[0].api.clone(),
@@ -59,34 +70,97 @@ pub(crate) async fn run(table: &mut Table) {
         store_pids: cluster.nodes.iter().map(Process::pid).collect(),
     };
     create_apps(&cluster).await;
-    let mut sockudo = Sockudo::start(&cluster).await.inspect_err(|why| println!("  sockudo is left out: {why}")).ok();
+    let mut sockudo = Sockudo::start(&cluster)
+        .await
+        .inspect_err(|why| println!("  sockudo is left out: {why}"))
+        .ok();
     let peer = sockudo.as_ref().map(|sockudo| &sockudo.server);
 
     let (own, other) = (idle(&ours).await, OptionFuture::from(peer.map(idle)).await);
     let [rate, bytes, all_bytes] = [0, 1, 2].map(|n| other.map(|figures| figures[n]));
-    table.line("Pusher clients connected and subscribed", "1/s", Target::None, own[0], beside(rate));
-    table.line("idle Pusher connection, resident in its node", "B", half(bytes), own[1], beside(bytes));
-    table.line("... with the directory nodes, or Redis", "B", Target::None, own[2], beside(all_bytes));
+    table.line(
+        "Pusher clients connected and subscribed",
+        "1/s",
+        Target::None,
+        own[0],
+        beside(rate),
+    );
+    table.line(
+        "idle Pusher connection, resident in its node",
+        "B",
+        half(bytes),
+        own[1],
+        beside(bytes),
+    );
+    table.line(
+        "... with the directory nodes, or Redis",
+        "B",
+        Target::None,
+        own[2],
+        beside(all_bytes),
+    );
 
-    let (own, other) = (events::highest_rate(&ours).await, OptionFuture::from(peer.map(events::highest_rate)).await);
-    table.line("events from a trigger to a client of the other node", "1/s", Target::None, own, beside(other));
+    let (own, other) = (
+        events::highest_rate(&ours).await,
+        OptionFuture::from(peer.map(events::highest_rate)).await,
+    );
+    table.line(
+        "events from a trigger to a client of the other node",
+        "1/s",
+        Target::None,
+        own,
+        beside(other),
+    );
     let rate = own.min(other.unwrap_or(own)) / 2.0;
     let own = events::latencies(&ours, rate).await;
     let other = OptionFuture::from(peer.map(|peer| events::latencies(peer, rate))).await;
     let [p50, p99] = [0, 1].map(|n| other.map(|figures| figures[n]));
-    table.line(&format!("... at {rate:.0}/s, p50"), "ms", Target::None, own[0], beside(p50));
-    table.line(&format!("... at {rate:.0}/s, p99"), "ms", half(p99), own[1], beside(p99));
+    table.line(
+        &format!("... at {rate:.0}/s, p50"),
+        "ms",
+        Target::None,
+        own[0],
+        beside(p50),
+    );
+    table.line(
+        &format!("... at {rate:.0}/s, p99"),
+        "ms",
+        half(p99),
+        own[1],
+        beside(p99),
+    );
 
-    let rooms = (Room::fill(&ours, WITHOUT_GRACE).await, Room::fill(&ours, APP).await);
+    let rooms = (
+        Room::fill(&ours, WITHOUT_GRACE).await,
+        Room::fill(&ours, APP).await,
+    );
     let killed = Instant::now();
     gateways[1].signal(Signal::KILL);
     let own = tokio::join!(rooms.0.right_after(killed), rooms.1.right_after(killed));
     let other = OptionFuture::from(sockudo.as_mut().map(presence_of_peer)).await;
-    table.line("presence right after a node was killed, no grace", "ms", Target::AtMost(100.0), own.0, beside(other));
-    table.line("... with the default grace of 3 s", "ms", Target::None, own.1, beside(other));
+    table.line(
+        "presence right after a node was killed, no grace",
+        "ms",
+        Target::AtMost(100.0),
+        own.0,
+        beside(other),
+    );
+    table.line(
+        "... with the default grace of 3 s",
+        "ms",
+        Target::None,
+        own.1,
+        beside(other),
+    );
 
     let native = idle_native(&cluster).await;
-    table.line("idle connection of Switchboard's own protocol", "B", Target::AtMost(3584.0), native, None);
+    table.line(
+        "idle connection of Switchboard's own protocol",
+        "B",
+        Target::AtMost(3584.0),
+        native,
+        None,
+    );
 }
 
 fn beside(peer: Option<f64>) -> Option<(&'static str, f64)> {
@@ -98,10 +172,17 @@ fn half(peer: Option<f64>) -> Target {
 }
 
 async fn create_apps(cluster: &Cluster) {
-    let (url, mut without_grace) = (format!("http://{}/v1/apps", cluster.nodes[0].api), WITHOUT_GRACE.definition());
+    let (url, mut without_grace) = (
+        format!("http://{}/v1/apps", cluster.nodes[0].api),
+        WITHOUT_GRACE.definition(),
+    );
     without_grace["presence_grace_ms"] = json!(0);
     for app in [APP.definition(), without_grace] {
-        let answer = cluster.http.json(Method::POST, &url, &[], Some(&app), PATIENCE).await.expect("an answer");
+        let answer = cluster
+            .http
+            .json(Method::POST, &url, &[], Some(&app), PATIENCE)
+            .await
+            .expect("an answer");
         assert_eq!(answer.status, 201, "{}", answer.body);
     }
 }
@@ -115,20 +196,42 @@ async fn subscriber(
     user: Option<&str>,
 ) -> (PusherSocket, Value) {
     let arriving = async {
-        let mut socket = PusherSocket::connect_on(connect_from(address, n).await, address, app).await?;
-        socket.subscribe(channel, user).await.map(|data| (socket, data))
+        let mut socket =
+            PusherSocket::connect_on(connect_from(address, n).await, address, app).await?;
+        socket
+            .subscribe(channel, user)
+            .await
+            .map(|data| (socket, data))
     };
-    timeout(PATIENCE, arriving).await.expect("the server answers").expect("the client is subscribed")
+    timeout(PATIENCE, arriving)
+        .await
+        .expect("the server answers")
+        .expect("the client is subscribed")
 }
 
 /// Arrivals per second, and the bytes of an idle connection without and with the store.
 async fn idle(server: &Server) -> [f64; 3] {
     let arrive = async |n: usize| {
-        subscriber(&server.clients[n % 2], n, APP, &format!("idle-{}", n / 2 % CHANNELS), None).await.0
+        subscriber(
+            &server.clients[n % 2],
+            n,
+            APP,
+            &format!("idle-{}", n / 2 % CHANNELS),
+            None,
+        )
+        .await
+        .0
     };
-    let gather = |count| stream::iter(0..count).map(&arrive).buffer_unordered(ARRIVING).collect::<Vec<_>>();
-    let resident =
-        || [&server.node_pids, &server.store_pids].map(|pids| pids.iter().copied().map(resident_bytes).sum::<u64>());
+    let gather = |count| {
+        stream::iter(0..count)
+            .map(&arrive)
+            .buffer_unordered(ARRIVING)
+            .collect::<Vec<_>>()
+    };
+    let resident = || {
+        [&server.node_pids, &server.store_pids]
+            .map(|pids| pids.iter().copied().map(resident_bytes).sum::<u64>())
+    };
     let warm = gather(WARM).await;
     let (before, began) = (resident(), Instant::now());
     let sockets = gather(IDLE).await;
@@ -188,13 +291,17 @@ impl Room {
         let mut gone = BTreeSet::new();
         while gone.len() < self.members.len() {
             match timeout_at(killed + PATIENCE, self.witness.event()).await {
-                Ok(SocketEvent::Frame(frame)) if frame["event"] == "pusher_internal:member_removed" => {
+                Ok(SocketEvent::Frame(frame))
+                    if frame["event"] == "pusher_internal:member_removed" =>
+                {
                     gone.insert(frame["data"]["user_id"].to_string());
                 }
                 Ok(SocketEvent::Frame(_)) => {}
                 Ok(SocketEvent::Closed(code)) => panic!("the witness was closed with {code:?}"),
                 Err(_) => {
-                    println!("  presence was still wrong after {PATIENCE:?}; that figure is a lower bound");
+                    println!(
+                        "  presence was still wrong after {PATIENCE:?}; that figure is a lower bound"
+                    );
                     break;
                 }
             }

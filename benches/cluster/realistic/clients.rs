@@ -73,7 +73,10 @@ pub(super) struct Waits(Mutex<Vec<(&'static str, Range<Instant>)>>);
 
 impl Waits {
     fn note(&self, what: &'static str, began: Instant) {
-        self.0.lock().expect("no holder panics").push((what, began..Instant::now()));
+        self.0
+            .lock()
+            .expect("no holder panics")
+            .push((what, began..Instant::now()));
     }
 
     /// Reports the waits since `began`. The time of the election counts for none of them.
@@ -81,18 +84,36 @@ impl Waits {
         for kind in ["push", "connect"] {
             let mut times = Times::default();
             let all = self.0.lock().expect("no holder panics");
-            for (_, wait) in all.iter().filter(|(what, wait)| *what == kind && wait.start >= began) {
-                let during = wait.end.min(election.end).saturating_duration_since(wait.start.max(election.start));
+            for (_, wait) in all
+                .iter()
+                .filter(|(what, wait)| *what == kind && wait.start >= began)
+            {
+                let during = wait
+                    .end
+                    .min(election.end)
+                    .saturating_duration_since(wait.start.max(election.start));
                 let took = wait.end - wait.start - during;
                 if took > SHOWN_FROM && times.len() % 16 == 0 {
-                    println!("  a {kind} at {:.1} s took {} ms", (wait.start - began).as_secs_f64(), took.as_millis());
+                    println!(
+                        "  a {kind} at {:.1} s took {} ms",
+                        (wait.start - began).as_secs_f64(),
+                        took.as_millis()
+                    );
                 }
                 times.push(took);
             }
-            for (share, name, target) in
-                [(0.5, "p50", Target::None), (0.99, "p99", Target::None), (1.0, "longest", Target::AtMost(1000.0))]
-            {
-                table.line(&format!("... {kind}, {name}"), "ms", target, times.percentile_ms(share), None);
+            for (share, name, target) in [
+                (0.5, "p50", Target::None),
+                (0.99, "p99", Target::None),
+                (1.0, "longest", Target::AtMost(1000.0)),
+            ] {
+                table.line(
+                    &format!("... {kind}, {name}"),
+                    "ms",
+                    target,
+                    times.percentile_ms(share),
+                    None,
+                );
             }
         }
     }
@@ -116,26 +137,61 @@ fn room_of(rooms: Rooms, n: usize) -> Arc<str> {
 impl Audience {
     /// Connects the clients, and waits until each sees the presence of its small room.
     pub(super) async fn gather(gateways: &[Process], count: usize, rooms: Rooms) -> Self {
-        let (clients, waits): (Arc<[Client]>, Arc<Waits>) =
-            ((0..count).map(|_| Client::default()).collect(), Arc::default());
-        let addresses: Arc<[String]> = gateways.iter().map(|gateway| gateway.clients.clone()).collect();
+        let (clients, waits): (Arc<[Client]>, Arc<Waits>) = (
+            (0..count).map(|_| Client::default()).collect(),
+            Arc::default(),
+        );
+        let addresses: Arc<[String]> = gateways
+            .iter()
+            .map(|gateway| gateway.clients.clone())
+            .collect();
         let mut tasks = JoinSet::new();
         for n in 0..count {
-            let (clients, addresses, waits) = (Arc::clone(&clients), Arc::clone(&addresses), Arc::clone(&waits));
+            let (clients, addresses, waits) = (
+                Arc::clone(&clients),
+                Arc::clone(&addresses),
+                Arc::clone(&waits),
+            );
             tasks.spawn(async move {
                 sleep(ARRIVE_EVERY * n as u32).await;
-                let mut life = Life { n, client: &clients[n], room: room_of(rooms, n), token: None, seq: 0 };
+                let mut life = Life {
+                    n,
+                    client: &clients[n],
+                    room: room_of(rooms, n),
+                    token: None,
+                    seq: 0,
+                };
                 for address in addresses.iter().cycle().skip(n % addresses.len()) {
                     let welcomes = life.client.note(|of| of.welcomes);
                     let is_own_loss = life.stay_at(address, &waits).await.is_some();
-                    life.client.note(|of| of.cuts += u64::from(!is_own_loss && of.welcomes > welcomes));
-                    sleep(if is_own_loss { LOSE_EVERY } else { BACKOFF.mul_f64(fastrand::f64()) }).await;
+                    life.client
+                        .note(|of| of.cuts += u64::from(!is_own_loss && of.welcomes > welcomes));
+                    sleep(if is_own_loss {
+                        LOSE_EVERY
+                    } else {
+                        BACKOFF.mul_f64(fastrand::f64())
+                    })
+                    .await;
                 }
             });
         }
-        let have_presence = async || clients.iter().all(|client| client.note(|of| of.has_presence)).then_some(());
-        assert!(poll(2 * PATIENCE, have_presence).await.is_some(), "the clients do not see their rooms");
-        Self { clients, rooms, waits, refused: Arc::default(), _tasks: tasks }
+        let have_presence = async || {
+            clients
+                .iter()
+                .all(|client| client.note(|of| of.has_presence))
+                .then_some(())
+        };
+        assert!(
+            poll(2 * PATIENCE, have_presence).await.is_some(),
+            "the clients do not see their rooms"
+        );
+        Self {
+            clients,
+            rooms,
+            waits,
+            refused: Arc::default(),
+            _tasks: tasks,
+        }
     }
 
     /// Lets clients lose their sockets, and pushes through these gateways, until `tasks` end.
@@ -148,7 +204,8 @@ impl Audience {
             }
         });
         for (caller, gateway) in (0..CALLERS).zip(gateways.iter().cycle()) {
-            let (api, rooms, clients) = (gateway.api.clone(), self.rooms, Arc::clone(&self.clients));
+            let (api, rooms, clients) =
+                (gateway.api.clone(), self.rooms, Arc::clone(&self.clients));
             let (waits, refused) = (Arc::clone(&self.waits), Arc::clone(&self.refused));
             tasks.spawn(async move {
                 let mut stream = connect(&api).await;
@@ -160,8 +217,13 @@ impl Audience {
                         100..200 => format!("/v1/topics/own-{n}/push"),
                         _ => format!("/v1/users/client-{n}/push"),
                     };
-                    let answer =
-                        post(&mut stream, &api, &path, &json!({ "data": id, "ttl_ms": 20_000 }).to_string()).await;
+                    let answer = post(
+                        &mut stream,
+                        &api,
+                        &path,
+                        &json!({ "data": id, "ttl_ms": 20_000 }).to_string(),
+                    )
+                    .await;
                     waits.note("push", began);
                     match answer.starts_with("HTTP/1.1 20") && !answer.contains("\"stale\":true") {
                         true => clients[n].note(|of| of.accepted.push((id, began))),
@@ -174,22 +236,56 @@ impl Audience {
     }
 
     pub(super) fn report(&self, table: &mut Table) {
-        let sum = |count: &dyn Fn(&Record) -> u64| self.clients.iter().map(|of| of.note(|of| count(of))).sum::<u64>();
+        let sum = |count: &dyn Fn(&Record) -> u64| {
+            self.clients
+                .iter()
+                .map(|of| of.note(|of| count(of)))
+                .sum::<u64>()
+        };
         let lost = |is_told: bool| {
             sum(&|of| {
-                let missing = of.accepted.iter().filter(|(id, _)| !of.received.contains(id));
-                missing.filter(|(_, began)| (of.told > Some(*began)) == is_told).count() as u64
+                let missing = of
+                    .accepted
+                    .iter()
+                    .filter(|(id, _)| !of.received.contains(id));
+                missing
+                    .filter(|(_, began)| (of.told > Some(*began)) == is_told)
+                    .count() as u64
             })
         };
         for (what, target, count) in [
-            ("accepted pushes", Target::None, sum(&|of| of.accepted.len() as u64)),
+            (
+                "accepted pushes",
+                Target::None,
+                sum(&|of| of.accepted.len() as u64),
+            ),
             ("... lost in silence", Target::AtMost(0.0), lost(false)),
-            ("... lost, and the client was told", Target::None, lost(true)),
-            ("... received twice", Target::AtMost(0.0), sum(&|of| of.duplicates)),
-            ("pushes with an error or a stale answer", Target::None, self.refused.load(Ordering::Relaxed)),
+            (
+                "... lost, and the client was told",
+                Target::None,
+                lost(true),
+            ),
+            (
+                "... received twice",
+                Target::AtMost(0.0),
+                sum(&|of| of.duplicates),
+            ),
+            (
+                "pushes with an error or a stale answer",
+                Target::None,
+                self.refused.load(Ordering::Relaxed),
+            ),
             ("reconnects", Target::None, sum(&|of| of.welcomes - 1)),
-            ("... after the gateway ended the socket", Target::None, sum(&|of| of.cuts)),
-            ("... resumed without a loss", Target::None, sum(&|of| of.resumes)),
+            (
+                "... after the gateway ended the socket",
+                Target::None,
+                sum(&|of| of.cuts),
+            ),
+            (
+                "... resumed without a loss",
+                Target::None,
+                sum(&|of| of.resumes),
+            ),
         ] {
             table.line(what, "count", target, count as f64, None);
         }
@@ -210,12 +306,27 @@ impl Life<'_> {
     /// it.
     async fn stay_at(&mut self, address: &str, waits: &Waits) -> Option<()> {
         let (began, n) = (Instant::now(), self.n);
-        let resume = self.token.as_ref().map(|token| format!("&resume={token}&seq={}", self.seq)).unwrap_or_default();
-        let query = format!("user=client-{n}&topics=own-{n},{},{}{resume}", self.room, Rooms::large(n as u64));
+        let resume = self
+            .token
+            .as_ref()
+            .map(|token| format!("&resume={token}&seq={}", self.seq))
+            .unwrap_or_default();
+        let query = format!(
+            "user=client-{n}&topics=own-{n},{},{}{resume}",
+            self.room,
+            Rooms::large(n as u64)
+        );
         let (mut stream, mut held) = (self.dial(address).await?, Vec::new());
-        stream.write_all(upgrade(address, &query).as_bytes()).await.ok()?;
+        stream
+            .write_all(upgrade(address, &query).as_bytes())
+            .await
+            .ok()?;
         let head = loop {
-            stream.read_buf(&mut held).await.ok().filter(|read| *read > 0)?;
+            stream
+                .read_buf(&mut held)
+                .await
+                .ok()
+                .filter(|read| *read > 0)?;
             if let Some(head) = held.windows(4).position(|four| four == b"\r\n\r\n") {
                 break held.starts_with(b"HTTP/1.1 101").then_some(head + 4)?;
             }
@@ -223,16 +334,22 @@ impl Life<'_> {
         held.drain(..head);
         let mut is_welcome = false;
         loop {
-            while let Some((header, length)) = frame(&held).filter(|(header, length)| held.len() >= header + length) {
+            while let Some((header, length)) =
+                frame(&held).filter(|(header, length)| held.len() >= header + length)
+            {
                 // Frames of the WebSocket protocol itself are no JSON, and need no answer.
-                let frame: Value = serde_json::from_slice(&held[header..header + length]).unwrap_or_default();
+                let frame: Value =
+                    serde_json::from_slice(&held[header..header + length]).unwrap_or_default();
                 held.drain(..header + length);
                 if frame["type"] == "welcome" {
                     is_welcome = true;
                     waits.note("connect", began);
                 }
                 if let Some(answer) = self.take(&frame) {
-                    stream.write_all(&masked(answer.to_string().as_bytes())).await.ok()?;
+                    stream
+                        .write_all(&masked(answer.to_string().as_bytes()))
+                        .await
+                        .ok()?;
                 }
             }
             tokio::select! {
@@ -245,8 +362,18 @@ impl Life<'_> {
     /// Connects from an IP address that a few thousand clients share.
     async fn dial(&self, address: &str) -> Option<TcpStream> {
         let (network, socket) = (address.rsplit_once('.')?.0, TcpSocket::new_v4().ok()?);
-        socket.bind(format!("{network}.{}:0", 100 + self.n / SHARE).parse().ok()?).ok()?;
-        socket.connect(address.parse().ok()?).await.ok().filter(|stream| stream.set_nodelay(true).is_ok())
+        socket
+            .bind(
+                format!("{network}.{}:0", 100 + self.n / SHARE)
+                    .parse()
+                    .ok()?,
+            )
+            .ok()?;
+        socket
+            .connect(address.parse().ok()?)
+            .await
+            .ok()
+            .filter(|stream| stream.set_nodelay(true).is_ok())
     }
 
     /// Takes a frame, and returns the answer to it.
@@ -256,17 +383,22 @@ impl Life<'_> {
                 let (is_resumed, has_missed) = (frame["resumed"] == true, frame["missed"] == true);
                 self.token = frame["resume"].as_str().map(str::to_owned);
                 self.client.note(|of| {
-                    (of.welcomes, of.resumes) = (of.welcomes + 1, of.resumes + u64::from(is_resumed && !has_missed));
+                    (of.welcomes, of.resumes) = (
+                        of.welcomes + 1,
+                        of.resumes + u64::from(is_resumed && !has_missed),
+                    );
                     of.told = has_missed.then(Instant::now).or(of.told);
                 });
                 self.seq *= u64::from(is_resumed);
-                return (!is_resumed)
-                    .then(|| json!({ "type": "subscribe", "topics": [&*self.room], "presence": true }));
+                return (!is_resumed).then(
+                    || json!({ "type": "subscribe", "topics": [&*self.room], "presence": true }),
+                );
             }
             "push" => {
                 self.seq = frame["seq"].as_u64()?;
                 let id = frame["data"].as_u64()?;
-                self.client.note(|of| of.duplicates += u64::from(!of.received.insert(id)));
+                self.client
+                    .note(|of| of.duplicates += u64::from(!of.received.insert(id)));
             }
             "rebound" => self.client.note(|of| of.told = Some(Instant::now())),
             "presence" => self.client.note(|of| of.has_presence = true),

@@ -36,13 +36,23 @@ const SETTLE: Duration = Duration::from_secs(8);
 /// Raises the limit of open files, and returns the number of sockets that it allows.
 fn sockets_allowed() -> usize {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).expect("a process may use its limit");
+    setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    )
+    .expect("a process may use its limit");
     maximum.map_or(SOCKETS_MAX, |files| (files - OTHER_FILES).min(SOCKETS_MAX)) as usize
 }
 
 pub(crate) async fn run(table: &mut Table) {
     let connections = limited(CONNECTIONS);
-    let (rooms, sockets) = (Rooms::of(connections as u64), sockets_allowed().min(connections / 100));
+    let (rooms, sockets) = (
+        Rooms::of(connections as u64),
+        sockets_allowed().min(connections / 100),
+    );
     let mut cluster = Cluster::start().await;
     let mut gateways = Vec::new();
     for (n, mode) in MODES.into_iter().enumerate() {
@@ -60,7 +70,13 @@ pub(crate) async fn run(table: &mut Table) {
         None,
     );
     let audience = Audience::gather(&gateways, sockets, rooms).await;
-    table.line("... real sockets beside them", "count", Target::None, sockets as f64, None);
+    table.line(
+        "... real sockets beside them",
+        "count",
+        Target::None,
+        sockets as f64,
+        None,
+    );
     let (mut load, began) = (JoinSet::new(), Instant::now());
     let replaced = servers.churn(rate, &mut load);
     audience.keep_busy(&gateways[..2], &mut load);
@@ -85,24 +101,52 @@ pub(crate) async fn run(table: &mut Table) {
     sleep(PHASE).await;
     let restarted = Instant::now();
     cluster.restart(leader).await;
-    table.line("... the killed node has caught up after", "s", Target::None, restarted.elapsed().as_secs_f64(), None);
-    assert!(load.try_join_next().is_none(), "a part of the load has failed");
+    table.line(
+        "... the killed node has caught up after",
+        "s",
+        Target::None,
+        restarted.elapsed().as_secs_f64(),
+        None,
+    );
+    assert!(
+        load.try_join_next().is_none(),
+        "a part of the load has failed"
+    );
     load.shutdown().await;
     let lifetime = connections as f64 * began.elapsed().as_secs_f64() / replaced() as f64;
-    table.line("... lifetime of a connection", "minutes", Target::None, lifetime / 60.0, None);
+    table.line(
+        "... lifetime of a connection",
+        "minutes",
+        Target::None,
+        lifetime / 60.0,
+        None,
+    );
     sleep(SETTLE).await;
     audience.waits.report(table, (began, election));
     audience.report(table);
 }
 
 fn memory(table: &mut Table, cluster: &Cluster, gateways: &[Process]) {
-    let largest = |bytes: fn(&Process) -> u64| cluster.nodes.iter().map(bytes).max().unwrap_or_default();
+    let largest =
+        |bytes: fn(&Process) -> u64| cluster.nodes.iter().map(bytes).max().unwrap_or_default();
     for (what, bytes) in [
         ("a node", largest(Process::resident_bytes)),
-        ("a node at its peak", largest(|node| peak_resident_bytes(node.pid()))),
-        ("a gateway with a full replica", gateways[0].resident_bytes()),
+        (
+            "a node at its peak",
+            largest(|node| peak_resident_bytes(node.pid())),
+        ),
+        (
+            "a gateway with a full replica",
+            gateways[0].resident_bytes(),
+        ),
         ("a gateway with a partial one", gateways[1].resident_bytes()),
     ] {
-        table.line(&format!("... memory of {what}"), "MB", Target::None, bytes as f64 / 1e6, None);
+        table.line(
+            &format!("... memory of {what}"),
+            "MB",
+            Target::None,
+            bytes as f64 / 1e6,
+            None,
+        );
     }
 }

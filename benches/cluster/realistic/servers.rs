@@ -46,7 +46,10 @@ pub(super) struct Rooms {
 
 impl Rooms {
     pub(super) fn of(connections: u64) -> Self {
-        Self { small: connections / SMALL_ROOM, each: connections / SESSIONS as u64 }
+        Self {
+            small: connections / SMALL_ROOM,
+            each: connections / SESSIONS as u64,
+        }
     }
 
     pub(super) fn small(self, n: u64) -> Arc<str> {
@@ -62,7 +65,10 @@ impl Rooms {
     fn of_connections(self, session: usize, serials: Range<u64>) -> Vec<Arc<str>> {
         let session = session as u64;
         let topics = |serial| {
-            [name("mine", (session << 40) + serial), self.small(session * self.small / SESSIONS as u64 + serial)]
+            [
+                name("mine", (session << 40) + serial),
+                self.small(session * self.small / SESSIONS as u64 + serial),
+            ]
         };
         serials.flat_map(topics).collect()
     }
@@ -70,13 +76,22 @@ impl Rooms {
     fn arrivals(self, session: usize, serials: Range<u64>) -> Vec<Op> {
         let topics = self.of_connections(session, serials.clone());
         let joins = in_operations(&topics, |topics| Op::Join { topics });
-        serials.map(|serial| registration(session, serial)).chain(joins).collect()
+        serials
+            .map(|serial| registration(session, serial))
+            .chain(joins)
+            .collect()
     }
 
     fn departures(self, session: usize, serials: Range<u64>) -> Vec<Op> {
         let topics = self.of_connections(session, serials.clone());
         let leaves = in_operations(&topics, |topics| Op::Leave { topics });
-        serials.map(|serial| Op::Unregister { serial, reason: Reason::Closed }).chain(leaves).collect()
+        serials
+            .map(|serial| Op::Unregister {
+                serial,
+                reason: Reason::Closed,
+            })
+            .chain(leaves)
+            .collect()
     }
 }
 
@@ -91,11 +106,17 @@ impl Servers {
     pub(super) async fn open(cluster: &Cluster, deliver_url: &str, rooms: Rooms) -> Self {
         let mut sessions = Vec::new();
         for n in 0..SESSIONS {
-            let addresses =
-                GatewayAddresses { deliver_url: Some(format!("{deliver_url}?{n}").into()), ..Default::default() };
-            let (mut session, large) =
-                (Caller::at(cluster, n, addresses).await, Vec::from_iter((0..LARGE_ROOMS).map(Rooms::large)));
-            session.apply(in_operations(&large, |topics| Op::Join { topics }).collect()).await;
+            let addresses = GatewayAddresses {
+                deliver_url: Some(format!("{deliver_url}?{n}").into()),
+                ..Default::default()
+            };
+            let (mut session, large) = (
+                Caller::at(cluster, n, addresses).await,
+                Vec::from_iter((0..LARGE_ROOMS).map(Rooms::large)),
+            );
+            session
+                .apply(in_operations(&large, |topics| Op::Join { topics }).collect())
+                .await;
             sessions.push(session);
         }
         Self { sessions, rooms }
@@ -106,9 +127,13 @@ impl Servers {
         let (began, rooms) = (Instant::now(), self.rooms);
         for (turn, first) in (0..rooms.each).step_by(BATCH as usize).enumerate() {
             let batch = async |(n, session): (usize, &mut Caller)| {
-                session.apply(rooms.arrivals(n, first..rooms.each.min(first + BATCH))).await;
+                session
+                    .apply(rooms.arrivals(n, first..rooms.each.min(first + BATCH)))
+                    .await;
             };
-            stream::iter(self.sessions.iter_mut().enumerate()).for_each_concurrent(IN_FLIGHT, batch).await;
+            stream::iter(self.sessions.iter_mut().enumerate())
+                .for_each_concurrent(IN_FLIGHT, batch)
+                .await;
             if turn % 40 == 39 {
                 println!(
                     "  {} connections after {:.0} s",
@@ -124,11 +149,15 @@ impl Servers {
     /// the replacements.
     pub(super) fn churn(self, fill_rate: f64, tasks: &mut JoinSet<()>) -> impl Fn() -> u64 + use<> {
         let (rooms, replaced) = (self.rooms, Arc::new(AtomicU64::new(0)));
-        let rate = (rooms.each as f64 / LIFETIME.as_secs_f64()).min(CHURN_MAX * fill_rate / SESSIONS as f64);
+        let rate = (rooms.each as f64 / LIFETIME.as_secs_f64())
+            .min(CHURN_MAX * fill_rate / SESSIONS as f64);
         let count = (rate * CHURN_EVERY.as_secs_f64()).ceil() as u64;
         for (n, mut session) in self.sessions.into_iter().enumerate() {
             let replaced = Arc::clone(&replaced);
-            let mut turns = interval_at(Instant::now() + CHURN_EVERY.mul_f64(n as f64 / SESSIONS as f64), CHURN_EVERY);
+            let mut turns = interval_at(
+                Instant::now() + CHURN_EVERY.mul_f64(n as f64 / SESSIONS as f64),
+                CHURN_EVERY,
+            );
             turns.set_missed_tick_behavior(MissedTickBehavior::Skip);
             tasks.spawn(async move {
                 for oldest in (0..).step_by(count as usize) {

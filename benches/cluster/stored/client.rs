@@ -22,12 +22,29 @@ impl Client {
     /// Sends a request as client number `n`, and reads up to and including the text `end`.
     pub(super) async fn request(address: &str, n: usize, request: &str, end: &str) -> Self {
         let (mut stream, mut held) = (connect_from(address, n).await, Vec::with_capacity(1024));
-        stream.write_all(request.as_bytes()).await.expect("the server reads");
+        stream
+            .write_all(request.as_bytes())
+            .await
+            .expect("the server reads");
         loop {
-            let read = stream.read_buf(&mut held).await.expect("the server answers");
-            assert_ne!(read, 0, "{address} hung up after {}", String::from_utf8_lossy(&held));
-            if let Some(at) = held.windows(end.len()).position(|window| window == end.as_bytes()) {
-                return Self { held: held.split_off(at + end.len()), stream };
+            let read = stream
+                .read_buf(&mut held)
+                .await
+                .expect("the server answers");
+            assert_ne!(
+                read,
+                0,
+                "{address} hung up after {}",
+                String::from_utf8_lossy(&held)
+            );
+            if let Some(at) = held
+                .windows(end.len())
+                .position(|window| window == end.as_bytes())
+            {
+                return Self {
+                    held: held.split_off(at + end.len()),
+                    stream,
+                };
             }
         }
     }
@@ -39,19 +56,32 @@ impl Client {
 
     /// Passes text frames to `take` until it has enough, and answers pings. Returns `None` at the
     /// end of the connection.
-    pub(super) async fn read(&mut self, mut take: impl FnMut(&str) -> ControlFlow<()>) -> Option<()> {
+    pub(super) async fn read(
+        &mut self,
+        mut take: impl FnMut(&str) -> ControlFlow<()>,
+    ) -> Option<()> {
         let mut at = 0;
         loop {
-            let Some((header, length)) = frame(&self.held[at..]).filter(|(h, l)| self.held.len() - at >= h + l) else {
+            let Some((header, length)) =
+                frame(&self.held[at..]).filter(|(h, l)| self.held.len() - at >= h + l)
+            else {
                 self.held.drain(..std::mem::take(&mut at));
                 self.held.reserve(4096);
-                self.stream.read_buf(&mut self.held).await.ok().filter(|read| *read > 0)?;
+                self.stream
+                    .read_buf(&mut self.held)
+                    .await
+                    .ok()
+                    .filter(|read| *read > 0)?;
                 continue;
             };
-            let text = std::str::from_utf8(&self.held[at + header..at + header + length]).unwrap_or_default();
+            let text = std::str::from_utf8(&self.held[at + header..at + header + length])
+                .unwrap_or_default();
             at += header + length;
             if text.starts_with(r#"{"type":"ping""#) {
-                self.stream.write_all(&masked(br#"{"type":"pong"}"#)).await.ok()?;
+                self.stream
+                    .write_all(&masked(br#"{"type":"pong"}"#))
+                    .await
+                    .ok()?;
             } else if take(text).is_break() {
                 self.held.drain(..at);
                 return Some(());
@@ -62,12 +92,19 @@ impl Client {
 
 /// Connects `count` clients, some at a time.
 pub(super) async fn gather(count: usize, connect: impl AsyncFn(usize) -> Client) -> Vec<Client> {
-    let clients = stream::iter(0..count).map(|n| connect(n)).buffered(ARRIVING).collect();
-    timeout(PATIENCE, clients).await.expect("the clients connect in time")
+    let clients = stream::iter(0..count)
+        .map(|n| connect(n))
+        .buffered(ARRIVING)
+        .collect();
+    timeout(PATIENCE, clients)
+        .await
+        .expect("the clients connect in time")
 }
 
 /// Number after a text in a frame.
 pub(super) fn number_after(text: &str, start: &str) -> Option<u64> {
     let (_, rest) = text.split_once(start)?;
-    rest[..rest.find(|c: char| !c.is_ascii_digit())?].parse().ok()
+    rest[..rest.find(|c: char| !c.is_ascii_digit())?]
+        .parse()
+        .ok()
 }

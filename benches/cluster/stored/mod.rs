@@ -54,43 +54,97 @@ impl Service {
 
     async fn with_redis() -> Option<Self> {
         let network = Loopback::reserve().expect("a free network");
-        let (redis, address) = redis_at(&network.ip(1), env!("CARGO_TARGET_TMPDIR").as_ref()).await?;
-        let cluster =
-            Cluster::start_with(|_| vec![("SWITCHBOARD_MESSAGE_STORE".to_owned(), format!("redis://{address}"))]).await;
+        let (redis, address) =
+            redis_at(&network.ip(1), env!("CARGO_TARGET_TMPDIR").as_ref()).await?;
+        let cluster = Cluster::start_with(|_| {
+            vec![(
+                "SWITCHBOARD_MESSAGE_STORE".to_owned(),
+                format!("redis://{address}"),
+            )]
+        })
+        .await;
         Some(Self::open("Redis", cluster, redis.id(), Some((redis, network))).await)
     }
 
-    async fn open(engine: &'static str, cluster: Cluster, store: u32, redis: Option<(Program, Loopback)>) -> Self {
+    async fn open(
+        engine: &'static str,
+        cluster: Cluster,
+        store: u32,
+        redis: Option<(Program, Loopback)>,
+    ) -> Self {
         let rule = json!({ "topics": ["*"], "users": ["u*", "idle-*", "warm-*"] });
-        ask(&cluster, Method::PUT, &cluster.nodes[0], "/v1/message-rules/all", Some(rule)).await;
-        let (entrance, exit) = (cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await);
+        ask(
+            &cluster,
+            Method::PUT,
+            &cluster.nodes[0],
+            "/v1/message-rules/all",
+            Some(rule),
+        )
+        .await;
+        let (entrance, exit) = (
+            cluster.gateway(1, "3s").await,
+            cluster.gateway(2, "3s").await,
+        );
         for gateway in [&entrance, &exit] {
-            ask(&cluster, Method::GET, gateway, "/v1/topics/any/messages", None).await;
+            ask(
+                &cluster,
+                Method::GET,
+                gateway,
+                "/v1/topics/any/messages",
+                None,
+            )
+            .await;
         }
-        Self { engine, entrance, exit, cluster, store, _redis: redis }
+        Self {
+            engine,
+            entrance,
+            exit,
+            cluster,
+            store,
+            _redis: redis,
+        }
     }
 
     /// Ids of the gateways, and of the nodes without the store.
     fn servers(&self) -> Vec<u32> {
-        let all = [&self.entrance, &self.exit].into_iter().chain(&self.cluster.nodes);
-        all.map(Process::pid).filter(|pid| *pid != self.store).collect()
+        let all = [&self.entrance, &self.exit]
+            .into_iter()
+            .chain(&self.cluster.nodes);
+        all.map(Process::pid)
+            .filter(|pid| *pid != self.store)
+            .collect()
     }
 }
 
 /// Repeats a request until it succeeds, and returns the body of the answer.
-async fn ask(cluster: &Cluster, method: Method, process: &Process, path: &str, body: Option<Value>) -> Value {
+async fn ask(
+    cluster: &Cluster,
+    method: Method,
+    process: &Process,
+    path: &str,
+    body: Option<Value>,
+) -> Value {
     let (url, mut last) = (format!("http://{}{path}", process.api), None);
     let answer = poll(PATIENCE, async || {
-        last = cluster.http.json(method.clone(), &url, &[], body.as_ref(), ANSWER_WITHIN).await.ok();
+        last = cluster
+            .http
+            .json(method.clone(), &url, &[], body.as_ref(), ANSWER_WITHIN)
+            .await
+            .ok();
         last.take_if(|answer| (200..300).contains(&answer.status))
     });
-    answer.await.unwrap_or_else(|| panic!("{method} {url}: {last:?}")).body
+    answer
+        .await
+        .unwrap_or_else(|| panic!("{method} {url}: {last:?}"))
+        .body
 }
 
 pub(crate) async fn run(table: &mut Table) {
     let crowd = limited(CROWD);
-    let services: Vec<Service> =
-        [Some(Service::embedded().await), Service::with_redis().await].into_iter().flatten().collect();
+    let services: Vec<Service> = [Some(Service::embedded().await), Service::with_redis().await]
+        .into_iter()
+        .flatten()
+        .collect();
     pushes::run(table, &services, crowd / 10).await;
     for service in &services {
         returns::run(table, service, crowd).await;

@@ -44,12 +44,18 @@ pub struct Process {
 
 /// Program to measure: the one of this build, or `SWITCHBOARD_PROGRAM`.
 pub fn program() -> PathBuf {
-    std::env::var_os("SWITCHBOARD_PROGRAM").map_or_else(|| build_folder().join("switchboard"), PathBuf::from)
+    std::env::var_os("SWITCHBOARD_PROGRAM")
+        .map_or_else(|| build_folder().join("switchboard"), PathBuf::from)
 }
 
 /// Folder of the programs of this build. Benchmarks are one level below.
 fn build_folder() -> PathBuf {
-    std::env::current_exe().expect("a program has a path").ancestors().nth(2).expect("it is in `deps`").to_owned()
+    std::env::current_exe()
+        .expect("a program has a path")
+        .ancestors()
+        .nth(2)
+        .expect("it is in `deps`")
+        .to_owned()
 }
 
 impl Process {
@@ -61,11 +67,23 @@ impl Process {
         environment: &[(String, String)],
     ) -> Self {
         arguments.extend(["--cluster", CLUSTER].map(str::to_owned));
-        let mut program =
-            Program::new(Launch { prefix, program, arguments, environment: environment.to_vec(), log: log.to_owned() });
-        let ready = program.start(READY).await.unwrap_or_else(|error| panic!("{error}"));
+        let mut program = Program::new(Launch {
+            prefix,
+            program,
+            arguments,
+            environment: environment.to_vec(),
+            log: log.to_owned(),
+        });
+        let ready = program
+            .start(READY)
+            .await
+            .unwrap_or_else(|error| panic!("{error}"));
         let address = |key: &str| ready[key].as_str().unwrap_or_default().to_owned();
-        Self { api: address("api"), clients: address("clients"), program }
+        Self {
+            api: address("api"),
+            clients: address("clients"),
+            program,
+        }
     }
 
     /// Sends a signal to this process alone.
@@ -75,7 +93,9 @@ impl Process {
 
     /// Kills the process like `kill -9`, and waits until it is gone.
     pub fn kill(&mut self) {
-        self.program.kill_blocking().expect("the process belongs to this benchmark");
+        self.program
+            .kill_blocking()
+            .expect("the process belongs to this benchmark");
     }
 
     /// CPU time since the start of the process, in seconds.
@@ -95,11 +115,15 @@ impl Process {
 
     /// Sum of all samples of a metric.
     pub async fn metric(&self, http: &Client, name: &str) -> f64 {
-        http.metric(&format!("http://{}", self.api), name, ANSWER).await.expect("there are metrics")
+        http.metric(&format!("http://{}", self.api), name, ANSWER)
+            .await
+            .expect("there are metrics")
     }
 
     async fn wait_until_ready(&self, http: &Client) {
-        let ready = http.wait_ready(&format!("http://{}", self.api), READY).await;
+        let ready = http
+            .wait_ready(&format!("http://{}", self.api), READY)
+            .await;
         ready.unwrap_or_else(|why| panic!("{why}"));
     }
 }
@@ -147,9 +171,19 @@ impl Cluster {
     ) -> Self {
         // Uses the disk of the build, because the usual temporary directory may be in memory.
         let dir = TempDir::new_in(build_folder()).expect("a directory for the data");
-        let (network, http) = (Loopback::reserve().expect("a free network"), Client::default());
+        let (network, http) = (
+            Loopback::reserve().expect("a free network"),
+            Client::default(),
+        );
         let environment = environment(dir.path());
-        let mut cluster = Self { nodes: Vec::new(), http, network, dir, peer_port, environment };
+        let mut cluster = Self {
+            nodes: Vec::new(),
+            http,
+            network,
+            dir,
+            peer_port,
+            environment,
+        };
         for id in 1..=3 {
             listen(&cluster.host(id));
             let node = cluster.start_node(id).await;
@@ -176,7 +210,14 @@ impl Cluster {
         let founders: Vec<(u64, String)> = (1..).zip(self.peers()).collect();
         let data = self.dir.path().join(format!("node-{id}"));
         let arguments = arguments::directory_node(id as u64, &self.host(id), &data, &founders);
-        Process::start(Vec::new(), program(), arguments, &data.with_extension("log"), &self.environment).await
+        Process::start(
+            Vec::new(),
+            program(),
+            arguments,
+            &data.with_extension("log"),
+            &self.environment,
+        )
+        .await
     }
 
     /// Restarts a node with the data on its disk, and waits until it has caught up with the leader.
@@ -184,8 +225,16 @@ impl Cluster {
         self.nodes[position] = self.start_node(position + 1).await;
         let leader = self.leader().await;
         let committed = self.group(leader).await.map_or(0, |group| group.committed);
-        let caught_up = async || self.group(position).await.filter(|group| group.applied >= committed);
-        assert!(poll(READY, caught_up).await.is_some(), "node {} does not catch up", position + 1);
+        let caught_up = async || {
+            self.group(position)
+                .await
+                .filter(|group| group.applied >= committed)
+        };
+        assert!(
+            poll(READY, caught_up).await.is_some(),
+            "node {} does not catch up",
+            position + 1
+        );
         self.nodes[position].wait_until_ready(&self.http).await;
     }
 
@@ -200,8 +249,15 @@ impl Cluster {
     }
 
     /// Like [`Self::gateway_with`], of another build.
-    pub async fn gateway_of(&self, program: PathBuf, n: usize, lease: &str, more: &[&str]) -> Process {
-        self.start_gateway(Vec::new(), program, n, lease, more).await
+    pub async fn gateway_of(
+        &self,
+        program: PathBuf,
+        n: usize,
+        lease: &str,
+        more: &[&str],
+    ) -> Process {
+        self.start_gateway(Vec::new(), program, n, lease, more)
+            .await
     }
 
     /// Like [`Self::gateway`], as an argument of another command that keeps the process id.
@@ -219,7 +275,12 @@ impl Cluster {
     ) -> Process {
         let id = format!("gw-{n}");
         let mut arguments = arguments::gateway(&id, &self.host(10 + n), &self.peers());
-        arguments.extend(["--lease", lease].iter().chain(more).map(|flag| (*flag).to_owned()));
+        arguments.extend(
+            ["--lease", lease]
+                .iter()
+                .chain(more)
+                .map(|flag| (*flag).to_owned()),
+        );
         let log = self.dir.path().join(format!("{id}.log"));
         let gateway = Process::start(prefix, program, arguments, &log, &self.environment).await;
         gateway.wait_until_ready(&self.http).await;
@@ -228,27 +289,47 @@ impl Cluster {
 
     /// Peer addresses of the nodes.
     pub fn peers(&self) -> Vec<String> {
-        (1..=3).map(|id| format!("{}:{}", self.host(id), self.peer_port)).collect()
+        (1..=3)
+            .map(|id| format!("{}:{}", self.host(id), self.peer_port))
+            .collect()
     }
 
     /// SDK client of this cluster, with its own streams.
     pub fn directory(&self, name: &str) -> Directory {
-        let settings = Settings { cluster: CLUSTER.to_owned(), name: name.to_owned(), nodes: self.peers() };
+        let settings = Settings {
+            cluster: CLUSTER.to_owned(),
+            name: name.to_owned(),
+            nodes: self.peers(),
+        };
         Directory::with_tls(settings, self.credentials(name))
     }
 
     /// Credentials for streams of the gateway `name`, in a cluster with a secret.
     fn credentials(&self, name: &str) -> Option<Arc<PeerTls>> {
-        let (_, secret) = self.environment.iter().find(|(variable, _)| variable == SECRET_VARIABLE)?;
-        let id = name.strip_prefix("gateway ").expect("only gateways have credentials");
-        let secrets = Arc::new(ClusterSecrets::read(&[secret.into()]).expect("the file was just written"));
-        let tls = PeerTls::load(PeerCredentials::Secret(secrets), PeerName::gateway(id), false);
+        let (_, secret) = self
+            .environment
+            .iter()
+            .find(|(variable, _)| variable == SECRET_VARIABLE)?;
+        let id = name
+            .strip_prefix("gateway ")
+            .expect("only gateways have credentials");
+        let secrets =
+            Arc::new(ClusterSecrets::read(&[secret.into()]).expect("the file was just written"));
+        let tls = PeerTls::load(
+            PeerCredentials::Secret(secrets),
+            PeerName::gateway(id),
+            false,
+        );
         Some(Arc::new(tls.expect("the secret is long enough")))
     }
 
     /// State of the group, as a node reports it.
     async fn group(&self, position: usize) -> Option<Group> {
-        let (_, body) = get(&self.http, &format!("http://{}/v1/cluster", self.nodes[position].api)).await?;
+        let (_, body) = get(
+            &self.http,
+            &format!("http://{}/v1/cluster", self.nodes[position].api),
+        )
+        .await?;
         serde_json::from_slice(&body).ok()
     }
 
@@ -292,7 +373,14 @@ pub fn load() -> String {
 /// Cores, CPU model and load of this machine.
 pub fn machine() -> String {
     let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-    let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")).map_or("unknown", |rest| rest);
+    let model = cpuinfo
+        .lines()
+        .find_map(|line| line.strip_prefix("model name"))
+        .map_or("unknown", |rest| rest);
     let cores = std::thread::available_parallelism().map_or(0, usize::from);
-    format!("{cores} cores, {}, load {}", model.trim_start_matches([' ', '\t', ':']), load())
+    format!(
+        "{cores} cores, {}, load {}",
+        model.trim_start_matches([' ', '\t', ':']),
+        load()
+    )
 }

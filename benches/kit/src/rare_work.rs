@@ -22,8 +22,15 @@ pub struct RareWork {
 
 impl RareWork {
     /// Growth of a counter for each call of `work`, which gets its number. Median of the rounds.
-    pub async fn above_idle(self, counter: impl Fn() -> u64, mut work: impl AsyncFnMut(usize)) -> f64 {
-        let (count, mut rounds) = (self.phase.div_duration_f64(self.every) as usize, [0.0; ROUNDS]);
+    pub async fn above_idle(
+        self,
+        counter: impl Fn() -> u64,
+        mut work: impl AsyncFnMut(usize),
+    ) -> f64 {
+        let (count, mut rounds) = (
+            self.phase.div_duration_f64(self.every) as usize,
+            [0.0; ROUNDS],
+        );
         let read = || (counter() as f64, Instant::now());
         for (round, each) in rounds.iter_mut().enumerate() {
             let before = read();
@@ -36,7 +43,8 @@ impl RareWork {
             }
             turns.tick().await;
             let after = read();
-            let idle = (between.0 - before.0) * (after.1 - between.1).div_duration_f64(between.1 - before.1);
+            let idle = (between.0 - before.0)
+                * (after.1 - between.1).div_duration_f64(between.1 - before.1);
             *each = (after.0 - between.0 - idle) / count as f64;
         }
         rounds.sort_by(f64::total_cmp);
@@ -47,16 +55,28 @@ impl RareWork {
 impl Cluster {
     /// Times that the threads of the nodes have gone to sleep.
     pub fn sleeps(&self) -> u64 {
-        self.nodes.iter().map(|node| thread_sleeps(node.pid())).sum()
+        self.nodes
+            .iter()
+            .map(|node| thread_sleeps(node.pid()))
+            .sum()
     }
 
     /// Packets of all open TCP connections with an end in this cluster. Needs `ss`.
     pub fn packets(&self) -> u64 {
         let network = format!("{}.0/24", self.network.prefix());
-        let listed = Command::new("ss").args(["-HOtin", "src", &network, "or", "dst", &network]).output();
+        let listed = Command::new("ss")
+            .args(["-HOtin", "src", &network, "or", "dst", &network])
+            .output();
         let listed = listed.expect("ss, of iproute2, is installed");
-        assert!(listed.status.success(), "{}", String::from_utf8_lossy(&listed.stderr));
+        assert!(
+            listed.status.success(),
+            "{}",
+            String::from_utf8_lossy(&listed.stderr)
+        );
         let sent = |field: &str| field.strip_prefix("segs_out:")?.parse::<u64>().ok();
-        String::from_utf8_lossy(&listed.stdout).split_whitespace().filter_map(sent).sum()
+        String::from_utf8_lossy(&listed.stdout)
+            .split_whitespace()
+            .filter_map(sent)
+            .sum()
     }
 }

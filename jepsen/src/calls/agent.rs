@@ -43,7 +43,12 @@ struct Visit {
 
 impl Agent {
     pub(super) fn new(user: Arc<User>, device: &'static str, rng: Rng) -> Self {
-        Self { user, device, resume: None, rng }
+        Self {
+            user,
+            device,
+            resume: None,
+            rng,
+        }
     }
 
     /// Connects, answers and leaves, forever.
@@ -58,7 +63,11 @@ impl Agent {
                 continue;
             };
             // A long stay outlasts a lease, so the gateway may lose its session and get a new one.
-            let stay_ms = if self.rng.u8(..4) == 0 { 5_000..20_000 } else { 0..2_000 };
+            let stay_ms = if self.rng.u8(..4) == 0 {
+                5_000..20_000
+            } else {
+                0..2_000
+            };
             let is_open = visit.serve(self.millis(stay_ms)).await;
             (self.resume, seq) = (visit.token.take(), visit.seq.unwrap_or(seq));
             match self.rng.u8(..4) {
@@ -79,8 +88,13 @@ impl Agent {
     async fn connect(&mut self, seq: u64) -> Option<Visit> {
         let gateway = self.rng.choice(&self.user.targets.gateways)?;
         let back = self.resume.as_ref().filter(|_| self.rng.u8(..4) > 0);
-        let back = back.map(|token| format!("&resume={token}&seq={seq}")).unwrap_or_default();
-        let query = format!("user={}&device={}&calls=true{back}", self.user.name, self.device);
+        let back = back
+            .map(|token| format!("&resume={token}&seq={seq}"))
+            .unwrap_or_default();
+        let query = format!(
+            "user={}&device={}&calls=true{back}",
+            self.user.name, self.device
+        );
         let mut visit = Visit {
             user: Arc::clone(&self.user),
             socket: open(gateway, &query).await?,
@@ -107,7 +121,10 @@ impl Visit {
     async fn serve(&mut self, time: Duration) -> bool {
         let until = Instant::now() + time;
         while Instant::now() < until {
-            let next = self.answers.first().map_or(until, |(due, _)| until.min(*due));
+            let next = self
+                .answers
+                .first()
+                .map_or(until, |(due, _)| until.min(*due));
             match timeout_at(next, self.read()).await {
                 Ok(Some(())) => {}
                 Ok(None) => return false,
@@ -123,7 +140,8 @@ impl Visit {
     }
 
     async fn close(mut self) {
-        if let Ok(Ok(())) = timeout_at(Instant::now() + CLOSE_WITHIN, self.socket.close(None)).await {
+        if let Ok(Ok(())) = timeout_at(Instant::now() + CLOSE_WITHIN, self.socket.close(None)).await
+        {
             self.serve(CLOSE_WITHIN).await;
         }
     }
@@ -140,7 +158,10 @@ impl Visit {
                 self.granted(&frame);
             }
             Some("rebound") => self.granted(&frame),
-            Some("ping") => drop(self.answers.insert((Instant::now(), json!({ "type": "pong" }).to_string()))),
+            Some("ping") => drop(
+                self.answers
+                    .insert((Instant::now(), json!({ "type": "pong" }).to_string())),
+            ),
             Some("cancel") => self.ears.observe("cancel", &self.user.name, frame),
             // A call counts in any frame, also as a push from the replay buffer.
             _ if frame["data"]["call"].is_string() => self.run(&frame),
@@ -153,8 +174,11 @@ impl Visit {
     fn granted(&mut self, frame: &Value) {
         self.identity["connection"] = frame["connection"].clone();
         self.identity["granted"] = frame["granted"].clone();
-        self.user.connections().extend(frame["connection"].as_str().map(str::to_owned));
-        self.ears.observe("grant", &self.user.name, self.identity.clone());
+        self.user
+            .connections()
+            .extend(frame["connection"].as_str().map(str::to_owned));
+        self.ears
+            .observe("grant", &self.user.name, self.identity.clone());
     }
 
     /// Records a call, and schedules the answers that its payload asks for. A `cancel` stops none
@@ -165,11 +189,22 @@ impl Visit {
         self.ears.observe("run", &self.user.name, run);
         let mut answer = json!({ "type": "answer", "re": frame["id"] });
         match order["fails"] == true {
-            true => answer["error"] = json!({ "code": "declined", "message": "as ordered", "data": order["call"] }),
+            true => {
+                answer["error"] =
+                    json!({ "code": "declined", "message": "as ordered", "data": order["call"] })
+            }
             false => answer["data"] = order["call"].clone(),
         }
-        for delay_ms in order["answer_after_ms"].as_array().into_iter().flatten().filter_map(Value::as_u64) {
-            self.answers.insert((Instant::now() + Duration::from_millis(delay_ms), answer.to_string()));
+        for delay_ms in order["answer_after_ms"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_u64)
+        {
+            self.answers.insert((
+                Instant::now() + Duration::from_millis(delay_ms),
+                answer.to_string(),
+            ));
         }
     }
 }

@@ -45,7 +45,13 @@ pub(super) struct Caller {
 
 impl Caller {
     pub(super) fn new(user: Arc<User>, pace: Pace, rng: Rng) -> Self {
-        Self { client: user.recorder.client(), looker: user.recorder.client(), user, pace, rng }
+        Self {
+            client: user.recorder.client(),
+            looker: user.recorder.client(),
+            user,
+            pace,
+            rng,
+        }
     }
 
     /// Calls forever. The name of each call begins with the name of this caller.
@@ -66,7 +72,10 @@ impl Caller {
     }
 
     fn any_api(&mut self) -> String {
-        self.rng.choice(&self.user.targets.apis).expect("a cluster has processes").clone()
+        self.rng
+            .choice(&self.user.targets.apis)
+            .expect("a cluster has processes")
+            .clone()
     }
 
     /// Draws the body of a call, and the connection if the call is not for the user.
@@ -82,7 +91,9 @@ impl Caller {
         };
         let data = json!({ "call": call, "answer_after_ms": after_ms, "fails": rng.u8(..8) == 0 });
         let mut body = json!({ "event": "work", "data": data, "timeout_ms": timeout_ms });
-        let connection = (rng.u8(..4) == 0).then(|| known.iter().rev().nth(rng.usize(..4) / 3).cloned()).flatten();
+        let connection = (rng.u8(..4) == 0)
+            .then(|| known.iter().rev().nth(rng.usize(..4) / 3).cloned())
+            .flatten();
         if connection.is_none() && rng.bool() {
             body["wait_ms"] = json!(rng.u64(1..3_000));
         }
@@ -99,8 +110,16 @@ impl Caller {
             Some(id) => format!("/v1/connections/{id}/call"),
             None => format!("/v1/users/{user}/call"),
         };
-        let whole_ms = GRACE_MS + ["wait_ms", "timeout_ms"].iter().filter_map(|ms| body[ms].as_u64()).sum::<u64>();
-        let within = Duration::from_millis(if self.rng.u8(..10) == 0 { self.rng.u64(1..300) } else { whole_ms });
+        let whole_ms = GRACE_MS
+            + ["wait_ms", "timeout_ms"]
+                .iter()
+                .filter_map(|ms| body[ms].as_u64())
+                .sum::<u64>();
+        let within = Duration::from_millis(if self.rng.u8(..10) == 0 {
+            self.rng.u64(1..300)
+        } else {
+            whole_ms
+        });
         let calling = async {
             match net::connect(api).await {
                 Ok(stream) => outcome_of(post(stream, &path, body).await),
@@ -121,7 +140,9 @@ impl Caller {
 fn outcome_of(response: Option<Value>) -> Outcome {
     match response {
         Some(response) if response["granted"].is_u64() => Outcome::Ok(response),
-        Some(response) if response["error"]["applied"] == "no" => Outcome::Fail(response.to_string()),
+        Some(response) if response["error"]["applied"] == "no" => {
+            Outcome::Fail(response.to_string())
+        }
         Some(response) => Outcome::Info(response.to_string()),
         None => Outcome::Info(String::from("the connection broke")),
     }
@@ -132,11 +153,18 @@ async fn keep_looking(looker: &mut Client, api: &str, user: &str) -> Infallible 
     let (mut seen, mut has_lost_one) = (BTreeSet::new(), false);
     loop {
         if let Outcome::Ok(found) = look(looker, api, user).await {
-            let all = found["connections"].as_array().map_or(&[][..], Vec::as_slice);
+            let all = found["connections"]
+                .as_array()
+                .map_or(&[][..], Vec::as_slice);
             seen.extend(all.iter().map(Value::to_string));
             has_lost_one = all.len() < seen.len();
         }
-        sleep(if has_lost_one { LOOK_PAUSE } else { IDLE_LOOK_PAUSE }).await;
+        sleep(if has_lost_one {
+            LOOK_PAUSE
+        } else {
+            IDLE_LOOK_PAUSE
+        })
+        .await;
     }
 }
 
@@ -145,19 +173,38 @@ async fn look(looker: &mut Client, api: &str, user: &str) -> Outcome {
     let reading = async {
         let found = get(net::connect(api).await.ok()?, &format!("/v1/users/{user}")).await?;
         let all = found["connections"].as_array()?.iter();
-        let all: Vec<Value> = all.map(|of| json!([of["id"], of["device"], of["granted"]])).collect();
+        let all: Vec<Value> = all
+            .map(|of| json!([of["id"], of["device"], of["granted"]]))
+            .collect();
         Some(json!({ "connections": all, "revision": found["revision"] }))
     };
-    let looking = async { reading.await.map_or_else(|| Outcome::Fail(String::from("no list")), Outcome::Ok) };
-    looker.perform(("look", user), json!({ "api": api }), ANSWER_WITHIN, looking).await
+    let looking = async {
+        reading
+            .await
+            .map_or_else(|| Outcome::Fail(String::from("no list")), Outcome::Ok)
+    };
+    looker
+        .perform(
+            ("look", user),
+            json!({ "api": api }),
+            ANSWER_WITHIN,
+            looking,
+        )
+        .await
 }
 
 /// Pushes to a user forever, so that its calls share their queues with pushes and with replays.
 pub(super) async fn keep_pushing(user: Arc<User>, mut rng: Rng) {
-    let (path, body) = (format!("/v1/users/{}/push", user.name), json!({ "data": 1, "ttl_ms": 5_000 }));
+    let (path, body) = (
+        format!("/v1/users/{}/push", user.name),
+        json!({ "data": 1, "ttl_ms": 5_000 }),
+    );
     while let Some(api) = rng.choice(&user.targets.apis) {
         sleep(Duration::from_millis(rng.u64(0..1_500))).await;
         // Other workloads judge pushes.
-        let _ = timeout(ANSWER_WITHIN, async { post(net::connect(api).await.ok()?, &path, &body).await }).await;
+        let _ = timeout(ANSWER_WITHIN, async {
+            post(net::connect(api).await.ok()?, &path, &body).await
+        })
+        .await;
     }
 }

@@ -21,7 +21,13 @@ use caller::{Caller, Pace};
 const DEVICES: [&str; 2] = ["phone", "desk"];
 
 /// Callers of each user. The longest timeout outlasts most faults, and the looks after them.
-const CALLERS: [Pace; 5] = [Pace::Quick, Pace::Quick, Pace::Quick, Pace::Patient(5_000), Pace::Patient(16_000)];
+const CALLERS: [Pace; 5] = [
+    Pace::Quick,
+    Pace::Quick,
+    Pace::Quick,
+    Pace::Patient(5_000),
+    Pace::Patient(16_000),
+];
 
 /// Addresses of a cluster, each as `host:port`.
 #[derive(Debug, Clone)]
@@ -52,7 +58,9 @@ struct User {
 
 impl User {
     fn connections(&self) -> MutexGuard<'_, Vec<String>> {
-        self.connections.lock().expect("nothing panics while it holds the ids")
+        self.connections
+            .lock()
+            .expect("nothing panics while it holds the ids")
     }
 }
 
@@ -69,13 +77,23 @@ impl CallClients {
                 recorder: recorder.clone(),
             });
             for device in user.devices {
-                clients.agents.push(Agent::new(Arc::clone(&user), device, rng.fork()).hop().boxed());
+                clients.agents.push(
+                    Agent::new(Arc::clone(&user), device, rng.fork())
+                        .hop()
+                        .boxed(),
+                );
             }
             for (lane, pace) in CALLERS.into_iter().enumerate() {
                 let name = format!("{nth}.{lane}");
-                clients.callers.push(Caller::new(Arc::clone(&user), pace, rng.fork()).keep_calling(name).boxed());
+                clients.callers.push(
+                    Caller::new(Arc::clone(&user), pace, rng.fork())
+                        .keep_calling(name)
+                        .boxed(),
+                );
             }
-            clients.callers.push(caller::keep_pushing(user, rng.fork()).boxed());
+            clients
+                .callers
+                .push(caller::keep_pushing(user, rng.fork()).boxed());
         }
         clients
     }

@@ -33,23 +33,46 @@ pub fn check(history: &History) -> CheckResult {
     };
     let positions: Vec<Position> = history.notes(POSITION).collect();
     let mut ids = Vec::new();
-    history.events.iter().for_each(|event| collect_ids(&event.value, &mut ids));
+    history
+        .events
+        .iter()
+        .for_each(|event| collect_ids(&event.value, &mut ids));
     // Only custom gateways have old serials. The program counts its own from 1.
-    let serials = ids.iter().map(|id| id.serial).filter(|serial| *serial > past.serial);
+    let serials = ids
+        .iter()
+        .map(|id| id.serial)
+        .filter(|serial| *serial > past.serial);
     let ranges = BTreeMap::from([
         ("terms", range(positions.iter().map(|at| at.term))),
         ("revisions", range(positions.iter().map(|at| at.revision))),
         ("epochs", range(ids.iter().map(|id| id.epoch))),
         ("serials", range(serials)),
     ]);
-    let crosses =
-        |range: &Option<(u64, u64)>| range.is_some_and(|(low, high)| low < past.border && past.border <= high);
-    let crossed: Vec<&str> = ranges.iter().filter(|(_, range)| crosses(range)).map(|(name, _)| *name).collect();
-    let crossed = if crossed.is_empty() { "nothing".to_owned() } else { crossed.join(", ") };
-    let is_old = positions.first().is_some_and(|first| first.term > past.term && first.revision > past.revision);
+    let crosses = |range: &Option<(u64, u64)>| {
+        range.is_some_and(|(low, high)| low < past.border && past.border <= high)
+    };
+    let crossed: Vec<&str> = ranges
+        .iter()
+        .filter(|(_, range)| crosses(range))
+        .map(|(name, _)| *name)
+        .collect();
+    let crossed = if crossed.is_empty() {
+        "nothing".to_owned()
+    } else {
+        crossed.join(", ")
+    };
+    let is_old = positions
+        .first()
+        .is_some_and(|first| first.term > past.term && first.revision > past.revision);
     let summary = match is_old {
-        true => format!("The cluster began just below 2^{}; seen on both sides: {crossed}.", past.border.ilog2()),
-        false => format!("The cluster was to begin after {past:?}, but began at {:?}.", positions.first()),
+        true => format!(
+            "The cluster began just below 2^{}; seen on both sides: {crossed}.",
+            past.border.ilog2()
+        ),
+        false => format!(
+            "The cluster was to begin after {past:?}, but began at {:?}.",
+            positions.first()
+        ),
     };
     let mut checked = CheckResult::new("age", &[], summary, Vec::new());
     if !is_old {
@@ -57,7 +80,9 @@ pub fn check(history: &History) -> CheckResult {
     }
     // As text, because readers of JSON may round large numbers.
     let text = |(low, high)| format!("{low} to {high}");
-    ranges.into_iter().fold(checked, |checked, (name, range)| checked.figure(name, json!(range.map(text))))
+    ranges.into_iter().fold(checked, |checked, (name, range)| {
+        checked.figure(name, json!(range.map(text)))
+    })
 }
 
 fn range(numbers: impl Iterator<Item = u64> + Clone) -> Option<(u64, u64)> {
@@ -82,12 +107,28 @@ mod tests {
 
     fn run(positions: &[(u64, u64)]) -> CheckResult {
         let recorder = Recorder::default();
-        recorder.note(PAST, &Past { border: BORDER, term: BORDER - 2, revision: BORDER - 30, serial: BORDER - 9 });
+        recorder.note(
+            PAST,
+            &Past {
+                border: BORDER,
+                term: BORDER - 2,
+                revision: BORDER - 30,
+                serial: BORDER - 9,
+            },
+        );
         for (term, revision) in positions.iter().copied() {
             recorder.note(POSITION, &Position { term, revision });
         }
-        let ids = [1, BORDER - 1, BORDER + 1].map(|serial| ConnectionId { epoch: BORDER - 20, serial }.to_string());
-        recorder.client().observe("lookup", "ann", json!({ "connections": ids }));
+        let ids = [1, BORDER - 1, BORDER + 1].map(|serial| {
+            ConnectionId {
+                epoch: BORDER - 20,
+                serial,
+            }
+            .to_string()
+        });
+        recorder
+            .client()
+            .observe("lookup", "ann", json!({ "connections": ids }));
         check(&recorder.history())
     }
 
@@ -95,8 +136,17 @@ mod tests {
     fn numbers_on_both_sides_of_the_border_are_reported_exactly() {
         let checked = run(&[(BORDER - 1, BORDER - 25), (BORDER - 1, BORDER + 1)]);
         assert_eq!(checked.verdict, Verdict::Valid);
-        assert!(checked.summary.ends_with("2^53; seen on both sides: revisions, serials."), "{}", checked.summary);
-        assert_eq!(checked.figures["serials"], "9007199254740991 to 9007199254740993");
+        assert!(
+            checked
+                .summary
+                .ends_with("2^53; seen on both sides: revisions, serials."),
+            "{}",
+            checked.summary
+        );
+        assert_eq!(
+            checked.figures["serials"],
+            "9007199254740991 to 9007199254740993"
+        );
     }
 
     #[test]

@@ -36,9 +36,13 @@ fn seconds(nanos: u64) -> f64 {
 pub fn check(history: &History) -> CheckResult {
     let pauses = pauses::of(history, &SERVICES);
     let failures = Failures::of(history);
-    let judged = pauses
-        .iter()
-        .flat_map(|pause| [too_long(pause, &failures), lease_over(pause, &failures), session_ended(pause, &failures)]);
+    let judged = pauses.iter().flat_map(|pause| {
+        [
+            too_long(pause, &failures),
+            lease_over(pause, &failures),
+            session_ended(pause, &failures),
+        ]
+    });
     let (mut anomalies, mut doubtful) = (Vec::new(), 0_usize);
     for (judged, anomaly) in judged.flatten() {
         match judged {
@@ -47,12 +51,29 @@ pub fn check(history: &History) -> CheckResult {
             PauseVerdict::Beyond => anomalies.push(anomaly),
         }
     }
-    let longest = |f: &str| pauses.iter().filter(|pause| pause.f == f).map(Pause::length).max().unwrap_or(0);
-    let told: Vec<String> = SERVICES.iter().map(|f| format!("{f} {:.1} s", seconds(longest(f)))).collect();
-    let summary = format!("Longest pauses at processes that reached a majority: {}.", told.join(", "));
-    let mut checked = CheckResult::new("availability", &["I3"], summary, anomalies).figure("doubtful", doubtful);
+    let longest = |f: &str| {
+        pauses
+            .iter()
+            .filter(|pause| pause.f == f)
+            .map(Pause::length)
+            .max()
+            .unwrap_or(0)
+    };
+    let told: Vec<String> = SERVICES
+        .iter()
+        .map(|f| format!("{f} {:.1} s", seconds(longest(f))))
+        .collect();
+    let summary = format!(
+        "Longest pauses at processes that reached a majority: {}.",
+        told.join(", ")
+    );
+    let mut checked =
+        CheckResult::new("availability", &["I3"], summary, anomalies).figure("doubtful", doubtful);
     for f in SERVICES {
-        let successes = pauses.iter().filter(|pause| pause.f == f && pause.between[1].is_some()).count();
+        let successes = pauses
+            .iter()
+            .filter(|pause| pause.f == f && pause.between[1].is_some())
+            .count();
         checked = checked.at_least(f, SUCCESSES_MIN, successes);
         checked = checked.figure(&format!("{f}_pause_ms"), longest(f) / 1_000_000);
     }
@@ -61,7 +82,8 @@ pub fn check(history: &History) -> CheckResult {
         checked.summary += &why;
     } else if doubtful > 0 {
         checked.verdict = checked.verdict.max(Verdict::Unknown);
-        checked.summary += &format!(" {doubtful} anomalies are doubtful, because the harness itself stood still.");
+        checked.summary +=
+            &format!(" {doubtful} anomalies are doubtful, because the harness itself stood still.");
     }
     checked
 }
@@ -69,9 +91,16 @@ pub fn check(history: &History) -> CheckResult {
 /// Reason why this machine is too slow for a verdict: a service paused before the first fault.
 fn too_slow(history: &History, pauses: &[Pause<'_>]) -> Option<String> {
     let notes = [REACH, VIOLATION];
-    let mut steps = history.events.iter().filter(|event| matches!(event.process, Process::Nemesis(_)));
-    let broken = steps.find(|event| !notes.contains(&event.f.as_str())).map_or(u64::MAX, |event| event.time);
-    let calm = pauses.iter().filter(|pause| pause.span.1 < broken && pause.beyond(CALM_MAX) != PauseVerdict::Within);
+    let mut steps = history
+        .events
+        .iter()
+        .filter(|event| matches!(event.process, Process::Nemesis(_)));
+    let broken = steps
+        .find(|event| !notes.contains(&event.f.as_str()))
+        .map_or(u64::MAX, |event| event.time);
+    let calm = pauses
+        .iter()
+        .filter(|pause| pause.span.1 < broken && pause.beyond(CALM_MAX) != PauseVerdict::Within);
     let Pause { f, key, span, .. } = calm.max_by_key(|pause| pause.length())?;
     let length = seconds(span.1 - span.0);
     Some(format!(
@@ -84,12 +113,24 @@ struct Failures(Vec<u64>);
 
 impl Failures {
     fn of(history: &History) -> Self {
-        let broke = |fault: &Operation<'_>| fault.kind() != Kind::Fail && !fault.f().ends_with("-end");
-        Self(history.faults().iter().filter(|fault| broke(fault)).map(Operation::began).collect())
+        let broke =
+            |fault: &Operation<'_>| fault.kind() != Kind::Fail && !fault.f().ends_with("-end");
+        Self(
+            history
+                .faults()
+                .iter()
+                .filter(|fault| broke(fault))
+                .map(Operation::began)
+                .collect(),
+        )
     }
 
     fn during(&self, (from, to): pauses::Span) -> u32 {
-        let count = self.0.iter().filter(|time| (from..=to).contains(time)).count();
+        let count = self
+            .0
+            .iter()
+            .filter(|time| (from..=to).contains(time))
+            .count();
         u32::try_from(count).unwrap_or(u32::MAX)
     }
 }
@@ -97,14 +138,18 @@ impl Failures {
 fn too_long(pause: &Pause<'_>, failures: &Failures) -> Option<(PauseVerdict, Anomaly)> {
     let Pause { f, key, span, .. } = pause;
     let (length, from) = (seconds(pause.length()), seconds(span.0));
-    let what = format!("{key}: no {f} succeeded for {length:.1} s from {from:.1} s on, with a majority in reach");
+    let what = format!(
+        "{key}: no {f} succeeded for {length:.1} s from {from:.1} s on, with a majority in reach"
+    );
     let limit = PAUSE_MAX * failures.during(*span).max(1);
     Some((pause.beyond(limit), anomaly("pause", what, pause)))
 }
 
 /// Epochs before and after the pause, if the session changed.
 fn sessions(pause: &Pause<'_>) -> Option<(u64, u64)> {
-    let [before, after] = pause.between.map(|success| success?.result()?["epoch"].as_u64());
+    let [before, after] = pause
+        .between
+        .map(|success| success?.result()?["epoch"].as_u64());
     Some((before?, after?)).filter(|(before, after)| before != after)
 }
 
@@ -116,12 +161,22 @@ pub fn ends_session(pause: &Pause<'_>) -> bool {
 fn session_ended(pause: &Pause<'_>, failures: &Failures) -> Option<(PauseVerdict, Anomaly)> {
     let (before, after) = sessions(pause)?;
     let together = u64::try_from(TOGETHER.as_nanos()).unwrap_or(u64::MAX);
-    if failures.during((pause.span.1.saturating_sub(together).min(pause.span.0), pause.span.1)) > 1 {
+    if failures.during((
+        pause.span.1.saturating_sub(together).min(pause.span.0),
+        pause.span.1,
+    )) > 1
+    {
         return None;
     }
     let (key, at) = (pause.key, seconds(pause.span.1));
-    let what = format!("{key}: s-{before} ended and s-{after} took its place by {at:.1} s, with a majority in reach");
-    let judged = if pause.is_starved() { PauseVerdict::Doubtful } else { PauseVerdict::Beyond };
+    let what = format!(
+        "{key}: s-{before} ended and s-{after} took its place by {at:.1} s, with a majority in reach"
+    );
+    let judged = if pause.is_starved() {
+        PauseVerdict::Doubtful
+    } else {
+        PauseVerdict::Beyond
+    };
     Some((judged, anomaly("session ended", what, pause)))
 }
 
@@ -129,13 +184,18 @@ fn session_ended(pause: &Pause<'_>, failures: &Failures) -> Option<(PauseVerdict
 fn lease_over(pause: &Pause<'_>, failures: &Failures) -> Option<(PauseVerdict, Anomaly)> {
     let left_ms = pause.between[0]?.result()?.get("left_ms")?.as_f64()?;
     let (key, length, from) = (pause.key, seconds(pause.length()), seconds(pause.span.0));
-    let what = format!("{key}: its lease was over, {length:.1} s without a renewal from {from:.1} s on");
+    let what =
+        format!("{key}: its lease was over, {length:.1} s without a renewal from {from:.1} s on");
     let left = Duration::from_secs_f64(left_ms / 1000.0) * failures.during(pause.span).max(1);
     Some((pause.beyond(left), anomaly("lease over", what, pause)))
 }
 
 fn anomaly(name: &str, what: String, pause: &Pause<'_>) -> Anomaly {
-    Anomaly { name: name.to_owned(), what, events: pause.events() }
+    Anomaly {
+        name: name.to_owned(),
+        what,
+        events: pause.events(),
+    }
 }
 
 #[cfg(test)]
@@ -171,7 +231,10 @@ mod tests {
         let mut story = SequentialHistory::default();
         story.fault_noted(REACH, json!({ "served": ["node-1", "gw-1"], "harmed": [] }));
         run(&mut story, 30, None, 5);
-        story.fault("partition-leader-gateway", json!(["node-1", "is cut off from", "gw-1"]));
+        story.fault(
+            "partition-leader-gateway",
+            json!(["node-1", "is cut off from", "gw-1"]),
+        );
         story.fault_noted(REACH, json!({ "served": ["node-1", "gw-1"], "harmed": [] }));
         story
     }
@@ -179,7 +242,11 @@ mod tests {
     fn anomalies(story: &SequentialHistory) -> Vec<String> {
         let checked = check(&story.history());
         assert_eq!(checked.verdict, Verdict::Invalid, "{}", checked.summary);
-        checked.anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+        checked
+            .anomalies
+            .into_iter()
+            .map(|anomaly| anomaly.name)
+            .collect()
     }
 
     #[test]

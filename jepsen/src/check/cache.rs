@@ -32,13 +32,28 @@ struct CachedRead<'a> {
 impl<'a> CachedRead<'a> {
     fn of(operation: Operation<'a>) -> Option<Self> {
         let (answer, ended) = (operation.result()?, operation.ended?);
-        let (revision, staleness_ms) = (answer["revision"].as_u64()?, answer["staleness_ms"].as_u64()?);
+        let (revision, staleness_ms) = (
+            answer["revision"].as_u64()?,
+            answer["staleness_ms"].as_u64()?,
+        );
         let asked = &operation.invoked.value;
-        Some(Self { operation, asked, answer, revision, staleness_ms, ended: ended.time, index: ended.index })
+        Some(Self {
+            operation,
+            asked,
+            answer,
+            revision,
+            staleness_ms,
+            ended: ended.time,
+            index: ended.index,
+        })
     }
 
     fn anomaly(&self, name: &str, what: String) -> Anomaly {
-        Anomaly { name: name.to_owned(), what, events: vec![self.operation.invoked.index, self.index] }
+        Anomaly {
+            name: name.to_owned(),
+            what,
+            events: vec![self.operation.invoked.index, self.index],
+        }
     }
 
     fn process(&self) -> &'a str {
@@ -51,16 +66,28 @@ pub fn check(history: &History) -> CheckResult {
     let operations = history.operations();
     let known = CommittedRevisions::of(&operations);
     let log = Log::of_history(history);
-    let cached = operations.iter().filter(|operation| operation.f() == "read");
-    let reads: Vec<CachedRead<'_>> = cached.clone().filter_map(|operation| CachedRead::of(*operation)).collect();
+    let cached = operations
+        .iter()
+        .filter(|operation| operation.f() == "read");
+    let reads: Vec<CachedRead<'_>> = cached
+        .clone()
+        .filter_map(|operation| CachedRead::of(*operation))
+        .collect();
     let refused = cached.count() - reads.len();
     let mut anomalies: Vec<Anomaly> = reads.iter().flat_map(|read| age(read, &known)).collect();
     anomalies.extend(going_back(&reads, history));
     let (compared, wrong) = contents(&reads, &log);
     anomalies.extend(wrong);
-    let oldest = reads.iter().map(|read| read.staleness_ms).max().unwrap_or(0);
+    let oldest = reads
+        .iter()
+        .map(|read| read.staleness_ms)
+        .max()
+        .unwrap_or(0);
     let aged = reads.iter().filter(|read| read.staleness_ms > 0).count();
-    let summary = format!("{} cached answers, the oldest {oldest} ms old, {refused} refused.", reads.len());
+    let summary = format!(
+        "{} cached answers, the oldest {oldest} ms old, {refused} refused.",
+        reads.len()
+    );
     CheckResult::new("cache", &["I7"], summary, anomalies)
         .at_least("cached answers", 300, reads.len())
         .at_least("cached answers compared with the watch", 300, compared)
@@ -84,30 +111,64 @@ fn age(read: &CachedRead<'_>, known: &CommittedRevisions) -> Vec<Anomaly> {
         );
         found.push(read.anomaly("older than it says", what));
     }
-    if let Some(limit) = asked["max_stale_ms"].as_u64().filter(|limit| stale > *limit) {
-        found.push(read.anomaly("older than was asked for", format!("{stale} ms, and at most {limit} were asked for")));
+    if let Some(limit) = asked["max_stale_ms"]
+        .as_u64()
+        .filter(|limit| stale > *limit)
+    {
+        found.push(read.anomaly(
+            "older than was asked for",
+            format!("{stale} ms, and at most {limit} were asked for"),
+        ));
     }
-    if let Some(least) = asked["min_revision"].as_u64().filter(|least| revision < *least) {
-        found.push(read.anomaly("older than was asked for", format!("at {revision}, and {least} was asked for")));
+    if let Some(least) = asked["min_revision"]
+        .as_u64()
+        .filter(|least| revision < *least)
+    {
+        found.push(read.anomaly(
+            "older than was asked for",
+            format!("at {revision}, and {least} was asked for"),
+        ));
     }
     found
 }
 
 /// Prefixes of the faults that leave processes running.
-const LEAVES_RUNNING: [&str; 11] =
-    ["pause", "partition", "packets", "loss", "delay", "reorder", "duplicate", "link", "clock", "transfer", "snapshot"];
+const LEAVES_RUNNING: [&str; 11] = [
+    "pause",
+    "partition",
+    "packets",
+    "loss",
+    "delay",
+    "reorder",
+    "duplicate",
+    "link",
+    "clock",
+    "transfer",
+    "snapshot",
+];
 
 /// Periods in which a fault may have restarted processes, with the details that name them.
 fn restarts(history: &History) -> Vec<(u64, u64, String)> {
     let faults = history.faults();
-    let restarts = faults
-        .iter()
-        .filter(|fault| !fault.f().ends_with("-end") && !LEAVES_RUNNING.iter().any(|name| fault.f().starts_with(name)));
+    let restarts = faults.iter().filter(|fault| {
+        !fault.f().ends_with("-end")
+            && !LEAVES_RUNNING
+                .iter()
+                .any(|name| fault.f().starts_with(name))
+    });
     let of = |fault: &Operation<'_>| {
         let end = format!("{}-end", fault.f());
-        let healed = faults.iter().find(|other| other.f() == end && other.began() > fault.began());
+        let healed = faults
+            .iter()
+            .find(|other| other.f() == end && other.began() > fault.began());
         let until = healed.and_then(Operation::known).unwrap_or(u64::MAX);
-        (fault.began(), until, fault.ended.map_or(String::new(), |ended| ended.value.to_string()))
+        (
+            fault.began(),
+            until,
+            fault
+                .ended
+                .map_or(String::new(), |ended| ended.value.to_string()),
+        )
     };
     restarts.map(of).collect()
 }
@@ -128,15 +189,22 @@ fn going_back(reads: &[CachedRead<'_>], history: &History) -> Vec<Anomaly> {
         let mut newest: Option<&CachedRead<'_>> = None;
         for read in begun {
             while let Some(former) = ended.next_if(|former| former.ended < read.operation.began()) {
-                newest = newest.filter(|newest| newest.revision >= former.revision).or(Some(former));
+                newest = newest
+                    .filter(|newest| newest.revision >= former.revision)
+                    .or(Some(former));
             }
-            let Some(former) = newest.filter(|newest| newest.revision > read.revision) else { continue };
+            let Some(former) = newest.filter(|newest| newest.revision > read.revision) else {
+                continue;
+            };
             let named = format!("\"{process}\"");
             let restarted = restarts.iter().any(|(from, to, what)| {
                 what.contains(&named) && *from <= read.ended && *to >= former.operation.began()
             });
             if !restarted {
-                let what = format!("{process} answered at {} and then at {}", former.revision, read.revision);
+                let what = format!(
+                    "{process} answered at {} and then at {}",
+                    former.revision, read.revision
+                );
                 found.push(read.anomaly("goes back", what));
             }
         }
@@ -148,19 +216,34 @@ fn going_back(reads: &[CachedRead<'_>], history: &History) -> Vec<Anomaly> {
 /// answers and the anomalies.
 fn contents(reads: &[CachedRead<'_>], log: &Log<'_>) -> (usize, Vec<Anomaly>) {
     let complete = log.complete_to();
-    let mut reads: Vec<&CachedRead<'_>> = reads.iter().filter(|read| read.revision <= complete).collect();
+    let mut reads: Vec<&CachedRead<'_>> = reads
+        .iter()
+        .filter(|read| read.revision <= complete)
+        .collect();
     reads.sort_by_key(|read| read.revision);
     let mut replay = Replay::new(log);
     let mut found = Vec::new();
     for read in &reads {
         let state = replay.to(read.revision);
         let user = read.operation.key();
-        let held = state.connections.iter().filter(|(_, connection)| connection.user == user).map(|(id, _)| *id);
+        let held = state
+            .connections
+            .iter()
+            .filter(|(_, connection)| connection.user == user)
+            .map(|(id, _)| *id);
         let held: BTreeSet<&str> = held.collect();
-        let shown = read.answer["connections"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let shown = read.answer["connections"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
         let shown: BTreeSet<&str> = shown.collect();
         if held != shown {
-            let what = format!("{} showed {shown:?} of {user} at {}; it was {held:?}", read.process(), read.revision);
+            let what = format!(
+                "{} showed {shown:?} of {user} at {}; it was {held:?}",
+                read.process(),
+                read.revision
+            );
             found.push(read.anomaly("not what it was", what));
         }
     }
@@ -176,42 +259,94 @@ mod tests {
     use crate::history::{Event, Kind, Nemesis, Process};
 
     fn write(told: TimedHistory, at_ms: (u64, u64), revision: u64) -> TimedHistory {
-        told.ok(at_ms, ("batch", "s-1"), json!({}), json!({ "revision": revision }))
+        told.ok(
+            at_ms,
+            ("batch", "s-1"),
+            json!({}),
+            json!({ "revision": revision }),
+        )
     }
 
-    fn read(told: TimedHistory, at_ms: (u64, u64), revision: u64, staleness_ms: u64, asked: Value) -> TimedHistory {
-        let answer = json!({ "revision": revision, "staleness_ms": staleness_ms, "connections": [] });
+    fn read(
+        told: TimedHistory,
+        at_ms: (u64, u64),
+        revision: u64,
+        staleness_ms: u64,
+        asked: Value,
+    ) -> TimedHistory {
+        let answer =
+            json!({ "revision": revision, "staleness_ms": staleness_ms, "connections": [] });
         let mut asked = asked;
         asked["process"] = json!("gw-1");
         told.ok(at_ms, ("read", "a"), asked, answer)
     }
 
     fn names(history: &History) -> Vec<String> {
-        check(history).anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+        check(history)
+            .anomalies
+            .into_iter()
+            .map(|anomaly| anomaly.name)
+            .collect()
     }
 
     #[test]
     fn an_answer_that_is_older_than_it_says_is_found() {
         let told = write(TimedHistory::default(), (100, 200), 7);
-        let at = |staleness_ms: u64| names(&read(told.clone(), (500, 510), 6, staleness_ms, json!({})).history());
-        assert_eq!(at(300), [""; 0], "it may show the state before the write was answered");
+        let at = |staleness_ms: u64| {
+            names(&read(told.clone(), (500, 510), 6, staleness_ms, json!({})).history())
+        };
+        assert_eq!(
+            at(300),
+            [""; 0],
+            "it may show the state before the write was answered"
+        );
         assert_eq!(at(299), ["older than it says"]);
-        assert_eq!(names(&read(told.clone(), (150, 210), 6, 0, json!({})).history()), [""; 0], "both at once");
-        let other = read(read(TimedHistory::default(), (1, 2), 9, 5, json!({})), (3, 4), 8, 0, json!({}));
-        assert!(names(&other.history()).contains(&"older than it says".to_owned()), "what was read is known, too");
+        assert_eq!(
+            names(&read(told.clone(), (150, 210), 6, 0, json!({})).history()),
+            [""; 0],
+            "both at once"
+        );
+        let other = read(
+            read(TimedHistory::default(), (1, 2), 9, 5, json!({})),
+            (3, 4),
+            8,
+            0,
+            json!({}),
+        );
+        assert!(
+            names(&other.history()).contains(&"older than it says".to_owned()),
+            "what was read is known, too"
+        );
     }
 
     #[test]
     fn an_answer_that_is_older_than_was_asked_for_is_found() {
-        let asked = |asked: Value| names(&read(TimedHistory::default(), (500, 510), 6, 40, asked).history());
-        assert_eq!(asked(json!({ "max_stale_ms": 40, "min_revision": 6 })), [""; 0]);
-        assert_eq!(asked(json!({ "max_stale_ms": 39 })), ["older than was asked for"]);
-        assert_eq!(asked(json!({ "min_revision": 7 })), ["older than was asked for"]);
+        let asked = |asked: Value| {
+            names(&read(TimedHistory::default(), (500, 510), 6, 40, asked).history())
+        };
+        assert_eq!(
+            asked(json!({ "max_stale_ms": 40, "min_revision": 6 })),
+            [""; 0]
+        );
+        assert_eq!(
+            asked(json!({ "max_stale_ms": 39 })),
+            ["older than was asked for"]
+        );
+        assert_eq!(
+            asked(json!({ "min_revision": 7 })),
+            ["older than was asked for"]
+        );
     }
 
     #[test]
     fn a_process_that_goes_back_is_found_unless_it_was_started_again() {
-        let told = read(read(TimedHistory::default(), (1, 2), 9, 1000, json!({})), (5, 6), 8, 1000, json!({}));
+        let told = read(
+            read(TimedHistory::default(), (1, 2), 9, 1000, json!({})),
+            (5, 6),
+            8,
+            1000,
+            json!({}),
+        );
         let mut history = told.history();
         assert_eq!(names(&history), ["goes back"]);
         let fault = |kind, value| Event {
@@ -240,8 +375,15 @@ mod tests {
     fn an_answer_that_was_never_true_is_found() {
         let opened = json!({ "revision": 3, "n": 0, "type": "connection.opened", "connection": "c-1-1", "user": "a", "granted": 3 });
         let lines = json!({ "lines": [opened, { "revision": 6, "type": "progress" }] });
-        let told = TimedHistory::default().ok((0, 9), ("watch", "w"), json!({ "from": "0" }), lines);
-        assert_eq!(names(&read(told.clone(), (500, 510), 2, 1000, json!({})).history()), [""; 0]);
-        assert_eq!(names(&read(told, (500, 510), 5, 1000, json!({})).history()), ["not what it was"]);
+        let told =
+            TimedHistory::default().ok((0, 9), ("watch", "w"), json!({ "from": "0" }), lines);
+        assert_eq!(
+            names(&read(told.clone(), (500, 510), 2, 1000, json!({})).history()),
+            [""; 0]
+        );
+        assert_eq!(
+            names(&read(told, (500, 510), 5, 1000, json!({})).history()),
+            ["not what it was"]
+        );
     }
 }

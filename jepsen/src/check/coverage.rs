@@ -17,8 +17,13 @@ pub fn check(history: &History, asked: &[String]) -> CheckResult {
         (0, _) => "No faults were requested.".to_owned(),
         (_, []) => "Every requested fault was injected.".to_owned(),
         (_, missing) => {
-            let reasons = missing.iter().map(|name| format!("{name} ({})", reason(history, name)));
-            format!("Never injected: {}.", reasons.collect::<Vec<_>>().join("; "))
+            let reasons = missing
+                .iter()
+                .map(|name| format!("{name} ({})", reason(history, name)));
+            format!(
+                "Never injected: {}.",
+                reasons.collect::<Vec<_>>().join("; ")
+            )
         }
     };
     if interrupted {
@@ -36,13 +41,21 @@ pub fn check(history: &History, asked: &[String]) -> CheckResult {
 
 /// Number of times that a fault was injected.
 pub fn injections(history: &History, name: &str) -> usize {
-    history.faults().iter().filter(|fault| fault.f() == name && fault.kind() == Kind::Ok).count()
+    history
+        .faults()
+        .iter()
+        .filter(|fault| fault.f() == name && fault.kind() == Kind::Ok)
+        .count()
 }
 
 /// Reason why the fault was not injected.
 fn reason(history: &History, name: &str) -> String {
     let faults = history.faults();
-    let last = faults.iter().rev().filter(|fault| fault.f() == name).find_map(|fault| fault.ended);
+    let last = faults
+        .iter()
+        .rev()
+        .filter(|fault| fault.f() == name)
+        .find_map(|fault| fault.ended);
     match last.map(|event| &event.value) {
         None => "its turn never came".to_owned(),
         Some(Value::String(why)) => why.clone(),
@@ -72,7 +85,13 @@ mod tests {
         assert_eq!(check(&history, &asked(&["kill"])).verdict, Verdict::Valid);
         let checked = check(&history, &asked(&["kill", "grow", "pause"]));
         assert_eq!(checked.verdict, Verdict::Unknown);
-        assert!(checked.summary.contains("grow (no room); pause (its turn never came)"), "{}", checked.summary);
+        assert!(
+            checked
+                .summary
+                .contains("grow (no room); pause (its turn never came)"),
+            "{}",
+            checked.summary
+        );
         assert_eq!(check(&history, &[]).verdict, Verdict::Valid);
     }
 
@@ -82,6 +101,10 @@ mod tests {
         recorder.fault(Kind::Info, INTERRUPTED, json!("SIGINT"));
         let checked = check(&recorder.history(), &[]);
         assert_eq!(checked.verdict, Verdict::Unknown);
-        assert!(checked.summary.contains("interrupted"), "{}", checked.summary);
+        assert!(
+            checked.summary.contains("interrupted"),
+            "{}",
+            checked.summary
+        );
     }
 }

@@ -25,21 +25,31 @@ fn has_order(steps: &[&Step], state: &State) -> bool {
     if steps.iter().all(|step| step.ended.is_none()) {
         return true;
     }
-    let first_end = steps.iter().filter_map(|step| step.ended).min().unwrap_or(usize::MAX);
+    let first_end = steps
+        .iter()
+        .filter_map(|step| step.ended)
+        .min()
+        .unwrap_or(usize::MAX);
     (0..steps.len()).any(|next| {
         let mut rest = steps.to_vec();
         let step = rest.remove(next);
         let may_be_next = step.began <= first_end;
         // An operation without an answer may also never take effect; it is then absent from the
         // rest.
-        may_be_next && state.after(&step.what).is_some_and(|after| has_order(&rest, &after))
+        may_be_next
+            && state
+                .after(&step.what)
+                .is_some_and(|after| has_order(&rest, &after))
             || step.ended.is_none() && has_order(&rest, state)
     })
 }
 
 /// Positions of the answers to lookups.
 fn lookups(history: &History) -> Vec<usize> {
-    let answers = history.events.iter().filter(|event| event.f == "lookup" && event.kind == Kind::Ok);
+    let answers = history
+        .events
+        .iter()
+        .filter(|event| event.f == "lookup" && event.kind == Kind::Ok);
     answers.map(|event| event.index).collect()
 }
 
@@ -54,9 +64,17 @@ fn what_is_right_is_not_refused() {
     for seed in 0..HISTORIES {
         for unknown in [0, 8] {
             let (_, history) = of_seed(seed, 60, unknown);
-            assert!(!refused(wgl::check, &history), "seed {seed}, unknown {unknown}: {:?}", wgl::check(&history));
+            assert!(
+                !refused(wgl::check, &history),
+                "seed {seed}, unknown {unknown}: {:?}",
+                wgl::check(&history)
+            );
             let versioned = versioned::check(&history);
-            assert_eq!(versioned.verdict, Verdict::Valid, "seed {seed}, unknown {unknown}: {versioned:?}");
+            assert_eq!(
+                versioned.verdict,
+                Verdict::Valid,
+                "seed {seed}, unknown {unknown}: {versioned:?}"
+            );
         }
     }
 }
@@ -68,13 +86,23 @@ fn the_search_finds_an_order_exactly_where_there_is_one() {
         let (mut rng, mut history) = of_seed(seed, 6, 4);
         spoil(&mut rng, &mut history);
         let all = users(&history);
-        let Some(alice) = all.get("alice") else { continue };
+        let Some(alice) = all.get("alice") else {
+            continue;
+        };
         let steps: Vec<&Step> = alice.steps.iter().collect();
         let expected = has_order(&steps, &State::default());
-        assert_eq!(!refused(wgl::check, &history), expected, "seed {seed}: {:#?}", alice.steps);
+        assert_eq!(
+            !refused(wgl::check, &history),
+            expected,
+            "seed {seed}: {:#?}",
+            alice.steps
+        );
         *(if expected { &mut orders } else { &mut none }) += 1;
     }
-    assert!(orders > 100 && none > 100, "{orders} with an order, {none} without: both are looked at");
+    assert!(
+        orders > 100 && none > 100,
+        "{orders} with an order, {none} without: both are looked at"
+    );
 }
 
 #[test]
@@ -89,14 +117,23 @@ fn what_has_no_order_nearly_always_contradicts_its_revisions() {
         }
     }
     // The revisions alone do not always show which connection a newcomer replaced.
-    assert!(none > 50 && contradict * 20 >= none * 19, "{contradict} of {none}");
+    assert!(
+        none > 50 && contradict * 20 >= none * 19,
+        "{contradict} of {none}"
+    );
 }
 
 /// Changes one random answer.
 fn spoil(rng: &mut Rng, history: &mut History) {
-    let answered: Vec<usize> =
-        history.events.iter().filter(|event| event.kind == Kind::Ok).map(|event| event.index).collect();
-    let Some(chosen) = answered.get(rng.usize(..answered.len().max(1))) else { return };
+    let answered: Vec<usize> = history
+        .events
+        .iter()
+        .filter(|event| event.kind == Kind::Ok)
+        .map(|event| event.index)
+        .collect();
+    let Some(chosen) = answered.get(rng.usize(..answered.len().max(1))) else {
+        return;
+    };
     let value = &mut history.events[*chosen].value;
     if let Some(existed) = value["existed"].as_bool() {
         value["existed"] = json!(!existed);
@@ -137,15 +174,22 @@ fn a_stale_read_is_found() {
             let answers = lookups(history);
             let began = |at: usize| {
                 let process = history.events[at].process;
-                history.events.iter().position(|event| event.process == process).unwrap_or(at)
+                history
+                    .events
+                    .iter()
+                    .position(|event| event.process == process)
+                    .unwrap_or(at)
             };
             let stale = answers.iter().rev().find_map(|late| {
                 let old = answers.iter().find(|old| **old < began(*late))?;
                 let (old, late) = (*old, *late);
-                (history.events[old].value["connections"] != history.events[late].value["connections"])
+                (history.events[old].value["connections"]
+                    != history.events[late].value["connections"])
                     .then_some((old, late))
             });
-            let Some((old, late)) = stale else { return false };
+            let Some((old, late)) = stale else {
+                return false;
+            };
             history.events[late].value = history.events[old].value.clone();
             true
         });
@@ -163,32 +207,60 @@ fn a_lost_registration_is_found() {
         let (tried, by_search, by_revisions) = planted(unknown, |rng, history| {
             let shown: Vec<usize> = lookups(history)
                 .into_iter()
-                .filter(|at| history.events[*at].value["connections"].as_array().is_some_and(|all| !all.is_empty()))
+                .filter(|at| {
+                    history.events[*at].value["connections"]
+                        .as_array()
+                        .is_some_and(|all| !all.is_empty())
+                })
                 .collect();
-            let Some(chosen) = shown.get(rng.usize(..shown.len().max(1))) else { return false };
+            let Some(chosen) = shown.get(rng.usize(..shown.len().max(1))) else {
+                return false;
+            };
             history.events[*chosen].value["connections"] = json!([]);
             true
         });
         // An operation without an answer may have removed the registration, if no later lookup
         // shows it.
-        assert!(by_revisions * 10 >= tried * 8, "{unknown}: {by_revisions} of {tried}");
-        assert!(by_search * 10 >= tried * 7, "{unknown}: {by_search} of {tried}");
+        assert!(
+            by_revisions * 10 >= tried * 8,
+            "{unknown}: {by_revisions} of {tried}"
+        );
+        assert!(
+            by_search * 10 >= tried * 7,
+            "{unknown}: {by_search} of {tried}"
+        );
     }
 }
 
 #[test]
 fn two_owners_are_found() {
     let (tried, by_search, by_revisions) = planted(8, |rng, history| {
-        let exclusive = history.events.iter().any(|event| event.value["policy"] == "newest_wins");
+        let exclusive = history
+            .events
+            .iter()
+            .any(|event| event.value["policy"] == "newest_wins");
         let answers = lookups(history);
-        let last = history.events.iter().rev().find(|event| event.f == "register" && event.kind == Kind::Ok);
-        let (true, Some(id)) = (exclusive && !answers.is_empty(), last.map(|event| event.process)) else {
+        let last = history
+            .events
+            .iter()
+            .rev()
+            .find(|event| event.f == "register" && event.kind == Kind::Ok);
+        let (true, Some(id)) = (
+            exclusive && !answers.is_empty(),
+            last.map(|event| event.process),
+        ) else {
             return false;
         };
-        let asked = history.events.iter().find(|event| event.process == id).map(|event| &event.value["connection"]);
+        let asked = history
+            .events
+            .iter()
+            .find(|event| event.process == id)
+            .map(|event| &event.value["connection"]);
         let also: Value = json!([asked, 1]);
         let chosen = answers[rng.usize(..answers.len())];
-        let connections = history.events[chosen].value["connections"].as_array_mut().expect("a lookup has them");
+        let connections = history.events[chosen].value["connections"]
+            .as_array_mut()
+            .expect("a lookup has them");
         if connections.is_empty() || connections[0][0] == also[0] {
             return false;
         }
@@ -201,7 +273,9 @@ fn two_owners_are_found() {
 #[test]
 fn a_revision_that_goes_back_is_found() {
     let (tried, _, by_revisions) = planted(8, |_, history| {
-        let Some(last) = lookups(history).pop() else { return false };
+        let Some(last) = lookups(history).pop() else {
+            return false;
+        };
         history.events[last].value["revision"] = json!(10);
         history.events[last].value["connections"] = json!([]);
         true
@@ -215,7 +289,11 @@ fn a_read_from_the_future_is_found() {
         let answers = lookups(history);
         let (Some(first), Some(id)) = (
             answers.first(),
-            history.events.iter().rev().find(|event| event.f == "register" && event.kind == Kind::Invoke),
+            history
+                .events
+                .iter()
+                .rev()
+                .find(|event| event.f == "register" && event.kind == Kind::Invoke),
         ) else {
             return false;
         };

@@ -17,17 +17,34 @@ const EXAMPLES_MAX: usize = 5;
 /// Checks the whole history.
 pub fn check(history: &History) -> CheckResult {
     let operations = history.operations();
-    let mut judge = Judge { appended: appended(&operations), sessions: sessions(&operations), anomalies: Vec::new() };
+    let mut judge = Judge {
+        appended: appended(&operations),
+        sessions: sessions(&operations),
+        anomalies: Vec::new(),
+    };
     judge.numbers(&operations);
     let over = over(&operations);
-    let lists: Vec<&Operation<'_>> = operations.iter().filter(|operation| operation.f() == "list").collect();
+    let lists: Vec<&Operation<'_>> = operations
+        .iter()
+        .filter(|operation| operation.f() == "list")
+        .collect();
     let mut complete = 0;
     for list in &lists {
         complete += usize::from(judge.list(list, &over));
     }
-    let count = |kind: Kind| judge.appended.values().filter(|appended| appended.kind == kind).count();
+    let count = |kind: Kind| {
+        judge
+            .appended
+            .values()
+            .filter(|appended| appended.kind == kind)
+            .count()
+    };
     let (acknowledged, unknown) = (count(Kind::Ok), count(Kind::Info));
-    let judged = judge.appended.iter().filter(|(id, a)| a.kind == Kind::Ok && !over.contains(&id.epoch)).count();
+    let judged = judge
+        .appended
+        .iter()
+        .filter(|(id, a)| a.kind == Kind::Ok && !over.contains(&id.epoch))
+        .count();
     let summary = format!(
         "{judged} of {acknowledged} acknowledged registrations, those whose sessions live, were looked for in {complete} complete lists."
     );
@@ -49,13 +66,30 @@ struct Registration {
 /// All registrations by id. An `append` contains the first id and the number of registrations.
 fn appended(operations: &[Operation<'_>]) -> BTreeMap<ConnectionId, Registration> {
     let mut appended = BTreeMap::new();
-    for append in operations.iter().filter(|operation| operation.f() == "append") {
+    for append in operations
+        .iter()
+        .filter(|operation| operation.f() == "append")
+    {
         let asked = &append.invoked.value;
-        let (Some(first), Some(count)) = (id(&asked["first"]), asked["count"].as_u64()) else { continue };
-        let granted = append.result().and_then(|result| result["revision"].as_u64());
+        let (Some(first), Some(count)) = (id(&asked["first"]), asked["count"].as_u64()) else {
+            continue;
+        };
+        let granted = append
+            .result()
+            .and_then(|result| result["revision"].as_u64());
         for serial in first.serial..first.serial + count {
-            let one = Registration { kind: append.kind(), granted, event: append.invoked.index };
-            appended.insert(ConnectionId { epoch: first.epoch, serial }, one);
+            let one = Registration {
+                kind: append.kind(),
+                granted,
+                event: append.invoked.index,
+            };
+            appended.insert(
+                ConnectionId {
+                    epoch: first.epoch,
+                    serial,
+                },
+                one,
+            );
         }
     }
     appended
@@ -64,7 +98,10 @@ fn appended(operations: &[Operation<'_>]) -> BTreeMap<ConnectionId, Registration
 /// Sessions that have ended, together with their registrations.
 fn over(operations: &[Operation<'_>]) -> BTreeSet<Epoch> {
     let over = operations.iter().filter(|operation| {
-        let why = operation.ended.and_then(|ended| ended.error.as_deref()).unwrap_or_default();
+        let why = operation
+            .ended
+            .and_then(|ended| ended.error.as_deref())
+            .unwrap_or_default();
         why.starts_with("gone") || why.starts_with("fenced")
     });
     let epochs = over.filter_map(|operation| match operation.f() {
@@ -83,7 +120,11 @@ struct Judge {
 
 impl Judge {
     fn tell(&mut self, name: &str, what: String, events: Vec<usize>) {
-        self.anomalies.push(Anomaly { name: name.to_owned(), what, events });
+        self.anomalies.push(Anomaly {
+            name: name.to_owned(),
+            what,
+            events,
+        });
     }
 
     /// Checks that an operation that starts after an acknowledgement gets a higher revision. Epochs
@@ -92,15 +133,23 @@ impl Judge {
         let mut events = Vec::new();
         let first_asked = first_asked(operations);
         for operation in operations {
-            let (Some(result), Some(ended)) = (operation.result(), operation.ended) else { continue };
+            let (Some(result), Some(ended)) = (operation.result(), operation.ended) else {
+                continue;
+            };
             let number = match operation.f() {
                 "append" => result["revision"].as_u64(),
                 "open" => result["epoch"].as_u64(),
                 _ => None,
             };
             let Some(number) = number else { continue };
-            let first = first_asked.get(operation.invoked.value["nonce"].as_str().unwrap_or_default());
-            let asked = first.filter(|_| operation.f() == "open").map_or(operation.invoked.index, |first| first.index);
+            let first = first_asked.get(
+                operation.invoked.value["nonce"]
+                    .as_str()
+                    .unwrap_or_default(),
+            );
+            let asked = first
+                .filter(|_| operation.f() == "open")
+                .map_or(operation.invoked.index, |first| first.index);
             events.push((asked, number, false));
             events.push((ended.index, number, true));
         }
@@ -118,32 +167,59 @@ impl Judge {
 
     /// Checks one list, and returns whether it was complete.
     fn list(&mut self, list: &Operation<'_>, over: &BTreeSet<Epoch>) -> bool {
-        let (Some(result), Some(ended)) = (list.result(), list.ended) else { return false };
-        let place = format!("{} of {}", list.invoked.value["consistency"], list.invoked.value["api"]);
+        let (Some(result), Some(ended)) = (list.result(), list.ended) else {
+            return false;
+        };
+        let place = format!(
+            "{} of {}",
+            list.invoked.value["consistency"], list.invoked.value["api"]
+        );
         let events = vec![list.invoked.index, ended.index];
         let shown: BTreeMap<ConnectionId, u64> = shown(result);
         let mut wrong: Vec<(&str, String)> = Vec::new();
         // Sessions are not renewed during the final lists, so some of them expire.
         let lives = |id: &ConnectionId| {
             let session = self.sessions.get(&id.epoch);
-            session.and_then(|session| session.lives_until(ended.time)).is_some_and(|until| ended.time < until)
+            session
+                .and_then(|session| session.lives_until(ended.time))
+                .is_some_and(|until| ended.time < until)
         };
         for (id, appended) in &self.appended {
             let what = match (appended.kind, shown.get(id)) {
-                (Kind::Ok, None) if !over.contains(&id.epoch) && lives(id) => ("lost", "is missing".to_owned()),
-                (Kind::Ok, Some(granted)) if appended.granted != Some(*granted) => {
-                    ("grant changed", format!("was granted at {:?} and is shown with {granted}", appended.granted))
+                (Kind::Ok, None) if !over.contains(&id.epoch) && lives(id) => {
+                    ("lost", "is missing".to_owned())
                 }
-                (Kind::Fail, Some(_)) => ("refused and there", "was refused and is there".to_owned()),
+                (Kind::Ok, Some(granted)) if appended.granted != Some(*granted) => (
+                    "grant changed",
+                    format!(
+                        "was granted at {:?} and is shown with {granted}",
+                        appended.granted
+                    ),
+                ),
+                (Kind::Fail, Some(_)) => {
+                    ("refused and there", "was refused and is there".to_owned())
+                }
                 _ => continue,
             };
-            wrong.push((what.0, format!("{id} (event {}) {}", appended.event, what.1)));
+            wrong.push((
+                what.0,
+                format!("{id} (event {}) {}", appended.event, what.1),
+            ));
         }
         let made_up = shown.keys().filter(|id| !self.appended.contains_key(id));
-        wrong.extend(made_up.map(|id| ("made up", format!("{id} is there, which nobody has registered"))));
+        wrong.extend(made_up.map(|id| {
+            (
+                "made up",
+                format!("{id} is there, which nobody has registered"),
+            )
+        }));
         let count = wrong.len();
         for (name, what) in wrong.into_iter().take(EXAMPLES_MAX) {
-            self.tell(name, format!("the {place} list: {what} ({count} are wrong in this list)"), events.clone());
+            self.tell(
+                name,
+                format!("the {place} list: {what} ({count} are wrong in this list)"),
+                events.clone(),
+            );
         }
         true
     }
@@ -152,7 +228,8 @@ impl Judge {
 /// Connections of a list in the format `{"connections":[["c-1-2",17],…]}`.
 fn shown(result: &Value) -> BTreeMap<ConnectionId, u64> {
     let all = result["connections"].as_array().into_iter().flatten();
-    all.filter_map(|pair| Some((id(&pair[0])?, pair[1].as_u64()?))).collect()
+    all.filter_map(|pair| Some((id(&pair[0])?, pair[1].as_u64()?)))
+        .collect()
 }
 
 #[cfg(test)]
@@ -173,16 +250,28 @@ mod tests {
     }
 
     fn names(story: &SequentialHistory) -> Vec<String> {
-        check(&story.history()).anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+        check(&story.history())
+            .anomalies
+            .into_iter()
+            .map(|anomaly| anomaly.name)
+            .collect()
     }
 
     #[test]
     fn what_was_acknowledged_and_is_missing_is_lost() {
         let mut story = SequentialHistory::default();
-        story.ok("open", "own-1", json!({ "nonce": "n" }), json!({ "epoch": 5, "lease_ms": 60_000 }));
+        story.ok(
+            "open",
+            "own-1",
+            json!({ "nonce": "n" }),
+            json!({ "epoch": 5, "lease_ms": 60_000 }),
+        );
         append(&mut story, 1, 10);
         append(&mut story, 3, 11);
-        list(&mut story, &[("c-5-1", 10), ("c-5-2", 10), ("c-5-3", 11), ("c-5-4", 11)]);
+        list(
+            &mut story,
+            &[("c-5-1", 10), ("c-5-2", 10), ("c-5-3", 11), ("c-5-4", 11)],
+        );
         assert!(names(&story).is_empty());
         list(&mut story, &[("c-5-1", 10), ("c-5-2", 10), ("c-5-3", 11)]);
         assert_eq!(names(&story), ["lost"]);

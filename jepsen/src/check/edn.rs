@@ -67,7 +67,9 @@ fn ends(history: &History) -> BTreeMap<usize, Vec<String>> {
     let mut process = SESSIONS;
     for (user, known) in users(history) {
         for step in &known.steps {
-            let UserOperation::End { epoch } = step.what else { continue };
+            let UserOperation::End { epoch } = step.what else {
+                continue;
+            };
             process += 1;
             let mut put = |at: usize, kind: &str| {
                 let time = history.events.get(at).map_or(0, |event| event.time);
@@ -86,7 +88,16 @@ fn ends(history: &History) -> BTreeMap<usize, Vec<String>> {
 }
 
 fn line(event: &Event, value: &str) -> String {
-    let Event { index, time, process, kind, f, key, error, .. } = event;
+    let Event {
+        index,
+        time,
+        process,
+        kind,
+        f,
+        key,
+        error,
+        ..
+    } = event;
     let process = match process {
         Process::Client(number) => number.to_string(),
         Process::Nemesis(_) => ":nemesis".to_owned(),
@@ -109,15 +120,34 @@ fn line(event: &Event, value: &str) -> String {
 
 /// Value of an event whose operation began with `asked`.
 fn value(event: &Event, asked: &Event) -> String {
-    let (of, answer) = (&asked.value, if event.kind == Kind::Ok { &event.value } else { &Value::Null });
+    let (of, answer) = (
+        &asked.value,
+        if event.kind == Kind::Ok {
+            &event.value
+        } else {
+            &Value::Null
+        },
+    );
     match event.f.as_str() {
         "register" if !of["policy"].is_null() => {
-            let granted = if answer["limit"] == true { ":limit".to_owned() } else { edn(&answer["granted"]) };
+            let granted = if answer["limit"] == true {
+                ":limit".to_owned()
+            } else {
+                edn(&answer["granted"])
+            };
             let (id, policy, max) = (edn(&of["connection"]), edn(&of["policy"]), edn(&of["max"]));
-            format!("[{id} {policy} {max} {granted} {}]", edn(&answer["superseded"]))
+            format!(
+                "[{id} {policy} {max} {granted} {}]",
+                edn(&answer["superseded"])
+            )
         }
         "unregister" => {
-            format!("[{} {} {}]", edn(&of["connection"]), edn(&of["policy"]), edn(&answer["existed"]))
+            format!(
+                "[{} {} {}]",
+                edn(&of["connection"]),
+                edn(&of["policy"]),
+                edn(&answer["existed"])
+            )
         }
         "lookup" => edn(&answer["connections"]),
         _ => edn(&event.value),
@@ -133,11 +163,21 @@ fn edn(value: &Value) -> String {
         Value::Object(fields) => {
             let is_word = |name: &str| {
                 name.starts_with(|c: char| c.is_ascii_alphabetic())
-                    && name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
+                    && name
+                        .chars()
+                        .all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c))
             };
-            let name = |name: &str| if is_word(name) { format!(":{name}") } else { string(name) };
-            let fields: Vec<String> =
-                fields.iter().map(|(key, value)| format!("{} {}", name(key), edn(value))).collect();
+            let name = |name: &str| {
+                if is_word(name) {
+                    format!(":{name}")
+                } else {
+                    string(name)
+                }
+            };
+            let fields: Vec<String> = fields
+                .iter()
+                .map(|(key, value)| format!("{} {}", name(key), edn(value)))
+                .collect();
             format!("{{{}}}", fields.join(", "))
         }
         other => other.to_string(),
@@ -172,9 +212,23 @@ mod tests {
     fn registrations_have_the_values_that_the_model_reads() {
         let mut story = SequentialHistory::default();
         let asked = json!({ "connection": "c-5-1", "policy": "multi", "max": 3 });
-        story.ok("register", "alice", asked, json!({ "granted": 11, "superseded": [], "revision": 11 }));
-        story.ok("lookup", "alice", json!(null), json!({ "connections": [["c-5-1", 11]], "revision": 11 }));
-        let process = story.begin("unregister", "alice", json!({ "connection": "c-5-1", "policy": "multi" }));
+        story.ok(
+            "register",
+            "alice",
+            asked,
+            json!({ "granted": 11, "superseded": [], "revision": 11 }),
+        );
+        story.ok(
+            "lookup",
+            "alice",
+            json!(null),
+            json!({ "connections": [["c-5-1", 11]], "revision": 11 }),
+        );
+        let process = story.begin(
+            "unregister",
+            "alice",
+            json!({ "connection": "c-5-1", "policy": "multi" }),
+        );
         story.end(process, Kind::Info, json!(null), Some("no \"answer\""));
         let text = text(&story.history());
         let expected = [
@@ -194,6 +248,9 @@ mod tests {
     #[test]
     fn other_values_are_as_they_were() {
         let value = json!({ "a_b": [1, null, true], "with space": "line\nbreak\u{1}" });
-        assert_eq!(edn(&value), "{:a_b [1 nil true], \"with space\" \"line\\nbreak\u{1}\"}");
+        assert_eq!(
+            edn(&value),
+            "{:a_b [1 nil true], \"with space\" \"line\\nbreak\u{1}\"}"
+        );
     }
 }

@@ -29,7 +29,11 @@ pub fn position(mark: &str) -> Option<Position> {
 
 /// Formats a position.
 pub fn mark((revision, n): Position) -> String {
-    if n == ALL { revision.to_string() } else { format!("{revision}.{n}") }
+    if n == ALL {
+        revision.to_string()
+    } else {
+        format!("{revision}.{n}")
+    }
 }
 
 /// Position right before another one.
@@ -57,7 +61,9 @@ pub struct Filter<'a>(&'a Value);
 impl Filter<'_> {
     /// Whether the filter accepts all changes.
     pub fn is_everything(self) -> bool {
-        ["types", "user", "prefix"].iter().all(|name| self.0[name].is_null())
+        ["types", "user", "prefix"]
+            .iter()
+            .all(|name| self.0[name].is_null())
     }
 
     /// Whether the filter accepts this change.
@@ -65,8 +71,12 @@ impl Filter<'_> {
         let types = self.0["types"].as_array();
         let user = change["user"].as_str();
         types.is_none_or(|types| types.contains(&change["type"]))
-            && self.0["user"].as_str().is_none_or(|wanted| user == Some(wanted))
-            && self.0["prefix"].as_str().is_none_or(|prefix| user.is_some_and(|user| user.starts_with(prefix)))
+            && self.0["user"]
+                .as_str()
+                .is_none_or(|wanted| user == Some(wanted))
+            && self.0["prefix"]
+                .as_str()
+                .is_none_or(|prefix| user.is_some_and(|user| user.starts_with(prefix)))
     }
 }
 
@@ -88,7 +98,12 @@ impl<'a> Segment<'a> {
         let (asked, ended) = (&operation.invoked.value, operation.ended?);
         let lines = operation.result()?["lines"].as_array()?;
         let from = asked["from"].as_str().and_then(position);
-        Some(Self { event: ended.index, filter: Filter(asked), from, lines })
+        Some(Self {
+            event: ended.index,
+            filter: Filter(asked),
+            from,
+            lines,
+        })
     }
 
     /// Range of which the stream shows all changes: after the first position, up to and including
@@ -103,7 +118,11 @@ impl<'a> Segment<'a> {
 
 /// All opened streams.
 pub fn segments<'a>(operations: &[Operation<'a>]) -> Vec<Segment<'a>> {
-    operations.iter().filter(|operation| operation.f() == "watch").filter_map(Segment::of).collect()
+    operations
+        .iter()
+        .filter(|operation| operation.f() == "watch")
+        .filter_map(Segment::of)
+        .collect()
 }
 
 /// Changes that any watcher saw.
@@ -123,7 +142,11 @@ impl<'a> Log<'a> {
         let mut log = Self::default();
         let mut ranges = Vec::new();
         for segment in segments {
-            for line in segment.lines.iter().filter(|line| line["type"] != "progress") {
+            for line in segment
+                .lines
+                .iter()
+                .filter(|line| line["type"] != "progress")
+            {
                 if let Some(place) = place(line) {
                     log.changes.entry(place).or_insert((line, segment.event));
                 }
@@ -144,13 +167,23 @@ impl<'a> Log<'a> {
 
     /// Merges all streams of a history.
     pub fn of_history(history: &'a History) -> Self {
-        let origin = history.notes::<Past>(PAST).next().map_or(0, |past| past.revision);
-        Self { origin, ..Self::of(&segments(&history.operations())) }
+        let origin = history
+            .notes::<Past>(PAST)
+            .next()
+            .map_or(0, |past| past.revision);
+        Self {
+            origin,
+            ..Self::of(&segments(&history.operations()))
+        }
     }
 
     /// Last revision up to which all changes since the first are known.
     pub fn complete_to(&self) -> u64 {
-        match self.covered.iter().rfind(|((from, _), _)| *from <= self.origin) {
+        match self
+            .covered
+            .iter()
+            .rfind(|((from, _), _)| *from <= self.origin)
+        {
             Some((_, (revision, ALL))) => *revision,
             Some((_, (revision, _))) => revision.saturating_sub(1),
             None => 0,
@@ -194,12 +227,23 @@ impl<'a> State<'a> {
     /// exist.
     pub fn follow(&mut self, change: &'a Value) -> Result<(), String> {
         let text = |name: &str| change[name].as_str().unwrap_or_default();
-        let (id, user, gateway, topic) = (text("connection"), text("user"), text("gateway"), text("topic"));
+        let (id, user, gateway, topic) = (
+            text("connection"),
+            text("user"),
+            text("gateway"),
+            text("topic"),
+        );
         let epoch = change["epoch"].as_u64().unwrap_or_default();
         let fits = match text("type") {
             "connection.opened" => {
                 let granted = change["granted"].as_u64().unwrap_or_default();
-                let connection = Connection { user, granted, gateway, device: text("device"), meta: None };
+                let connection = Connection {
+                    user,
+                    granted,
+                    gateway,
+                    device: text("device"),
+                    meta: None,
+                };
                 *self.users.entry(user).or_default() += 1;
                 self.connections.insert(id, connection).is_none()
             }
@@ -207,11 +251,16 @@ impl<'a> State<'a> {
                 if let Some(count) = self.users.get_mut(user) {
                     *count = count.saturating_sub(1);
                 }
-                self.connections.remove(id).is_some_and(|connection| connection.user == user)
+                self.connections
+                    .remove(id)
+                    .is_some_and(|connection| connection.user == user)
             }
             "meta.changed" => match self.connections.get_mut(id) {
                 Some(connection) => {
-                    connection.meta = Some((&change["meta"], change["meta_version"].as_u64().unwrap_or_default()));
+                    connection.meta = Some((
+                        &change["meta"],
+                        change["meta_version"].as_u64().unwrap_or_default(),
+                    ));
                     true
                 }
                 None => false,
@@ -221,10 +270,17 @@ impl<'a> State<'a> {
             "gateway.up" => self.sessions.insert(epoch, gateway).is_none(),
             "gateway.down" => self.sessions.remove(&epoch).is_some(),
             "topic.joined" => self.topics.entry(topic).or_default().insert(gateway),
-            "topic.left" => self.topics.get_mut(topic).is_some_and(|gateways| gateways.remove(gateway)),
+            "topic.left" => self
+                .topics
+                .get_mut(topic)
+                .is_some_and(|gateways| gateways.remove(gateway)),
             _ => true,
         };
-        if fits { Ok(()) } else { Err(format!("{change} does not follow from what came before")) }
+        if fits {
+            Ok(())
+        } else {
+            Err(format!("{change} does not follow from what came before"))
+        }
     }
 }
 
@@ -241,7 +297,11 @@ pub struct Replay<'a, 'l> {
 impl<'a, 'l> Replay<'a, 'l> {
     /// Starts before the first change.
     pub fn new(log: &'l Log<'a>) -> Self {
-        Self { state: State::default(), misfits: Vec::new(), rest: log.changes.iter().peekable() }
+        Self {
+            state: State::default(),
+            misfits: Vec::new(),
+            rest: log.changes.iter().peekable(),
+        }
     }
 
     /// Applies all changes up to and including `revision`. The replay never goes back.
@@ -267,9 +327,14 @@ mod tests {
             assert_eq!(mark(position(text).unwrap()), text);
         }
         assert!(
-            position("7.0") < position("7.12") && position("7.12") < position("7") && position("7") < position("8.0")
+            position("7.0") < position("7.12")
+                && position("7.12") < position("7")
+                && position("7") < position("8.0")
         );
-        assert_eq!((before((7, 0)), before((7, 2)), before((7, ALL))), ((6, ALL), (7, 1), (7, ALL)));
+        assert_eq!(
+            (before((7, 0)), before((7, 2)), before((7, ALL))),
+            ((6, ALL), (7, 1), (7, ALL))
+        );
         assert_eq!((position("x"), position("7.x")), (None, None));
     }
 
@@ -287,7 +352,10 @@ mod tests {
         ] {
             assert_eq!(Filter(&filter).wants(&change), wants, "{filter}");
         }
-        assert!(!Filter(&json!({ "prefix": "" })).wants(&json!({ "type": "gateway.up" })), "it is about no user");
+        assert!(
+            !Filter(&json!({ "prefix": "" })).wants(&json!({ "type": "gateway.up" })),
+            "it is about no user"
+        );
     }
 
     #[test]
@@ -295,27 +363,54 @@ mod tests {
         let (gateway, user) = ("gw", "a");
         let opened = json!({ "type": "connection.opened", "connection": "c-1-1", "user": user, "gateway": gateway, "granted": 2 });
         let online = json!({ "type": "user.online", "user": user });
-        let joined = json!({ "type": "topic.joined", "topic": "t", "gateway": gateway, "epoch": 1 });
+        let joined =
+            json!({ "type": "topic.joined", "topic": "t", "gateway": gateway, "epoch": 1 });
         let mut state = State::default();
         for change in [&opened, &online, &joined] {
             state.follow(change).unwrap();
         }
-        assert_eq!((state.connections["c-1-1"].granted, state.topics["t"].contains("gw")), (2, true));
-        assert!(state.follow(&opened).is_err() && state.follow(&online).is_err() && state.follow(&joined).is_err());
+        assert_eq!(
+            (
+                state.connections["c-1-1"].granted,
+                state.topics["t"].contains("gw")
+            ),
+            (2, true)
+        );
+        assert!(
+            state.follow(&opened).is_err()
+                && state.follow(&online).is_err()
+                && state.follow(&joined).is_err()
+        );
         let closed = json!({ "type": "connection.closed", "connection": "c-1-2", "user": user });
         assert!(state.follow(&closed).is_err());
     }
 
     #[test]
     fn what_streams_cover_is_joined_where_it_meets() {
-        let one = [json!({ "revision": 3, "n": 0, "type": "a" }), json!({ "revision": 5, "type": "progress" })];
+        let one = [
+            json!({ "revision": 3, "n": 0, "type": "a" }),
+            json!({ "revision": 5, "type": "progress" }),
+        ];
         let two = [json!({ "revision": 8, "n": 1, "type": "b" })];
         let everything = json!({});
         let filter = Filter(&everything);
-        let first = Segment { event: 0, filter, from: position("0"), lines: &one };
-        let second = |from| Segment { event: 0, filter, from: position(from), lines: &two };
+        let first = Segment {
+            event: 0,
+            filter,
+            from: position("0"),
+            lines: &one,
+        };
+        let second = |from| Segment {
+            event: 0,
+            filter,
+            from: position(from),
+            lines: &two,
+        };
         let log = Log::of(&[first.clone(), second("4")]);
-        assert_eq!((log.covered.len(), log.complete_to(), log.changes.len()), (1, 7, 2));
+        assert_eq!(
+            (log.covered.len(), log.complete_to(), log.changes.len()),
+            (1, 7, 2)
+        );
         let log = Log::of(&[first, second("6")]);
         assert_eq!((log.covered.len(), log.complete_to()), (2, 5));
     }
@@ -324,8 +419,20 @@ mod tests {
     fn the_changes_of_an_old_cluster_are_complete_from_its_first_revision() {
         let complete_to = |from: &str| {
             let recorder = crate::history::Recorder::default();
-            recorder.note(PAST, &Past { border: 128, term: 126, revision: 100, serial: 120 });
-            recorder.client().observe("watch", "a", json!({ "lines": [{ "revision": 130, "type": "progress" }] }));
+            recorder.note(
+                PAST,
+                &Past {
+                    border: 128,
+                    term: 126,
+                    revision: 100,
+                    serial: 120,
+                },
+            );
+            recorder.client().observe(
+                "watch",
+                "a",
+                json!({ "lines": [{ "revision": 130, "type": "progress" }] }),
+            );
             let mut history = recorder.history();
             history.events[1].value = json!({ "from": from });
             Log::of_history(&history).complete_to()

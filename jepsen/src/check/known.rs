@@ -17,7 +17,9 @@ impl CommittedRevisions {
         let told = operations.iter().filter_map(|operation| {
             let result = operation.result()?;
             // The epoch of a session is the revision that granted it.
-            let revision = result["revision"].as_u64().or_else(|| result["epoch"].as_u64())?;
+            let revision = result["revision"]
+                .as_u64()
+                .or_else(|| result["epoch"].as_u64())?;
             Some((operation.known()?, revision))
         });
         let mut by_time: Vec<(u64, u64)> = told.collect();
@@ -46,12 +48,9 @@ mod tests {
 
     #[test]
     fn what_was_seen_is_known_from_then_on_and_never_less() {
-        let told = TimedHistory::default().ok((1, 5), ("batch", "a"), json!({}), json!({ "revision": 9 })).ok(
-            (2, 7),
-            ("read", "a"),
-            json!({}),
-            json!({ "revision": 3 }),
-        );
+        let told = TimedHistory::default()
+            .ok((1, 5), ("batch", "a"), json!({}), json!({ "revision": 9 }))
+            .ok((2, 7), ("read", "a"), json!({}), json!({ "revision": 3 }));
         let history = told.history();
         let known = CommittedRevisions::of(&history.operations());
         assert_eq!([5, 6, 8].map(|ms| known.before(ms * 1_000_000)), [0, 9, 9]);

@@ -23,11 +23,17 @@ struct Write<'a> {
 
 impl<'a> Write<'a> {
     fn of(operation: Operation<'a>) -> Option<Self> {
-        Some(Self { operation, acknowledged: operation.known()?, revision: operation.result()?["revision"].as_u64()? })
+        Some(Self {
+            operation,
+            acknowledged: operation.known()?,
+            revision: operation.result()?["revision"].as_u64()?,
+        })
     }
 
     fn node(&self) -> &str {
-        self.operation.invoked.value["node"].as_str().unwrap_or_default()
+        self.operation.invoked.value["node"]
+            .as_str()
+            .unwrap_or_default()
     }
 }
 
@@ -35,12 +41,21 @@ impl<'a> Write<'a> {
 pub fn check(history: &History) -> CheckResult {
     let writes: Vec<Write<'_>> = history.of(BAN).into_iter().filter_map(Write::of).collect();
     let mut anomalies = out_of_order(&writes);
-    anomalies.extend(history.of(LIST).iter().filter_map(|list| lost(&writes, list)));
+    anomalies.extend(
+        history
+            .of(LIST)
+            .iter()
+            .filter_map(|list| lost(&writes, list)),
+    );
     let summary = match anomalies.len() {
         0 => format!("All {} acknowledged writes are in one log.", writes.len()),
-        count => format!("{count} times the {} acknowledged writes do not fit one log.", writes.len()),
+        count => format!(
+            "{count} times the {} acknowledged writes do not fit one log.",
+            writes.len()
+        ),
     };
-    CheckResult::new("leaders", &["I1", "I10", "I11"], summary, anomalies).figure("writes", writes.len())
+    CheckResult::new("leaders", &["I1", "I10", "I11"], summary, anomalies)
+        .figure("writes", writes.len())
 }
 
 /// Writes whose revision is not above all that were acknowledged before their start. `writes` are
@@ -51,8 +66,12 @@ fn out_of_order(writes: &[Write<'_>]) -> Vec<Anomaly> {
     let (mut ended, mut highest) = (by_end.into_iter().peekable(), None::<&Write<'_>>);
     let mut anomalies = Vec::new();
     for write in writes {
-        while let Some(before) = ended.next_if(|before| before.acknowledged < write.operation.began()) {
-            highest = highest.filter(|highest| highest.revision >= before.revision).or(Some(before));
+        while let Some(before) =
+            ended.next_if(|before| before.acknowledged < write.operation.began())
+        {
+            highest = highest
+                .filter(|highest| highest.revision >= before.revision)
+                .or(Some(before));
         }
         if let Some(before) = highest.filter(|before| before.revision >= write.revision) {
             let what = format!(
@@ -62,20 +81,43 @@ fn out_of_order(writes: &[Write<'_>]) -> Vec<Anomaly> {
                 before.node(),
                 before.revision
             );
-            let events = vec![before.operation.invoked.index, write.operation.invoked.index];
-            anomalies.push(Anomaly { name: "two leaders".to_owned(), what, events });
+            let events = vec![
+                before.operation.invoked.index,
+                write.operation.invoked.index,
+            ];
+            anomalies.push(Anomaly {
+                name: "two leaders".to_owned(),
+                what,
+                events,
+            });
         }
     }
     anomalies
 }
 
 fn lost(writes: &[Write<'_>], list: &Operation<'_>) -> Option<Anomaly> {
-    let listed: BTreeSet<&str> = list.result()?.as_array()?.iter().filter_map(|user| user.as_str()).collect();
-    let is_lost = |write: &&Write<'_>| write.acknowledged < list.began() && !listed.contains(write.operation.key());
+    let listed: BTreeSet<&str> = list
+        .result()?
+        .as_array()?
+        .iter()
+        .filter_map(|user| user.as_str())
+        .collect();
+    let is_lost = |write: &&Write<'_>| {
+        write.acknowledged < list.began() && !listed.contains(write.operation.key())
+    };
     let lost: Vec<&Write<'_>> = writes.iter().filter(is_lost).collect();
     let first = lost.first()?.operation;
-    let what = format!("{} lacks {} acknowledged bans, first that of {}.", list.key(), lost.len(), first.key());
-    Some(Anomaly { name: "lost write".to_owned(), what, events: vec![first.invoked.index, list.invoked.index] })
+    let what = format!(
+        "{} lacks {} acknowledged bans, first that of {}.",
+        list.key(),
+        lost.len(),
+        first.key()
+    );
+    Some(Anomaly {
+        name: "lost write".to_owned(),
+        what,
+        events: vec![first.invoked.index, list.invoked.index],
+    })
 }
 
 #[cfg(test)]
@@ -87,11 +129,20 @@ mod tests {
     use crate::history::Kind;
 
     fn found(story: &SequentialHistory) -> Vec<String> {
-        check(&story.history()).anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+        check(&story.history())
+            .anomalies
+            .into_iter()
+            .map(|anomaly| anomaly.name)
+            .collect()
     }
 
     fn ban(story: &mut SequentialHistory, user: &str, revision: u64) {
-        story.ok(BAN, user, json!({ "node": "node-1" }), json!({ "revision": revision }));
+        story.ok(
+            BAN,
+            user,
+            json!({ "node": "node-1" }),
+            json!({ "revision": revision }),
+        );
     }
 
     #[test]

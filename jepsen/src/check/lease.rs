@@ -51,7 +51,10 @@ pub fn check(history: &History) -> CheckResult {
         judged: 0,
     };
     judge.renewals_refused();
-    for look in operations.iter().filter(|operation| operation.f() == "look") {
+    for look in operations
+        .iter()
+        .filter(|operation| operation.f() == "look")
+    {
         judge.look(look);
     }
     judge.checked()
@@ -78,7 +81,8 @@ impl Session {
 
     /// Start of the silence, if no unknown renewal can have followed it.
     fn fell_silent(&self) -> Option<Time> {
-        self.silent.filter(|silent| self.unknown.iter().all(|sent| sent + AFTERMATH < *silent))
+        self.silent
+            .filter(|silent| self.unknown.iter().all(|sent| sent + AFTERMATH < *silent))
     }
 }
 
@@ -98,18 +102,35 @@ pub(super) fn sessions(operations: &[Operation<'_>]) -> BTreeMap<Epoch, Session>
     let mut sessions: BTreeMap<Epoch, Session> = BTreeMap::new();
     let first_asked = first_asked(operations);
     for operation in operations {
-        let named = || operation.key().strip_prefix("s-").and_then(|epoch| epoch.parse().ok());
+        let named = || {
+            operation
+                .key()
+                .strip_prefix("s-")
+                .and_then(|epoch| epoch.parse().ok())
+        };
         let epoch = match operation.f() {
-            "open" => operation.result().and_then(|session| session["epoch"].as_u64()),
+            "open" => operation
+                .result()
+                .and_then(|session| session["epoch"].as_u64()),
             "renew" | "silent" => named(),
             _ => None,
         };
-        let Some(session) = epoch.map(|epoch| sessions.entry(epoch).or_default()) else { continue };
+        let Some(session) = epoch.map(|epoch| sessions.entry(epoch).or_default()) else {
+            continue;
+        };
         match (operation.f(), operation.kind()) {
             ("open", Kind::Ok) => {
-                session.lease = operation.result().and_then(|body| body["lease_ms"].as_u64()).unwrap_or_default() * MS;
-                let nonce = operation.invoked.value["nonce"].as_str().unwrap_or_default();
-                session.renewed.extend(first_asked.get(nonce).map(|first| first.time));
+                session.lease = operation
+                    .result()
+                    .and_then(|body| body["lease_ms"].as_u64())
+                    .unwrap_or_default()
+                    * MS;
+                let nonce = operation.invoked.value["nonce"]
+                    .as_str()
+                    .unwrap_or_default();
+                session
+                    .renewed
+                    .extend(first_asked.get(nonce).map(|first| first.time));
             }
             ("renew", Kind::Ok) => session.renewed.push(operation.began()),
             ("renew", Kind::Info) => session.unknown.push(operation.began()),
@@ -118,13 +139,20 @@ pub(super) fn sessions(operations: &[Operation<'_>]) -> BTreeMap<Epoch, Session>
             _ => {}
         }
     }
-    sessions.values_mut().for_each(|session| session.renewed.sort_unstable());
+    sessions
+        .values_mut()
+        .for_each(|session| session.renewed.sort_unstable());
     sessions
 }
 
 impl Session {
     fn refuse(&mut self, ended: Option<&Event>) {
-        let gone = ended.filter(|ended| ended.error.as_deref().is_some_and(|why| why.starts_with("gone")));
+        let gone = ended.filter(|ended| {
+            ended
+                .error
+                .as_deref()
+                .is_some_and(|why| why.starts_with("gone"))
+        });
         if let (None, Some(gone)) = (self.refused, gone) {
             self.refused = Some((gone.time, gone.index));
         }
@@ -136,19 +164,37 @@ fn held(operations: &[Operation<'_>]) -> BTreeMap<ConnectionId, HeldConnection> 
     // Current connection of each client at a gateway.
     let mut now: BTreeMap<&str, ConnectionId> = BTreeMap::new();
     for operation in operations {
-        let (Some(result), Some(known)) = (operation.result(), operation.known()) else { continue };
-        let mut hold = |id, gateway| drop(held.insert(id, HeldConnection { since: known, until: Time::MAX, gateway }));
+        let (Some(result), Some(known)) = (operation.result(), operation.known()) else {
+            continue;
+        };
+        let mut hold = |id, gateway| {
+            drop(held.insert(
+                id,
+                HeldConnection {
+                    since: known,
+                    until: Time::MAX,
+                    gateway,
+                },
+            ))
+        };
         match operation.f() {
-            "register" => id(&operation.invoked.value["connection"]).into_iter().for_each(|id| hold(id, None)),
+            "register" => id(&operation.invoked.value["connection"])
+                .into_iter()
+                .for_each(|id| hold(id, None)),
             "connect" | "rebound" => {
                 let gateway = result["gateway"].as_str().map(str::to_owned);
                 let former = id(&result["connection"]).and_then(|id| {
                     hold(id, gateway);
                     now.insert(operation.key(), id)
                 });
-                former.into_iter().for_each(|former| end(&mut held, former, known));
+                former
+                    .into_iter()
+                    .for_each(|former| end(&mut held, former, known));
             }
-            "closed" => now.remove(operation.key()).into_iter().for_each(|id| end(&mut held, id, known)),
+            "closed" => now
+                .remove(operation.key())
+                .into_iter()
+                .for_each(|id| end(&mut held, id, known)),
             _ => {}
         }
     }
@@ -164,8 +210,13 @@ fn end(held: &mut BTreeMap<ConnectionId, HeldConnection>, id: ConnectionId, at: 
 /// Times at which each term was first seen with a leader.
 fn promotions(operations: &[Operation<'_>]) -> Vec<Time> {
     let mut terms = BTreeMap::new();
-    for seen in operations.iter().filter(|operation| operation.f() == "term") {
-        let Some(result) = seen.result().filter(|result| !result["leader"].is_null()) else { continue };
+    for seen in operations
+        .iter()
+        .filter(|operation| operation.f() == "term")
+    {
+        let Some(result) = seen.result().filter(|result| !result["leader"].is_null()) else {
+            continue;
+        };
         terms.entry(result["term"].as_u64()).or_insert(seen.began());
     }
     let mut promotions: Vec<Time> = terms.into_values().collect();
@@ -194,29 +245,50 @@ impl FaultPeriod {
     /// frozen node leaves a majority.
     fn may_stop_decisions(&self) -> bool {
         let is_node = |name: &&String| name.starts_with("node-");
-        self.whom.as_ref().is_none_or(|whom| whom.iter().filter(is_node).count() > 1)
+        self.whom
+            .as_ref()
+            .is_none_or(|whom| whom.iter().filter(is_node).count() > 1)
     }
 
     /// Whether the fault affected only gateways.
     fn is_of_gateways(&self) -> bool {
-        self.whom.as_ref().is_some_and(|whom| whom.iter().all(|name| !name.starts_with("node-")))
+        self.whom
+            .as_ref()
+            .is_some_and(|whom| whom.iter().all(|name| !name.starts_with("node-")))
     }
 }
 
 fn troubles(faults: &[Operation<'_>]) -> Vec<FaultPeriod> {
     let mut troubles = Vec::new();
-    for (nth, fault) in faults.iter().enumerate().filter(|(_, fault)| !fault.f().ends_with("-end")) {
+    for (nth, fault) in faults
+        .iter()
+        .enumerate()
+        .filter(|(_, fault)| !fault.f().ends_with("-end"))
+    {
         if fault.kind() == Kind::Fail {
             continue;
         }
         let end = format!("{}-end", fault.f());
-        let healed = faults[nth..].iter().find(|other| other.f() == end).and_then(Operation::known);
+        let healed = faults[nth..]
+            .iter()
+            .find(|other| other.f() == end)
+            .and_then(Operation::known);
         let listed = matches!(fault.f(), "kill" | "kill-all" | "pause" | "pause-lease")
             .then(|| fault.result().and_then(Value::as_array))
             .flatten();
-        let whom = listed.map(|names| names.iter().filter_map(|name| Some(name.as_str()?.to_owned())).collect());
+        let whom = listed.map(|names| {
+            names
+                .iter()
+                .filter_map(|name| Some(name.as_str()?.to_owned()))
+                .collect()
+        });
         let killed = fault.known().filter(|_| fault.f().starts_with("kill"));
-        troubles.push(FaultPeriod { from: fault.began(), until: healed.unwrap_or(Time::MAX), killed, whom });
+        troubles.push(FaultPeriod {
+            from: fault.began(),
+            until: healed.unwrap_or(Time::MAX),
+            killed,
+            whom,
+        });
     }
     troubles
 }
@@ -238,7 +310,11 @@ struct Judge {
 
 impl Judge {
     fn tell(&mut self, name: &str, what: String, events: Vec<usize>) {
-        self.anomalies.push(Anomaly { name: name.to_owned(), what, events });
+        self.anomalies.push(Anomaly {
+            name: name.to_owned(),
+            what,
+            events,
+        });
     }
 
     fn renewals_refused(&mut self) {
@@ -254,26 +330,45 @@ impl Judge {
     }
 
     fn look(&mut self, look: &Operation<'_>) {
-        let (Some(result), Some(ended)) = (look.result(), look.ended) else { return };
-        let shown: BTreeSet<ConnectionId> =
-            result["connections"].as_array().into_iter().flatten().filter_map(id).collect();
+        let (Some(result), Some(ended)) = (look.result(), look.ended) else {
+            return;
+        };
+        let shown: BTreeSet<ConnectionId> = result["connections"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(id)
+            .collect();
         let (from, to) = (look.began(), ended.time);
         let mut found = Vec::new();
-        let back = shown.iter().filter(|id| self.gone.get(id).is_some_and(|(at, _)| *at < from));
-        found.extend(back.map(|id| ("came back", format!("{id} is shown again after it was gone"))));
+        let back = shown
+            .iter()
+            .filter(|id| self.gone.get(id).is_some_and(|(at, _)| *at < from));
+        found.extend(back.map(|id| {
+            (
+                "came back",
+                format!("{id} is shown again after it was gone"),
+            )
+        }));
         for id in std::mem::take(&mut self.watched) {
             let held = &self.held[&id];
             let is_shown = shown.contains(&id);
             let lost = !is_shown && held.since <= from && self.must_be_shown(id, held, from, to);
             if lost {
-                found.push(("false expiry", format!("{id} is not shown, and its session was alive")));
+                found.push((
+                    "false expiry",
+                    format!("{id} is not shown, and its session was alive"),
+                ));
             }
             self.judged += usize::from(lost || is_shown);
             let silent = self.silence(id, held).filter(|silent| *silent < from);
             match silent {
                 Some(silent) if !is_shown => drop(self.gone.insert(id, (to, to - silent))),
                 Some(silent) => {
-                    found.extend(self.ghost(id, held, silent, from).map(|what| ("ghost", what)));
+                    found.extend(
+                        self.ghost(id, held, silent, from)
+                            .map(|what| ("ghost", what)),
+                    );
                     self.watched.insert(id);
                 }
                 // The client has left.
@@ -287,23 +382,49 @@ impl Judge {
     }
 
     /// Reason why a connection that has been silent since `silent` must not be shown any more.
-    fn ghost(&self, id: ConnectionId, held: &HeldConnection, silent: Time, now: Time) -> Option<String> {
+    fn ghost(
+        &self,
+        id: ConnectionId,
+        held: &HeldConnection,
+        silent: Time,
+        now: Time,
+    ) -> Option<String> {
         let own = || self.sessions.get(&id.epoch).map(|session| session.lease);
-        let lease = held.gateway.as_ref().map_or_else(own, |_| None).unwrap_or(GATEWAY_LEASE);
+        let lease = held
+            .gateway
+            .as_ref()
+            .map_or_else(own, |_| None)
+            .unwrap_or(GATEWAY_LEASE);
         let bound = silent.max(self.leader_stable_since(now)?) + lease + CLEAN_UP;
         let late = now.checked_sub(bound + SLACK)? / MS;
-        Some(format!("{id} is shown, and had to be forgotten {late} ms ago, with all slack"))
+        Some(format!(
+            "{id} is shown, and had to be forgotten {late} ms ago, with all slack"
+        ))
     }
 
     /// Start of the time in which one leader could decide without interruption; `None` if that is
     /// uncertain.
     fn leader_stable_since(&self, now: Time) -> Option<Time> {
-        let promoted = self.promotions.iter().rev().find(|at| **at <= now).copied().unwrap_or_default();
-        let stops = || self.troubles.iter().filter(|trouble| trouble.may_stop_decisions() && trouble.from <= now);
+        let promoted = self
+            .promotions
+            .iter()
+            .rev()
+            .find(|at| **at <= now)
+            .copied()
+            .unwrap_or_default();
+        let stops = || {
+            self.troubles
+                .iter()
+                .filter(|trouble| trouble.may_stop_decisions() && trouble.from <= now)
+        };
         if stops().any(|trouble| trouble.until > now) {
             return None;
         }
-        Some(stops().map(|trouble| trouble.until).fold(promoted, Time::max))
+        Some(
+            stops()
+                .map(|trouble| trouble.until)
+                .fold(promoted, Time::max),
+        )
     }
 
     /// Whether a lookup between these times must show the connection.
@@ -316,7 +437,9 @@ impl Judge {
                 .is_some_and(|until| to < until);
         };
         let touched = self.troubles.iter().any(|trouble| {
-            trouble.touches(gateway) && trouble.from <= to && from < trouble.until.saturating_add(AFTERMATH)
+            trouble.touches(gateway)
+                && trouble.from <= to
+                && from < trouble.until.saturating_add(AFTERMATH)
         });
         !touched && held.until > to.saturating_add(NOTED_LATE)
     }
@@ -326,8 +449,11 @@ impl Judge {
         let Some(gateway) = &held.gateway else {
             return self.sessions.get(&id.epoch)?.fell_silent();
         };
-        let kills =
-            self.troubles.iter().filter(|trouble| trouble.touches(gateway)).filter_map(|trouble| trouble.killed);
+        let kills = self
+            .troubles
+            .iter()
+            .filter(|trouble| trouble.touches(gateway))
+            .filter_map(|trouble| trouble.killed);
         kills.filter(|killed| *killed > held.since).min()
     }
 
@@ -344,8 +470,10 @@ impl Judge {
                     && trouble.from <= since + gone
                     && since <= trouble.until.saturating_add(NOTED_LATE)
             };
-            let promoted = |at: &Time| *at <= since + gone && since <= at.saturating_add(NOTED_LATE);
-            let disturbed = self.troubles.iter().any(disturbs) || self.promotions.iter().any(promoted);
+            let promoted =
+                |at: &Time| *at <= since + gone && since <= at.saturating_add(NOTED_LATE);
+            let disturbed =
+                self.troubles.iter().any(disturbs) || self.promotions.iter().any(promoted);
             let counts = held.gateway.is_some() == killed && !(killed && disturbed);
             counts.then_some(gone / MS)
         };
@@ -394,9 +522,24 @@ mod tests {
     /// Session with a lease of 3 s that holds `c-5-1`.
     fn holding() -> SequentialHistory {
         let mut story = SequentialHistory::default();
-        story.ok("term", "node-1", json!(null), json!({ "term": 1, "leader": 1 }));
-        story.ok("open", "own-1", json!({ "nonce": "n" }), json!({ "epoch": 5, "lease_ms": 3_000 }));
-        story.ok("register", "alice", json!({ "connection": "c-5-1" }), json!({ "ok": true }));
+        story.ok(
+            "term",
+            "node-1",
+            json!(null),
+            json!({ "term": 1, "leader": 1 }),
+        );
+        story.ok(
+            "open",
+            "own-1",
+            json!({ "nonce": "n" }),
+            json!({ "epoch": 5, "lease_ms": 3_000 }),
+        );
+        story.ok(
+            "register",
+            "alice",
+            json!({ "connection": "c-5-1" }),
+            json!({ "ok": true }),
+        );
         story
     }
 
@@ -405,7 +548,11 @@ mod tests {
     }
 
     fn names(story: &SequentialHistory) -> Vec<String> {
-        check(&story.history()).anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+        check(&story.history())
+            .anomalies
+            .into_iter()
+            .map(|anomaly| anomaly.name)
+            .collect()
     }
 
     #[test]
@@ -446,7 +593,12 @@ mod tests {
         look(&mut story, &["c-5-1"]);
         assert!(names(&story).is_empty());
         let mut promoted = story.clone();
-        promoted.ok("term", "node-1", json!(null), json!({ "term": 2, "leader": 2 }));
+        promoted.ok(
+            "term",
+            "node-1",
+            json!(null),
+            json!({ "term": 2, "leader": 2 }),
+        );
         let mut gone = story.clone();
         look(&mut gone, &[]);
         assert!(names(&gone).is_empty());
@@ -456,7 +608,10 @@ mod tests {
             story.pass(1_000);
             look(story, &["c-5-1"]);
         }
-        assert!(names(&promoted).is_empty(), "the new leader gave it another lease");
+        assert!(
+            names(&promoted).is_empty(),
+            "the new leader gave it another lease"
+        );
         assert_eq!(names(&story), ["ghost"]);
     }
 
@@ -475,7 +630,12 @@ mod tests {
     fn clients_of_a_gateway_that_nothing_happened_to_are_shown_and_those_of_a_killed_one_are_not() {
         let mut story = SequentialHistory::default();
         for (user, connection, gateway) in [("alice", "c-7-1", "gw-1"), ("bob", "c-8-1", "gw-2")] {
-            story.ok("connect", user, json!(null), json!({ "connection": connection, "gateway": gateway }));
+            story.ok(
+                "connect",
+                user,
+                json!(null),
+                json!({ "connection": connection, "gateway": gateway }),
+            );
         }
         story.fault("kill", json!(["gw-1"]));
         look(&mut story, &["c-7-1", "c-8-1"]);

@@ -26,9 +26,21 @@ impl SequentialHistory {
 
     /// Ends an operation.
     pub(super) fn end(&mut self, process: u32, kind: Kind, value: Value, error: Option<&str>) {
-        let begun = self.events.iter().find(|event| event.process == Process::Client(process));
-        let (f, key) = begun.map(|event| (event.f.clone(), event.key.clone())).expect("it began");
-        self.note(Process::Client(process), kind, &f, &key.expect("it has one"), value, error);
+        let begun = self
+            .events
+            .iter()
+            .find(|event| event.process == Process::Client(process));
+        let (f, key) = begun
+            .map(|event| (event.f.clone(), event.key.clone()))
+            .expect("it began");
+        self.note(
+            Process::Client(process),
+            kind,
+            &f,
+            &key.expect("it has one"),
+            value,
+            error,
+        );
     }
 
     /// Adds a successful operation that overlaps no other.
@@ -45,7 +57,9 @@ impl SequentialHistory {
 
     /// History so far. Events are 1 ms apart.
     pub(super) fn history(&self) -> History {
-        History { events: self.events.clone() }
+        History {
+            events: self.events.clone(),
+        }
     }
 
     /// Lets time pass before the next event.
@@ -62,10 +76,25 @@ impl SequentialHistory {
 
     /// Adds a single event of the nemesis.
     pub(super) fn fault_noted(&mut self, f: &str, what: Value) {
-        self.note(Process::Nemesis(Nemesis::Nemesis), Kind::Info, f, "", what, None);
+        self.note(
+            Process::Nemesis(Nemesis::Nemesis),
+            Kind::Info,
+            f,
+            "",
+            what,
+            None,
+        );
     }
 
-    fn note(&mut self, process: Process, kind: Kind, f: &str, key: &str, value: Value, error: Option<&str>) {
+    fn note(
+        &mut self,
+        process: Process,
+        kind: Kind,
+        f: &str,
+        key: &str,
+        value: Value,
+        error: Option<&str>,
+    ) {
         let index = self.events.len();
         self.events.push(Event {
             index,
@@ -92,9 +121,19 @@ struct PendingOperation {
 /// some moment between its two events. One in `unknown` operations gets no answer; with 0, all get
 /// one.
 pub(super) fn right(rng: &mut Rng, operations: usize, exclusive: bool, unknown: u32) -> History {
-    let mut directory = Directory { live: Vec::new(), superseded: Vec::new(), revision: 10, exclusive };
+    let mut directory = Directory {
+        live: Vec::new(),
+        superseded: Vec::new(),
+        revision: 10,
+        exclusive,
+    };
     let mut story = SequentialHistory::default();
-    story.ok("open", "own-1", json!({ "nonce": "n" }), json!({ "epoch": 5 }));
+    story.ok(
+        "open",
+        "own-1",
+        json!({ "nonce": "n" }),
+        json!({ "epoch": 5 }),
+    );
     let mut under: Vec<PendingOperation> = Vec::new();
     let (mut begun, mut serial, mut known) = (0, 0, Vec::new());
     while begun < operations || !under.is_empty() {
@@ -118,7 +157,12 @@ pub(super) fn right(rng: &mut Rng, operations: usize, exclusive: bool, unknown: 
                     // The operation may have taken effect, may still do so, or never will.
                     let process = under[chosen].process;
                     story.end(process, Kind::Info, Value::Null, Some("no answer"));
-                    let PendingOperation { f, connection, answer, .. } = under.swap_remove(chosen);
+                    let PendingOperation {
+                        f,
+                        connection,
+                        answer,
+                        ..
+                    } = under.swap_remove(chosen);
                     if answer.is_none() && rng.bool() {
                         directory.apply(f, &connection);
                     }
@@ -140,7 +184,14 @@ fn begin(
     serial: &mut u64,
     known: &mut Vec<String>,
 ) -> PendingOperation {
-    let f = ["register", "register", "unregister", "lookup", "lookup", "lookup"][rng.usize(..6)];
+    let f = [
+        "register",
+        "register",
+        "unregister",
+        "lookup",
+        "lookup",
+        "lookup",
+    ][rng.usize(..6)];
     let connection = match f {
         "unregister" if known.is_empty() => "c-5-0".to_owned(),
         "unregister" => known[rng.usize(known.len().saturating_sub(4)..known.len())].clone(),
@@ -155,7 +206,12 @@ fn begin(
     let policy = if exclusive { "newest_wins" } else { "multi" };
     let asked = json!({ "connection": connection, "policy": policy, "max": 3 });
     let process = story.begin(f, "alice", if f == "lookup" { Value::Null } else { asked });
-    PendingOperation { process, f, connection, answer: None }
+    PendingOperation {
+        process,
+        f,
+        connection,
+        answer: None,
+    }
 }
 
 struct Directory {
@@ -171,9 +227,15 @@ impl Directory {
         self.revision += u64::from(f != "lookup");
         let revision = self.revision;
         match f {
-            "register" if !self.exclusive && self.live.len() >= 3 => json!({ "limit": true, "revision": revision }),
+            "register" if !self.exclusive && self.live.len() >= 3 => {
+                json!({ "limit": true, "revision": revision })
+            }
             "register" => {
-                let superseded: Vec<_> = if self.exclusive { self.live.drain(..).collect() } else { Vec::new() };
+                let superseded: Vec<_> = if self.exclusive {
+                    self.live.drain(..).collect()
+                } else {
+                    Vec::new()
+                };
                 let superseded: Vec<String> = superseded.into_iter().map(|(id, _)| id).collect();
                 self.superseded.extend(superseded.iter().cloned());
                 self.live.push((connection.to_owned(), revision));

@@ -40,20 +40,30 @@ pub fn check(history: &History) -> CheckResult {
         .filter(|operation| operation.f() == "push")
         .filter_map(|push| Some((push.invoked.value["payload"].as_u64()?, push.invoked.index)))
         .collect();
-    let mut judge = Judge { asked, anomalies: Vec::new(), in_flight: 0 };
+    let mut judge = Judge {
+        asked,
+        anomalies: Vec::new(),
+        in_flight: 0,
+    };
     for (user, seen) in &users {
         judge.grants(user, &seen.grants);
         let told = GrantIndex::new(&seen.grants);
-        seen.frames.iter().for_each(|frame| judge.frame(user, frame, &told));
+        seen.frames
+            .iter()
+            .for_each(|frame| judge.frame(user, frame, &told));
         judge.lookups(user, &seen.lookups, &seen.grants);
     }
-    let (grants, frames): (usize, usize) =
-        users.values().fold((0, 0), |(g, f), seen| (g + seen.grants.len(), f + seen.frames.len()));
+    let (grants, frames): (usize, usize) = users.values().fold((0, 0), |(g, f), seen| {
+        (g + seen.grants.len(), f + seen.frames.len())
+    });
     let summary = format!(
         "{frames} frames on connections of {grants} grants to {} exclusive users were compared with when they were asked for.",
         users.len()
     );
-    let superseded = operations.iter().filter(|operation| closed_with(operation, 4004)).count();
+    let superseded = operations
+        .iter()
+        .filter(|operation| closed_with(operation, 4004))
+        .count();
     CheckResult::new("one owner", &["I2", "I5"], summary, judge.anomalies)
         .at_least("grants", 50, grants)
         .at_least("frames", 200, frames)
@@ -63,7 +73,10 @@ pub fn check(history: &History) -> CheckResult {
 
 fn closed_with(operation: &Operation<'_>, code: u64) -> bool {
     let refused = format!("{code}");
-    let told = operation.f() == "goodbye" && operation.result().is_some_and(|goodbye| goodbye["code"] == code);
+    let told = operation.f() == "goodbye"
+        && operation
+            .result()
+            .is_some_and(|goodbye| goodbye["code"] == code);
     let error = operation.ended.and_then(|ended| ended.error.as_deref());
     told || (operation.f() == "connect" && error.is_some_and(|error| error.contains(&refused)))
 }
@@ -71,11 +84,15 @@ fn closed_with(operation: &Operation<'_>, code: u64) -> bool {
 fn seen<'a>(operations: &'a [Operation<'a>]) -> BTreeMap<&'a str, UserObservations<'a>> {
     let mut users: BTreeMap<&str, UserObservations<'a>> = BTreeMap::new();
     for operation in operations {
-        let Some(result) = operation.result() else { continue };
+        let Some(result) = operation.result() else {
+            continue;
+        };
         let seen = users.entry(operation.key()).or_default();
         let told = operation.ended.map_or(usize::MAX, |ended| ended.index);
         match operation.f() {
-            "connect" => seen.grants.extend(grant(result, Some(operation.invoked.index), told)),
+            "connect" => seen
+                .grants
+                .extend(grant(result, Some(operation.invoked.index), told)),
             "rebound" => seen.grants.extend(grant(result, None, told)),
             "frame" => seen.frames.push(operation),
             "lookup" => seen.lookups.push(operation),
@@ -87,7 +104,12 @@ fn seen<'a>(operations: &'a [Operation<'a>]) -> BTreeMap<&'a str, UserObservatio
 }
 
 fn grant(result: &Value, began: Option<usize>, told: usize) -> Option<Grant> {
-    Some(Grant { granted: result["granted"].as_u64()?, socket: result["socket"].as_u64()?, began, told })
+    Some(Grant {
+        granted: result["granted"].as_u64()?,
+        socket: result["socket"].as_u64()?,
+        began,
+        told,
+    })
 }
 
 /// Grants of a user, indexed by the time at which sockets learned of them.
@@ -106,25 +128,41 @@ impl GrantIndex {
         for grant in &grants {
             let (first, second) = match latest.last() {
                 None => (*grant, None),
-                Some((_, first, second)) if grant.granted > first.granted => {
-                    (*grant, if first.socket == grant.socket { *second } else { Some(*first) })
-                }
+                Some((_, first, second)) if grant.granted > first.granted => (
+                    *grant,
+                    if first.socket == grant.socket {
+                        *second
+                    } else {
+                        Some(*first)
+                    },
+                ),
                 Some((_, first, second)) => {
-                    let is_second = grant.socket != first.socket && second.is_none_or(|s| grant.granted > s.granted);
+                    let is_second = grant.socket != first.socket
+                        && second.is_none_or(|s| grant.granted > s.granted);
                     (*first, if is_second { Some(*grant) } else { *second })
                 }
             };
             latest.push((grant.told, first, second));
         }
-        let own = grants.iter().map(|grant| ((grant.socket, grant.granted), grant.told)).collect();
+        let own = grants
+            .iter()
+            .map(|grant| ((grant.socket, grant.granted), grant.told))
+            .collect();
         Self { latest, own }
     }
 
     /// Latest grant that any other socket knew before an event.
     fn latest(&self, before: usize, other_than: Option<u64>) -> Option<Grant> {
-        let nth = self.latest.partition_point(|(told, ..)| *told < before).checked_sub(1)?;
+        let nth = self
+            .latest
+            .partition_point(|(told, ..)| *told < before)
+            .checked_sub(1)?;
         let (_, first, second) = self.latest[nth];
-        if other_than == Some(first.socket) { second } else { Some(first) }
+        if other_than == Some(first.socket) {
+            second
+        } else {
+            Some(first)
+        }
     }
 }
 
@@ -137,7 +175,11 @@ struct Judge {
 
 impl Judge {
     fn tell(&mut self, name: &str, what: String, events: Vec<usize>) {
-        self.anomalies.push(Anomaly { name: name.to_owned(), what, events });
+        self.anomalies.push(Anomaly {
+            name: name.to_owned(),
+            what,
+            events,
+        });
     }
 
     /// Checks that grants are unique, and that a connection gets a later grant than those that were
@@ -154,25 +196,38 @@ impl Judge {
         for later in grants {
             let before = later.began.and_then(|began| told.latest(began, None));
             if let Some(earlier) = before.filter(|earlier| earlier.granted >= later.granted) {
-                let what = format!("{user}: {} was granted after {}", later.granted, earlier.granted);
+                let what = format!(
+                    "{user}: {} was granted after {}",
+                    later.granted, earlier.granted
+                );
                 self.tell("grant going back", what, vec![earlier.told, later.told]);
             }
         }
     }
 
     fn frame(&mut self, user: &str, frame: &Operation<'_>, told: &GrantIndex) {
-        let (Some(result), Some(received)) = (frame.result(), frame.ended) else { return };
+        let (Some(result), Some(received)) = (frame.result(), frame.ended) else {
+            return;
+        };
         let number = |name: &str| result[name].as_u64().unwrap_or_default();
         let (socket, granted, payload) = (number("socket"), number("granted"), number("payload"));
-        if told.own.get(&(socket, granted)).is_none_or(|told| *told > received.index) {
-            let what = format!("{user}: a frame names grant {granted}, which its socket was not told");
+        if told
+            .own
+            .get(&(socket, granted))
+            .is_none_or(|told| *told > received.index)
+        {
+            let what =
+                format!("{user}: a frame names grant {granted}, which its socket was not told");
             self.tell("foreign grant", what, vec![received.index]);
         }
         let Some(asked) = self.asked.get(&payload).copied() else {
             let what = format!("{user}: a frame carries {payload}, which nobody has sent");
             return self.tell("made up", what, vec![received.index]);
         };
-        let newer = |before: usize| told.latest(before, Some(socket)).filter(|grant| grant.granted > granted);
+        let newer = |before: usize| {
+            told.latest(before, Some(socket))
+                .filter(|grant| grant.granted > granted)
+        };
         if let Some(newer) = newer(asked) {
             let what = format!(
                 "{user}: push {payload} was asked for after the welcome of {}, and came out of the connection granted at {granted}",
@@ -190,7 +245,12 @@ impl Judge {
         let mut known: Vec<(usize, u64)> = told.collect();
         for lookup in lookups {
             let shown = shown(lookup);
-            known.extend(lookup.ended.filter(|_| shown.len() == 1).map(|ended| (ended.index, shown[0])));
+            known.extend(
+                lookup
+                    .ended
+                    .filter(|_| shown.len() == 1)
+                    .map(|ended| (ended.index, shown[0])),
+            );
         }
         known.sort_unstable();
         let mut latest = 0;
@@ -201,11 +261,19 @@ impl Judge {
         for lookup in lookups {
             let (shown, began) = (shown(lookup), lookup.invoked.index);
             if shown.len() > 1 {
-                let what = format!("{user}: a lookup shows {} connections of an exclusive user", shown.len());
+                let what = format!(
+                    "{user}: a lookup shows {} connections of an exclusive user",
+                    shown.len()
+                );
                 self.tell("two owners", what, vec![began]);
             }
-            let before = known.partition_point(|(at, _)| *at < began).checked_sub(1).map(|at| known[at].1);
-            let stale = shown.iter().find(|granted| before.is_some_and(|before| **granted < before));
+            let before = known
+                .partition_point(|(at, _)| *at < began)
+                .checked_sub(1)
+                .map(|at| known[at].1);
+            let stale = shown
+                .iter()
+                .find(|granted| before.is_some_and(|before| **granted < before));
             if let Some(granted) = stale {
                 let what = format!(
                     "{user}: a lookup shows the owner granted at {granted}, after {} was known",
@@ -220,7 +288,11 @@ impl Judge {
 /// Grants in the answer of a lookup.
 fn shown(lookup: &Operation<'_>) -> Vec<u64> {
     debug_assert!(lookup.kind() == Kind::Ok, "others show nothing");
-    let all = lookup.result().and_then(|result| result["connections"].as_array()).into_iter().flatten();
+    let all = lookup
+        .result()
+        .and_then(|result| result["connections"].as_array())
+        .into_iter()
+        .flatten();
     all.filter_map(|pair| pair[1].as_u64()).collect()
 }
 
@@ -233,7 +305,12 @@ mod tests {
     use crate::verdict::Verdict;
 
     fn connect(story: &mut SequentialHistory, socket: u64, granted: u64) {
-        story.ok("connect", "alice", json!(null), json!({ "socket": socket, "granted": granted }));
+        story.ok(
+            "connect",
+            "alice",
+            json!(null),
+            json!({ "socket": socket, "granted": granted }),
+        );
     }
 
     fn push(story: &mut SequentialHistory, payload: u64) {
@@ -247,8 +324,16 @@ mod tests {
 
     fn names(story: &SequentialHistory) -> Vec<String> {
         let checked = check(&story.history());
-        assert_ne!(checked.verdict, Verdict::Valid, "too little happened in any case");
-        checked.anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+        assert_ne!(
+            checked.verdict,
+            Verdict::Valid,
+            "too little happened in any case"
+        );
+        checked
+            .anomalies
+            .into_iter()
+            .map(|anomaly| anomaly.name)
+            .collect()
     }
 
     #[test]
@@ -271,7 +356,12 @@ mod tests {
         let mut story = SequentialHistory::default();
         connect(&mut story, 1, 10);
         connect(&mut story, 2, 20);
-        story.ok("rebound", "alice", json!(null), json!({ "socket": 1, "granted": 30 }));
+        story.ok(
+            "rebound",
+            "alice",
+            json!(null),
+            json!({ "socket": 1, "granted": 30 }),
+        );
         push(&mut story, 1);
         frame(&mut story, 1, 30, 1);
         assert!(names(&story).is_empty());
@@ -305,7 +395,12 @@ mod tests {
     #[test]
     fn lookups_show_one_owner_and_never_an_earlier_one() {
         let lookup = |story: &mut SequentialHistory, shown: &[(&str, u64)]| {
-            story.ok("lookup", "alice", json!(null), json!({ "connections": shown, "revision": 99 }));
+            story.ok(
+                "lookup",
+                "alice",
+                json!(null),
+                json!({ "connections": shown, "revision": 99 }),
+            );
         };
         let mut story = SequentialHistory::default();
         connect(&mut story, 1, 10);

@@ -54,7 +54,9 @@ impl Pause<'_> {
         let limit = u64::try_from(limit.as_nanos()).unwrap_or(u64::MAX);
         match self.length() {
             length if length <= limit => PauseVerdict::Within,
-            length if length.saturating_sub(self.stalled) <= limit || self.is_starved() => PauseVerdict::Doubtful,
+            length if length.saturating_sub(self.stalled) <= limit || self.is_starved() => {
+                PauseVerdict::Doubtful
+            }
             _ => PauseVerdict::Beyond,
         }
     }
@@ -65,7 +67,11 @@ impl Pause<'_> {
         let span = (self.span.0.max(from), self.span.1.min(to));
         let length = span.1.checked_sub(span.0).filter(|length| *length > 0)?;
         let part = length as f64 / self.length() as f64;
-        Some(Self { span, stalled: (self.stalled as f64 * part) as u64, ..self.clone() })
+        Some(Self {
+            span,
+            stalled: (self.stalled as f64 * part) as u64,
+            ..self.clone()
+        })
     }
 
     /// Whether the machine was too busy during the pause.
@@ -75,7 +81,12 @@ impl Pause<'_> {
 
     /// Indexes of the events that show the pause.
     pub fn events(&self) -> Vec<usize> {
-        self.between.iter().flatten().filter_map(|operation| operation.ended).map(|event| event.index).collect()
+        self.between
+            .iter()
+            .flatten()
+            .filter_map(|operation| operation.ended)
+            .map(|event| event.index)
+            .collect()
     }
 }
 
@@ -83,12 +94,22 @@ impl Pause<'_> {
 /// nemesis.
 fn served(history: &History) -> BTreeMap<&str, Vec<Span>> {
     let names = |value: &'_ Value| -> BTreeSet<String> {
-        value.as_array().into_iter().flatten().filter_map(Value::as_str).map(str::to_owned).collect()
+        value
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str)
+            .map(str::to_owned)
+            .collect()
     };
     let over = history.events.last().map_or(0, |event| event.time);
     let mut spans: BTreeMap<&str, Vec<Span>> = BTreeMap::new();
     let mut step_began = 0;
-    for event in history.events.iter().filter(|event| matches!(event.process, Process::Nemesis(_))) {
+    for event in history
+        .events
+        .iter()
+        .filter(|event| matches!(event.process, Process::Nemesis(_)))
+    {
         if event.kind == Kind::Invoke {
             step_began = event.time;
         }
@@ -96,7 +117,11 @@ fn served(history: &History) -> BTreeMap<&str, Vec<Span>> {
             continue;
         }
         let harmed = names(&event.value["harmed"]);
-        let all = event.value["served"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let all = event.value["served"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
         let now: BTreeSet<&str> = all.collect();
         for (name, spans) in &mut spans {
             if let Some(open) = spans.last_mut().filter(|span| span.1 == over)
@@ -118,7 +143,9 @@ fn served(history: &History) -> BTreeMap<&str, Vec<Span>> {
 
 /// Intersection of two lists of spans.
 fn common(one: &[Span], other: &[Span]) -> Vec<Span> {
-    let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (a.0.max(b.0), a.1.min(b.1))));
+    let pairs = one
+        .iter()
+        .flat_map(|a| other.iter().map(move |b| (a.0.max(b.0), a.1.min(b.1))));
     pairs.filter(|(from, to)| from < to).collect()
 }
 
@@ -138,18 +165,36 @@ pub fn of<'a>(history: &'a History, kinds: &[&str]) -> Vec<Pause<'a>> {
     let mut probes: BTreeMap<(&str, &str), Vec<Operation<'a>>> = BTreeMap::new();
     for event in history.operations() {
         if kinds.contains(&event.f()) && event.invoked.value["of"].is_array() {
-            let (f, key) = (event.invoked.f.as_str(), event.invoked.key.as_deref().unwrap_or_default());
+            let (f, key) = (
+                event.invoked.f.as_str(),
+                event.invoked.key.as_deref().unwrap_or_default(),
+            );
             probes.entry((f, key)).or_default().push(event);
         }
     }
     let mut pauses = Vec::new();
     for ((f, key), probes) in probes {
-        let of = probes[0].invoked.value["of"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let of = probes[0].invoked.value["of"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
         let spans = of.map(|name| served.get(name).cloned().unwrap_or_default());
-        let spans = spans.reduce(|one, other| common(&one, &other)).unwrap_or_default();
+        let spans = spans
+            .reduce(|one, other| common(&one, &other))
+            .unwrap_or_default();
         for (span, between) in gaps(&probes, &spans) {
-            let stalled = common(&[span], &stalls).iter().map(|(from, to)| to - from).sum();
-            pauses.push(Pause { f, key, span, stalled, between });
+            let stalled = common(&[span], &stalls)
+                .iter()
+                .map(|(from, to)| to - from)
+                .sum();
+            pauses.push(Pause {
+                f,
+                key,
+                span,
+                stalled,
+                between,
+            });
         }
     }
     pauses
@@ -166,12 +211,17 @@ fn gaps<'a>(probes: &[Operation<'a>], spans: &[Span]) -> Vec<Gap<'a>> {
         .filter_map(|probe| Some((probe.known()?, *probe)))
         .collect();
     successes.sort_by_key(|(time, _)| *time);
-    let first = successes.first().map_or_else(|| probes[0].began(), |(time, _)| *time);
+    let first = successes
+        .first()
+        .map_or_else(|| probes[0].began(), |(time, _)| *time);
     let last = probes.iter().map(Operation::began).max().unwrap_or(0);
     let mut gaps = Vec::new();
     for (from, to) in common(spans, &[(first, last)]) {
         let mut before = (from, None);
-        for (time, success) in successes.iter().filter(|(time, _)| (from..=to).contains(time)) {
+        for (time, success) in successes
+            .iter()
+            .filter(|(time, _)| (from..=to).contains(time))
+        {
             gaps.push(((before.0, *time), [before.1, Some(*success)]));
             before = (*time, Some(*success));
         }
@@ -196,7 +246,12 @@ mod tests {
 
     fn longest(story: &SequentialHistory, f: &str) -> u64 {
         let history = story.history();
-        of(&history, &[f]).iter().map(Pause::length).max().unwrap_or(0) / MS
+        of(&history, &[f])
+            .iter()
+            .map(Pause::length)
+            .max()
+            .unwrap_or(0)
+            / MS
     }
 
     #[test]
@@ -208,7 +263,11 @@ mod tests {
         story.begin("read", "gw-1", of.clone());
         story.pass(4_000);
         story.ok("read", "gw-1", of, Value::Null);
-        assert!((4_000..4_010).contains(&longest(&story, "read")), "{}", longest(&story, "read"));
+        assert!(
+            (4_000..4_010).contains(&longest(&story, "read")),
+            "{}",
+            longest(&story, "read")
+        );
     }
 
     #[test]
@@ -223,7 +282,10 @@ mod tests {
         reach(&mut story, &["node-1", "gw-1"], &[]);
         story.pass(500);
         story.ok("push", "node-1 to gw-1", both.clone(), Value::Null);
-        assert!((500..510).contains(&longest(&story, "push")), "it counts from the moment at which it is back");
+        assert!(
+            (500..510).contains(&longest(&story, "push")),
+            "it counts from the moment at which it is back"
+        );
         // A restart within one step.
         story.fault("rolling-restart", json!(["gw-1"]));
         story.pass(9_000);
@@ -238,15 +300,24 @@ mod tests {
         let probe = json!({ "of": ["gw-1"] });
         reach(&mut story, &["gw-1"], &[]);
         story.ok("read", "gw-1", probe.clone(), Value::Null);
-        for (stalled_ms, doubtful) in [(500, PauseVerdict::Beyond), (2_500, PauseVerdict::Doubtful)] {
+        for (stalled_ms, doubtful) in [(500, PauseVerdict::Beyond), (2_500, PauseVerdict::Doubtful)]
+        {
             story.pass(5_000);
             story.ok(STALL, "harness", Value::Null, json!({ "ms": stalled_ms }));
             story.ok("read", "gw-1", probe.clone(), Value::Null);
             let history = story.history();
             let pauses = of(&history, &["read"]);
-            let last = pauses.iter().rfind(|pause| pause.length() > 1_000 * MS).unwrap();
-            let judged = [6_000, 4_800, 4_000].map(|limit_ms| last.beyond(Duration::from_millis(limit_ms)));
-            assert_eq!(judged, [PauseVerdict::Within, PauseVerdict::Doubtful, doubtful], "{stalled_ms}");
+            let last = pauses
+                .iter()
+                .rfind(|pause| pause.length() > 1_000 * MS)
+                .unwrap();
+            let judged =
+                [6_000, 4_800, 4_000].map(|limit_ms| last.beyond(Duration::from_millis(limit_ms)));
+            assert_eq!(
+                judged,
+                [PauseVerdict::Within, PauseVerdict::Doubtful, doubtful],
+                "{stalled_ms}"
+            );
         }
     }
 }

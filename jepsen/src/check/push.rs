@@ -41,9 +41,16 @@ struct Item<'a> {
 
 /// Connections for which the item was acknowledged.
 fn reached<'a>(item: &Item<'a>) -> Vec<(&'a str, &'a str)> {
-    let results = item.result.and_then(|result| result["results"].as_array()).into_iter().flatten();
-    let reached = results.filter_map(|result| Some((result["connection"].as_str()?, result["status"].as_str()?)));
-    reached.filter(|(_, status)| matches!(*status, "acked" | "written")).collect()
+    let results = item
+        .result
+        .and_then(|result| result["results"].as_array())
+        .into_iter()
+        .flatten();
+    let reached = results
+        .filter_map(|result| Some((result["connection"].as_str()?, result["status"].as_str()?)));
+    reached
+        .filter(|(_, status)| matches!(*status, "acked" | "written"))
+        .collect()
 }
 
 /// Events of the pushes and their sockets.
@@ -60,7 +67,11 @@ struct PushRecords<'a> {
 }
 
 fn anomaly(name: &str, what: String, events: Vec<usize>) -> Anomaly {
-    Anomaly { name: name.to_owned(), what, events }
+    Anomaly {
+        name: name.to_owned(),
+        what,
+        events,
+    }
 }
 
 /// Checks the pushes of a history.
@@ -73,7 +84,11 @@ pub fn check(history: &History) -> CheckResult {
     let ordered = story.disordered();
     let log = Log::of_history(history);
     let offline = story.offline(&log, &CommittedRevisions::of(&operations));
-    let unknown = story.items.iter().filter(|item| item.answered.is_none()).count();
+    let unknown = story
+        .items
+        .iter()
+        .filter(|item| item.answered.is_none())
+        .count();
     let summary = format!(
         "{} pushes, {acknowledged} acknowledged for a connection, {} received, {offline} answered as offline, {unknown} unknown.",
         story.items.len(),
@@ -102,7 +117,9 @@ impl<'a> PushRecords<'a> {
                 "connect" => story.connected(operation),
                 "frame" => story.frame(operation),
                 "barrier" if operation.result().is_some() => {
-                    let socket = operation.invoked.value["socket"].as_u64().unwrap_or_default();
+                    let socket = operation.invoked.value["socket"]
+                        .as_u64()
+                        .unwrap_or_default();
                     story.barriers.insert(socket, operation.began());
                 }
                 "push" => story.pushed(operation),
@@ -113,35 +130,61 @@ impl<'a> PushRecords<'a> {
     }
 
     fn connected(&mut self, operation: &Operation<'a>) {
-        let Some(result) = operation.result() else { return };
+        let Some(result) = operation.result() else {
+            return;
+        };
         self.record_connection(operation.key(), result);
     }
 
     /// Records the current connection of a socket.
     fn record_connection(&mut self, user: &'a str, told: &'a Value) {
-        let Some((socket, connection)) = told["socket"].as_u64().zip(told["connection"].as_str()) else { return };
+        let Some((socket, connection)) = told["socket"].as_u64().zip(told["connection"].as_str())
+        else {
+            return;
+        };
         self.sockets.insert(connection, (socket, user));
-        self.grants.insert(connection, told["granted"].as_u64().unwrap_or_default());
+        self.grants
+            .insert(connection, told["granted"].as_u64().unwrap_or_default());
     }
 
     fn frame(&mut self, operation: &Operation<'a>) {
-        let Some((told, ended)) = operation.result().zip(operation.ended) else { return };
+        let Some((told, ended)) = operation.result().zip(operation.ended) else {
+            return;
+        };
         if told["type"] == "rebound" {
             return self.record_connection(operation.key(), told);
         }
-        let Some((socket, connection)) = told["socket"].as_u64().zip(told["connection"].as_str()) else { return };
+        let Some((socket, connection)) = told["socket"].as_u64().zip(told["connection"].as_str())
+        else {
+            return;
+        };
         let id = told["id"].as_str().unwrap_or_default();
-        if self.grants.get(connection).is_some_and(|granted| told["granted"] != *granted) {
-            let what =
-                format!("{id} came to {connection} as granted at {}, not {}", told["granted"], self.grants[connection]);
-            self.anomalies.push(anomaly("wrong grant", what, vec![ended.index]));
+        if self
+            .grants
+            .get(connection)
+            .is_some_and(|granted| told["granted"] != *granted)
+        {
+            let what = format!(
+                "{id} came to {connection} as granted at {}, not {}",
+                told["granted"], self.grants[connection]
+            );
+            self.anomalies
+                .push(anomaly("wrong grant", what, vec![ended.index]));
         }
-        self.frames.push(Frame { user: operation.key(), socket, connection, id, index: ended.index });
+        self.frames.push(Frame {
+            user: operation.key(),
+            socket,
+            connection,
+            id,
+            index: ended.index,
+        });
     }
 
     fn pushed(&mut self, operation: &Operation<'a>) {
         let asked = &operation.invoked.value;
-        let results = operation.result().and_then(|result| result["results"].as_array());
+        let results = operation
+            .result()
+            .and_then(|result| result["results"].as_array());
         for (nth, item) in asked["items"].as_array().into_iter().flatten().enumerate() {
             self.items.push(Item {
                 id: item["id"].as_str().unwrap_or_default(),
@@ -151,7 +194,9 @@ impl<'a> PushRecords<'a> {
                 caller: asked["caller"].as_u64().unwrap_or_default(),
                 began: operation.began(),
                 answered: operation.result().and(operation.known()),
-                index: operation.ended.map_or(operation.invoked.index, |ended| ended.index),
+                index: operation
+                    .ended
+                    .map_or(operation.invoked.index, |ended| ended.index),
                 ack: asked["ack"].as_str().unwrap_or("written"),
             });
         }
@@ -164,26 +209,44 @@ impl<'a> PushRecords<'a> {
     /// another connection before the push is repeated with its key, the answer to the repetition
     /// names the new connection.
     fn lost(&mut self) -> usize {
-        let received: BTreeSet<(&str, u64)> = self.frames.iter().map(|frame| (frame.id, frame.socket)).collect();
+        let received: BTreeSet<(&str, u64)> = self
+            .frames
+            .iter()
+            .map(|frame| (frame.id, frame.socket))
+            .collect();
         let mut count = 0;
         for item in self.items.iter().filter(|item| item.ack != "none") {
-            let Some(answered) = item.answered else { continue };
+            let Some(answered) = item.answered else {
+                continue;
+            };
             for (connection, status) in reached(item) {
                 let socket = self.sockets.get(connection).map(|(socket, _)| *socket);
                 let has = socket.is_some_and(|socket| received.contains(&(item.id, socket)));
                 // A killed gateway may lose frames that it had written already.
-                let lived_on =
-                    socket.and_then(|socket| self.barriers.get(&socket)).is_some_and(|when| *when >= answered);
+                let lived_on = socket
+                    .and_then(|socket| self.barriers.get(&socket))
+                    .is_some_and(|when| *when >= answered);
                 count += usize::from(has || lived_on);
                 if !has && (lived_on || status == "acked") {
-                    let what = format!("{} was {status} for {connection}, which never received it", item.id);
-                    self.anomalies.push(anomaly("lost push", what, vec![item.index]));
+                    let what = format!(
+                        "{} was {status} for {connection}, which never received it",
+                        item.id
+                    );
+                    self.anomalies
+                        .push(anomaly("lost push", what, vec![item.index]));
                 }
                 let wanted = item.connection.is_none_or(|wanted| wanted == connection);
-                let users = self.sockets.get(connection).is_none_or(|(_, user)| item.user.is_none_or(|u| u == *user));
+                let users = self
+                    .sockets
+                    .get(connection)
+                    .is_none_or(|(_, user)| item.user.is_none_or(|u| u == *user));
                 if !wanted || !users {
-                    let what = format!("{} was {status} for {connection}, for which it was not", item.id);
-                    self.anomalies.push(anomaly("misdirected push", what, vec![item.index]));
+                    let what = format!(
+                        "{} was {status} for {connection}, for which it was not",
+                        item.id
+                    );
+                    self.anomalies
+                        .push(anomaly("misdirected push", what, vec![item.index]));
                 }
             }
         }
@@ -192,21 +255,33 @@ impl<'a> PushRecords<'a> {
 
     /// Finds pushes that reached a user or connection other than their target.
     fn misdirected(&mut self) {
-        let items: BTreeMap<&str, &Item<'_>> = self.items.iter().map(|item| (item.id, item)).collect();
+        let items: BTreeMap<&str, &Item<'_>> =
+            self.items.iter().map(|item| (item.id, item)).collect();
         for frame in &self.frames {
-            let Frame { user, connection, id, .. } = frame;
+            let Frame {
+                user,
+                connection,
+                id,
+                ..
+            } = frame;
             let events = vec![frame.index];
             match items.get(id) {
                 None => {
-                    self.anomalies.push(anomaly("push from nowhere", format!("{connection} received {id:?}"), events));
+                    self.anomalies.push(anomaly(
+                        "push from nowhere",
+                        format!("{connection} received {id:?}"),
+                        events,
+                    ));
                 }
                 Some(item)
                     if item.user.is_some_and(|wanted| wanted != *user)
                         || item.connection.is_some_and(|wanted| wanted != *connection) =>
                 {
                     let whom = item.user.or(item.connection).unwrap_or_default();
-                    let what = format!("{id} was for {whom}, and {connection} of {user} received it");
-                    self.anomalies.push(anomaly("misdirected push", what, events));
+                    let what =
+                        format!("{id} was for {whom}, and {connection} of {user} received it");
+                    self.anomalies
+                        .push(anomaly("misdirected push", what, events));
                 }
                 Some(_) => {}
             }
@@ -216,9 +291,12 @@ impl<'a> PushRecords<'a> {
     fn doubled(&mut self) {
         let mut first: BTreeMap<(u64, &str, &str), usize> = BTreeMap::new();
         for frame in &self.frames {
-            if let Some(former) = first.insert((frame.socket, frame.connection, frame.id), frame.index) {
+            if let Some(former) =
+                first.insert((frame.socket, frame.connection, frame.id), frame.index)
+            {
                 let what = format!("{} received {} twice", frame.connection, frame.id);
-                self.anomalies.push(anomaly("double delivery", what, vec![former, frame.index]));
+                self.anomalies
+                    .push(anomaly("double delivery", what, vec![former, frame.index]));
             }
         }
     }
@@ -228,26 +306,44 @@ impl<'a> PushRecords<'a> {
     /// number of compared pairs.
     fn disordered(&mut self) -> usize {
         // Items are in the order of their caller, which sends one push at a time.
-        let nth: BTreeMap<&str, usize> = self.items.iter().enumerate().map(|(nth, item)| (item.id, nth)).collect();
+        let nth: BTreeMap<&str, usize> = self
+            .items
+            .iter()
+            .enumerate()
+            .map(|(nth, item)| (item.id, nth))
+            .collect();
         let mut last: BTreeMap<(u64, &str, u64), (usize, usize)> = BTreeMap::new();
         let mut pairs = 0;
         for frame in &self.frames {
-            let Some(this) = nth.get(frame.id).copied() else { continue };
+            let Some(this) = nth.get(frame.id).copied() else {
+                continue;
+            };
             let item = &self.items[this];
             // A push with an unknown outcome may arrive late.
-            if !reached(item).iter().any(|(connection, _)| *connection == frame.connection) {
+            if !reached(item)
+                .iter()
+                .any(|(connection, _)| *connection == frame.connection)
+            {
                 continue;
             }
-            let Some((latest, index)) = last.insert((frame.socket, frame.connection, item.caller), (this, frame.index))
-            else {
+            let Some((latest, index)) = last.insert(
+                (frame.socket, frame.connection, item.caller),
+                (this, frame.index),
+            ) else {
                 continue;
             };
             pairs += 1;
             let after = &self.items[latest];
-            let one_after_the_other = item.answered.is_some_and(|answered| answered <= after.began);
+            let one_after_the_other = item
+                .answered
+                .is_some_and(|answered| answered <= after.began);
             if latest > this && (one_after_the_other || item.index == after.index) {
-                let what = format!("{} came to {} before {}", after.id, frame.connection, item.id);
-                self.anomalies.push(anomaly("reordered push", what, vec![index, frame.index]));
+                let what = format!(
+                    "{} came to {} before {}",
+                    after.id, frame.connection, item.id
+                );
+                self.anomalies
+                    .push(anomaly("reordered push", what, vec![index, frame.index]));
             }
         }
         pairs
@@ -259,11 +355,17 @@ impl<'a> PushRecords<'a> {
         let lives = lives(log);
         let mut count = 0;
         for item in &self.items {
-            let Some(at) = item.result.and_then(|result| result["offline"].as_u64()) else { continue };
+            let Some(at) = item.result.and_then(|result| result["offline"].as_u64()) else {
+                continue;
+            };
             let must = known.before(item.began);
             if at < must {
-                let what = format!("{} was answered as of {at}, when {must} was known already", item.id);
-                self.anomalies.push(anomaly("offline long ago", what, vec![item.index]));
+                let what = format!(
+                    "{} was answered as of {at}, when {must} was known already",
+                    item.id
+                );
+                self.anomalies
+                    .push(anomaly("offline long ago", what, vec![item.index]));
             }
             // Changes that no watcher has seen prove nothing.
             if at > log.complete_to() {
@@ -271,12 +373,17 @@ impl<'a> PushRecords<'a> {
             }
             count += 1;
             let there = lives.iter().find(|(id, life)| {
-                let meant = item.user.is_some_and(|user| user == life.user) || item.connection == Some(**id);
+                let meant = item.user.is_some_and(|user| user == life.user)
+                    || item.connection == Some(**id);
                 meant && life.opened <= at && life.closed.is_none_or(|closed| closed > at)
             });
             if let Some((id, life)) = there {
-                let what = format!("{} was answered as offline as of {at}, and {id} was there: {life:?}", item.id);
-                self.anomalies.push(anomaly("false offline", what, vec![item.index]));
+                let what = format!(
+                    "{} was answered as offline as of {at}, and {id} was there: {life:?}",
+                    item.id
+                );
+                self.anomalies
+                    .push(anomaly("false offline", what, vec![item.index]));
             }
         }
         count
@@ -295,9 +402,18 @@ fn lives<'a>(log: &Log<'a>) -> BTreeMap<&'a str, Life<'a>> {
     let mut lives: BTreeMap<&str, Life<'_>> = BTreeMap::new();
     for ((revision, _), (change, _)) in &log.changes {
         let (id, user) = (change["connection"].as_str(), change["user"].as_str());
-        let Some((id, user)) = id.zip(user) else { continue };
+        let Some((id, user)) = id.zip(user) else {
+            continue;
+        };
         if change["type"] == "connection.opened" {
-            lives.insert(id, Life { user, opened: *revision, closed: None });
+            lives.insert(
+                id,
+                Life {
+                    user,
+                    opened: *revision,
+                    closed: None,
+                },
+            );
         } else if change["type"] == "connection.closed"
             && let Some(life) = lives.get_mut(id)
         {

@@ -27,11 +27,16 @@ pub fn passes_over(answer: &Value, connection: &Value, revision: &Value) -> bool
 pub fn check(history: &History) -> CheckResult {
     let (mut judged, mut anomalies) = (0, Vec::new());
     for operation in history.of("probe") {
-        let Some((probe, ended)) = operation.result().zip(operation.ended) else { continue };
+        let Some((probe, ended)) = operation.result().zip(operation.ended) else {
+            continue;
+        };
         let (answer, connection) = (&probe["answer"], &probe["welcome"]["connection"]);
         judged += usize::from(claims_all(answer));
         if passes_over(answer, connection, &probe["revision"]) {
-            let what = format!("{connection} was confirmed at {}, and the next push got {answer}", probe["revision"]);
+            let what = format!(
+                "{connection} was confirmed at {}, and the next push got {answer}",
+                probe["revision"]
+            );
             anomalies.push(Anomaly {
                 name: String::from("confirmed client passed over"),
                 what,
@@ -39,8 +44,13 @@ pub fn check(history: &History) -> CheckResult {
             });
         }
     }
-    let summary = format!("{judged} pushes right after a confirmation claimed to have reached everybody.");
-    CheckResult::new("reachable", &["I13"], summary, anomalies).at_least("pushes that were judged", 50, judged)
+    let summary =
+        format!("{judged} pushes right after a confirmation claimed to have reached everybody.");
+    CheckResult::new("reachable", &["I13"], summary, anomalies).at_least(
+        "pushes that were judged",
+        50,
+        judged,
+    )
 }
 
 #[cfg(test)]
@@ -53,14 +63,26 @@ mod tests {
     #[test]
     fn only_an_old_view_that_claims_success_is_an_anomaly() {
         for (answer, anomalies) in [
-            (json!({ "revision": 8, "failed": 0, "results": [{ "connection": "c-1-1" }] }), 1),
-            (json!({ "revision": 8, "failed": 0, "results": [{ "connection": "c-2-1" }] }), 0),
-            (json!({ "revision": 8, "failed": 0, "results": [], "stale": true }), 0),
+            (
+                json!({ "revision": 8, "failed": 0, "results": [{ "connection": "c-1-1" }] }),
+                1,
+            ),
+            (
+                json!({ "revision": 8, "failed": 0, "results": [{ "connection": "c-2-1" }] }),
+                0,
+            ),
+            (
+                json!({ "revision": 8, "failed": 0, "results": [], "stale": true }),
+                0,
+            ),
             (json!({ "revision": 8, "failed": 1, "results": [] }), 0),
             (json!({ "revision": 9, "failed": 0, "results": [] }), 0),
         ] {
-            let probe = json!({ "welcome": { "connection": "c-2-1" }, "revision": 9, "answer": answer });
-            let history = TimedHistory::default().ok((0, 1), ("probe", "a"), Value::Null, probe).history();
+            let probe =
+                json!({ "welcome": { "connection": "c-2-1" }, "revision": 9, "answer": answer });
+            let history = TimedHistory::default()
+                .ok((0, 1), ("probe", "a"), Value::Null, probe)
+                .history();
             assert_eq!(check(&history).anomalies.len(), anomalies, "{answer}");
         }
     }

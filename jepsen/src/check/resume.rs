@@ -47,11 +47,14 @@ struct Span<'a> {
 /// Checks the messages of all subscribers.
 pub fn check(history: &History) -> CheckResult {
     let operations = history.operations();
-    let published: BTreeMap<Number, Publication<'_>> = operations.iter().filter_map(published).collect();
+    let published: BTreeMap<Number, Publication<'_>> =
+        operations.iter().filter_map(published).collect();
     let (mut spans, mut anomalies) = (BTreeMap::<&str, Span<'_>>::new(), Vec::new());
     let (mut went_on, mut anew, mut heard, mut owed) = (0, 0, 0, 0);
     for operation in &operations {
-        let Some((told, ended)) = operation.result().zip(operation.ended) else { continue };
+        let Some((told, ended)) = operation.result().zip(operation.ended) else {
+            continue;
+        };
         if let Some(span) = spans.get_mut(operation.key())
             && !(operation.f() == "return" && told["resumed"] == false)
         {
@@ -65,9 +68,18 @@ pub fn check(history: &History) -> CheckResult {
             "return" if told["resumed"] == true => went_on += 1,
             "return" => {
                 anew += 1;
-                let topic = operation.invoked.value["topic"].as_str().unwrap_or_default();
+                let topic = operation.invoked.value["topic"]
+                    .as_str()
+                    .unwrap_or_default();
                 let revision = told["revision"].as_u64().unwrap_or(u64::MAX);
-                spans.insert(operation.key(), Span { topic, revision, ..Span::default() });
+                spans.insert(
+                    operation.key(),
+                    Span {
+                        topic,
+                        revision,
+                        ..Span::default()
+                    },
+                );
             }
             "news" if told["type"] == "rebound" => {
                 if let Some(span) = spans.get_mut(operation.key()) {
@@ -78,16 +90,22 @@ pub fn check(history: &History) -> CheckResult {
                 }
             }
             "note" => {
-                let Some(span) = spans.get_mut(operation.key()) else { continue };
-                anomalies.extend(span.count(told["seq"].as_u64().unwrap_or_default()).map(|(name, what)| Anomaly {
-                    name: name.to_owned(),
-                    what: format!("{}: {what}", operation.key()),
-                    events: vec![ended.index],
-                }));
+                let Some(span) = spans.get_mut(operation.key()) else {
+                    continue;
+                };
+                anomalies.extend(span.count(told["seq"].as_u64().unwrap_or_default()).map(
+                    |(name, what)| Anomaly {
+                        name: name.to_owned(),
+                        what: format!("{}: {what}", operation.key()),
+                        events: vec![ended.index],
+                    },
+                ));
             }
             "news" => {
                 let number = told["caller"].as_u64().zip(told["n"].as_u64());
-                let Some((span, number)) = spans.get_mut(operation.key()).zip(number) else { continue };
+                let Some((span, number)) = spans.get_mut(operation.key()).zip(number) else {
+                    continue;
+                };
                 heard += 1;
                 let seq = told["seq"].as_u64().unwrap_or_default();
                 let (found, due) = span.hear(number, seq, ended.index, &published);
@@ -97,10 +115,13 @@ pub fn check(history: &History) -> CheckResult {
                     what: format!("{}: {what}", operation.key()),
                     events: vec![ended.index],
                 };
-                let (missed, wrong): (Vec<_>, Vec<_>) =
-                    found.into_iter().map(anomaly).partition(|anomaly| anomaly.name == MISSED);
+                let (missed, wrong): (Vec<_>, Vec<_>) = found
+                    .into_iter()
+                    .map(anomaly)
+                    .partition(|anomaly| anomaly.name == MISSED);
                 anomalies.extend(wrong);
-                span.missed.extend(missed.into_iter().map(|missed| (operation.began(), missed)));
+                span.missed
+                    .extend(missed.into_iter().map(|missed| (operation.began(), missed)));
             }
             _ => {}
         }
@@ -116,10 +137,22 @@ pub fn check(history: &History) -> CheckResult {
 
 fn published<'a>(operation: &Operation<'a>) -> Option<(Number, Publication<'a>)> {
     let asked = &operation.invoked.value;
-    let number = asked["caller"].as_u64().zip(asked["n"].as_u64()).filter(|_| operation.f() == "publish")?;
+    let number = asked["caller"]
+        .as_u64()
+        .zip(asked["n"].as_u64())
+        .filter(|_| operation.f() == "publish")?;
     // A gateway that did not answer may deliver the message much later.
-    let taken = operation.result().filter(|told| told["failed"] == 0).and_then(|told| told["revision"].as_u64());
-    Some((number, Publication { topic: operation.key(), taken }))
+    let taken = operation
+        .result()
+        .filter(|told| told["failed"] == 0)
+        .and_then(|told| told["revision"].as_u64());
+    Some((
+        number,
+        Publication {
+            topic: operation.key(),
+            taken,
+        },
+    ))
 }
 
 impl Span<'_> {
@@ -148,19 +181,36 @@ impl Span<'_> {
             return (found, 0);
         };
         if n < before {
-            if published.get(&(caller, n)).is_some_and(|published| published.taken.is_some()) {
-                found.push(("reordered message", format!("{n} of caller {caller} came after {before}, see {told}")));
+            if published
+                .get(&(caller, n))
+                .is_some_and(|published| published.taken.is_some())
+            {
+                found.push((
+                    "reordered message",
+                    format!("{n} of caller {caller} came after {before}, see {told}"),
+                ));
             }
             return (found, 0);
         }
         self.last.insert(caller, (n, index));
         let is_owed = |published: &Publication<'_>| {
-            published.topic == self.topic && published.taken.is_some_and(|revision| revision >= self.revision)
+            published.topic == self.topic
+                && published
+                    .taken
+                    .is_some_and(|revision| revision >= self.revision)
         };
-        let between = published.range((caller, before + 1)..(caller, n)).filter(|(_, published)| is_owed(published));
-        let missing: Vec<u64> = between.map(|((_, n), _)| *n).filter(|n| !self.heard.contains(&(caller, *n))).collect();
+        let between = published
+            .range((caller, before + 1)..(caller, n))
+            .filter(|(_, published)| is_owed(published));
+        let missing: Vec<u64> = between
+            .map(|((_, n), _)| *n)
+            .filter(|n| !self.heard.contains(&(caller, *n)))
+            .collect();
         if !missing.is_empty() {
-            found.push((MISSED, format!("{missing:?} of caller {caller}, between {before} and {n}")));
+            found.push((
+                MISSED,
+                format!("{missing:?} of caller {caller}, between {before} and {n}"),
+            ));
         }
         (found, missing.len() + 1)
     }
@@ -179,19 +229,37 @@ mod tests {
         let mut told = TimedHistory::default();
         for n in 1..=4 {
             let topic = if n == 2 { "hall" } else { "room" };
-            let answer = if n == 3 { third.clone() } else { json!({ "failed": 0, "revision": 10 }) };
-            told = told.ok((n * 10, n * 10 + 5), ("publish", topic), json!({ "caller": 1, "n": n }), answer);
+            let answer = if n == 3 {
+                third.clone()
+            } else {
+                json!({ "failed": 0, "revision": 10 })
+            };
+            told = told.ok(
+                (n * 10, n * 10 + 5),
+                ("publish", topic),
+                json!({ "caller": 1, "n": n }),
+                answer,
+            );
         }
         let come = |told: TimedHistory, at: u64, resumed: bool| {
             let welcome = json!({ "resumed": resumed, "revision": 7 });
-            told.ok((at, at + 1), ("return", "s"), json!({ "topic": "room" }), welcome)
+            told.ok(
+                (at, at + 1),
+                ("return", "s"),
+                json!({ "topic": "room" }),
+                welcome,
+            )
         };
         told = come(told, 1, false);
         for (nth, n) in (1..).zip(heard) {
             if nth == heard.len() as u64 {
                 told = come(told, nth * 10 + 85, resumed);
             }
-            let seq = if resumed || nth < heard.len() as u64 { nth } else { 1 };
+            let seq = if resumed || nth < heard.len() as u64 {
+                nth
+            } else {
+                1
+            };
             told = told.ok(
                 (nth * 10 + 90, nth * 10 + 90),
                 ("news", "s"),
@@ -201,7 +269,11 @@ mod tests {
         }
         // The subscriber resumes after the time limit, so a missed message is now an anomaly.
         told = come(told, 10_000, true);
-        check(&told.history()).anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+        check(&told.history())
+            .anomalies
+            .into_iter()
+            .map(|anomaly| anomaly.name)
+            .collect()
     }
 
     #[test]
@@ -211,12 +283,18 @@ mod tests {
         assert_eq!(anomalies(&[1, 4], true, &taken), ["missed message"]);
         assert_eq!(anomalies(&[1, 4], false, &taken), [""; 0], "it was told so");
         assert_eq!(anomalies(&[1, 3, 3], true, &taken), ["message twice"]);
-        assert_eq!(anomalies(&[1, 4, 3], true, &taken), ["reordered message", "missed message"]);
+        assert_eq!(
+            anomalies(&[1, 4, 3], true, &taken),
+            ["reordered message", "missed message"]
+        );
     }
 
     #[test]
     fn what_was_not_taken_everywhere_need_not_come() {
-        assert_eq!(anomalies(&[1, 4], true, &json!({ "failed": 1, "revision": 10 })), [""; 0]);
+        assert_eq!(
+            anomalies(&[1, 4], true, &json!({ "failed": 1, "revision": 10 })),
+            [""; 0]
+        );
         assert_eq!(
             anomalies(&[1, 4], true, &json!({ "failed": 0, "revision": 6 })),
             [""; 0],
@@ -227,8 +305,14 @@ mod tests {
     #[test]
     fn a_number_that_is_left_out_is_noticed() {
         let come = json!({ "resumed": false, "revision": 7 });
-        let told = TimedHistory::default().ok((1, 2), ("return", "s"), json!({ "topic": "room" }), come);
-        let told = told.ok((3, 3), ("news", "s"), Value::Null, json!({ "caller": 1, "n": 1, "seq": 2 }));
+        let told =
+            TimedHistory::default().ok((1, 2), ("return", "s"), json!({ "topic": "room" }), come);
+        let told = told.ok(
+            (3, 3),
+            ("news", "s"),
+            Value::Null,
+            json!({ "caller": 1, "n": 1, "seq": 2 }),
+        );
         assert_eq!(check(&told.history()).anomalies[0].name, "gap in seq");
     }
 }

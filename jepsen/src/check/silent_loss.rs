@@ -71,7 +71,9 @@ impl Ledger {
         let (lost, answer) = std::mem::replace(&mut self.owed, later).pop_first()?;
         Some((
             "silent loss",
-            format!("push {n} arrived without push {lost} and without `missed`; its answer was {answer}"),
+            format!(
+                "push {n} arrived without push {lost} and without `missed`; its answer was {answer}"
+            ),
         ))
     }
 }
@@ -81,8 +83,13 @@ pub fn check(history: &History) -> CheckResult {
     let (mut ledgers, mut anomalies) = (BTreeMap::<&str, Ledger>::new(), Vec::new());
     let (mut settled, mut away) = (0, 0);
     for event in &history.events {
-        let (Some(user), value) = (event.key.as_deref(), &event.value) else { continue };
-        let (ledger, n) = (ledgers.entry(user).or_default(), value["n"].as_u64().unwrap_or_default());
+        let (Some(user), value) = (event.key.as_deref(), &event.value) else {
+            continue;
+        };
+        let (ledger, n) = (
+            ledgers.entry(user).or_default(),
+            value["n"].as_u64().unwrap_or_default(),
+        );
         match (&*event.f, event.kind) {
             ("return", Kind::Ok) => ledger.greeted(value),
             ("news", Kind::Ok) if value["type"] == "rebound" => ledger.greeted(value),
@@ -99,7 +106,9 @@ pub fn check(history: &History) -> CheckResult {
             _ => {}
         }
     }
-    let summary = format!("{settled} pushes to users had to arrive or set `missed`; {away} of them found no socket.");
+    let summary = format!(
+        "{settled} pushes to users had to arrive or set `missed`; {away} of them found no socket."
+    );
     CheckResult::new("silent loss", &["I15"], summary, anomalies)
         .at_least("pushes that had to arrive or set missed", 50, settled)
         .at_least("pushes to disconnected clients", 10, away)
@@ -115,28 +124,54 @@ mod tests {
     /// Anomalies if push 1 gets this answer while the client is away, the client returns with this
     /// welcome, and these pushes arrive.
     fn anomalies(answer: &Value, (resumed, missed): (bool, bool), arrivals: &[u64]) -> Vec<String> {
-        let welcome = |resumed, missed| json!({ "type": "welcome", "resumed": resumed, "missed": missed });
+        let welcome =
+            |resumed, missed| json!({ "type": "welcome", "resumed": resumed, "missed": missed });
         let mut told = TimedHistory::default()
             .ok((1, 2), ("return", "u"), Value::Null, welcome(false, false))
-            .ok((3, 4), ("notify", "u"), json!({ "n": 1 }), json!({ "n": 1, "answer": answer }))
-            .ok((5, 6), ("return", "u"), Value::Null, welcome(resumed, missed))
-            .ok((7, 8), ("notify", "u"), json!({ "n": 2 }), json!({ "n": 2, "answer": { "failed": 0 } }));
+            .ok(
+                (3, 4),
+                ("notify", "u"),
+                json!({ "n": 1 }),
+                json!({ "n": 1, "answer": answer }),
+            )
+            .ok(
+                (5, 6),
+                ("return", "u"),
+                Value::Null,
+                welcome(resumed, missed),
+            )
+            .ok(
+                (7, 8),
+                ("notify", "u"),
+                json!({ "n": 2 }),
+                json!({ "n": 2, "answer": { "failed": 0 } }),
+            );
         for (at, n) in (9..).zip(arrivals) {
             told = told.ok((at, at), ("note", "u"), Value::Null, json!({ "n": n }));
         }
-        check(&told.history()).anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+        check(&told.history())
+            .anomalies
+            .into_iter()
+            .map(|anomaly| anomaly.name)
+            .collect()
     }
 
     #[test]
     fn a_push_arrives_or_somebody_is_told() {
-        let (offline, queued) = (json!({ "error": { "code": "offline" } }), json!({ "failed": 0, "queued": 1 }));
+        let (offline, queued) = (
+            json!({ "error": { "code": "offline" } }),
+            json!({ "failed": 0, "queued": 1 }),
+        );
         for settled in [&offline, &queued] {
             assert_eq!(anomalies(settled, (true, false), &[2]), ["silent loss"]);
             assert_eq!(anomalies(settled, (true, true), &[2]), [""; 0]);
             assert_eq!(anomalies(settled, (false, true), &[2]), [""; 0]);
         }
         assert_eq!(anomalies(&queued, (true, false), &[1, 2]), [""; 0]);
-        assert_eq!(anomalies(&queued, (true, false), &[1, 1, 2]), ["push twice"]);
+        assert_eq!(
+            anomalies(&queued, (true, false), &[1, 1, 2]),
+            ["push twice"]
+        );
         for told in [
             json!({ "error": { "code": "offline" }, "stale": true }),
             json!({ "error": { "code": "unavailable" } }),

@@ -37,7 +37,13 @@ impl TimedHistory {
     }
 
     /// Adds a successful operation.
-    pub(super) fn ok(self, at_ms: (u64, u64), what: (&str, &str), asked: Value, result: Value) -> Self {
+    pub(super) fn ok(
+        self,
+        at_ms: (u64, u64),
+        what: (&str, &str),
+        asked: Value,
+        result: Value,
+    ) -> Self {
         self.operation(at_ms, what, asked, (Kind::Ok, result))
     }
 
@@ -47,6 +53,8 @@ impl TimedHistory {
         for (index, event) in self.events.iter_mut().enumerate() {
             event.index = index;
         }
-        History { events: self.events }
+        History {
+            events: self.events,
+        }
     }
 }

@@ -12,9 +12,18 @@ use crate::history::{Event, History, Kind, Operation};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum UserOperation {
     /// A connection is registered. An exclusive one replaces all others; any other needs free room.
-    Register { id: ConnectionId, exclusive: bool, max: usize, answer: Option<RegisterAnswer> },
+    Register {
+        id: ConnectionId,
+        exclusive: bool,
+        max: usize,
+        answer: Option<RegisterAnswer>,
+    },
     /// A connection is unregistered. `existed` tells whether it was there.
-    Unregister { id: ConnectionId, exclusive: bool, existed: Option<bool> },
+    Unregister {
+        id: ConnectionId,
+        exclusive: bool,
+        existed: Option<bool>,
+    },
     /// A lookup showed these connections with their grants, in order.
     Lookup { shown: Vec<(ConnectionId, u64)> },
     /// A session ended with all its connections.
@@ -25,7 +34,10 @@ pub(super) enum UserOperation {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum RegisterAnswer {
     /// The connection was granted.
-    Granted { granted: u64, superseded: Vec<ConnectionId> },
+    Granted {
+        granted: u64,
+        superseded: Vec<ConnectionId>,
+    },
     /// The user had too many connections.
     Limit,
 }
@@ -65,12 +77,23 @@ impl State {
     pub(super) fn after(&self, what: &UserOperation) -> Option<Self> {
         let mut next = self.clone();
         match what {
-            UserOperation::Register { id, exclusive, max, answer } => {
+            UserOperation::Register {
+                id,
+                exclusive,
+                max,
+                answer,
+            } => {
                 let fits = !self.over.contains(&id.epoch) && (*exclusive || self.live.len() < *max);
                 match answer {
-                    Some(RegisterAnswer::Limit) => return (!exclusive && self.live.len() >= *max).then_some(next),
+                    Some(RegisterAnswer::Limit) => {
+                        return (!exclusive && self.live.len() >= *max).then_some(next);
+                    }
                     Some(RegisterAnswer::Granted { superseded, .. }) => {
-                        let takes = if *exclusive { self.live.clone() } else { BTreeSet::new() };
+                        let takes = if *exclusive {
+                            self.live.clone()
+                        } else {
+                            BTreeSet::new()
+                        };
                         if !fits || takes != superseded.iter().copied().collect() {
                             return None;
                         }
@@ -83,7 +106,11 @@ impl State {
                 }
                 next.live.insert(*id);
             }
-            UserOperation::Unregister { id, exclusive, existed } => {
+            UserOperation::Unregister {
+                id,
+                exclusive,
+                existed,
+            } => {
                 let was = next.live.remove(id);
                 // A replaced connection is still known until it is unregistered.
                 let may_be_known = *exclusive && !was;
@@ -92,7 +119,11 @@ impl State {
                 }
             }
             UserOperation::Lookup { shown } => {
-                return self.live.iter().eq(shown.iter().map(|(id, _)| id)).then_some(next);
+                return self
+                    .live
+                    .iter()
+                    .eq(shown.iter().map(|(id, _)| id))
+                    .then_some(next);
             }
             UserOperation::End { epoch } => {
                 next.live.retain(|id| id.epoch != *epoch);
@@ -121,9 +152,11 @@ pub(super) fn users(history: &History) -> BTreeMap<String, User> {
         let user = || operation.key().to_owned();
         if let Some(step) = step(operation) {
             users.entry(user()).or_default().steps.push(step);
-        } else if let ("register", Kind::Fail, Some(id)) =
-            (operation.f(), operation.kind(), id(&operation.invoked.value["connection"]))
-        {
+        } else if let ("register", Kind::Fail, Some(id)) = (
+            operation.f(),
+            operation.kind(),
+            id(&operation.invoked.value["connection"]),
+        ) {
             users.entry(user()).or_default().refused.insert(id);
         }
     }
@@ -137,14 +170,31 @@ pub(super) fn users(history: &History) -> BTreeMap<String, User> {
 /// of life and the first answer that reports it. It affects every user with a connection of the
 /// session.
 fn add_ends(user: &mut User, lives: &BTreeMap<Epoch, Life>) {
-    let last = user.steps.iter().filter_map(|step| step.ended).max().unwrap_or_default();
-    let epochs: BTreeSet<Epoch> = user.steps.iter().filter_map(|step| Some(step.what.registers()?.epoch)).collect();
-    for (epoch, life) in epochs.iter().filter_map(|epoch| Some((*epoch, lives.get(epoch)?))) {
+    let last = user
+        .steps
+        .iter()
+        .filter_map(|step| step.ended)
+        .max()
+        .unwrap_or_default();
+    let epochs: BTreeSet<Epoch> = user
+        .steps
+        .iter()
+        .filter_map(|step| Some(step.what.registers()?.epoch))
+        .collect();
+    for (epoch, life) in epochs
+        .iter()
+        .filter_map(|epoch| Some((*epoch, lives.get(epoch)?)))
+    {
         if life.alive < last {
             let what = UserOperation::End { epoch };
             // A session that wrote after its end has no valid order in any case.
             let began = life.over.map_or(life.alive, |over| over.min(life.alive));
-            user.steps.push(Step { what, began, ended: life.over, revision: None });
+            user.steps.push(Step {
+                what,
+                began,
+                ended: life.over,
+                revision: None,
+            });
         }
     }
     user.steps.sort_by_key(|step| step.began);
@@ -163,7 +213,11 @@ impl UserOperation {
 
     /// Connection that the operation registers.
     pub(super) fn registers(&self) -> Option<ConnectionId> {
-        if let Self::Register { id, .. } = self { Some(*id) } else { None }
+        if let Self::Register { id, .. } = self {
+            Some(*id)
+        } else {
+            None
+        }
     }
 }
 
@@ -171,8 +225,13 @@ impl UserOperation {
 /// only proves that the session existed after the first request.
 pub(super) fn first_asked<'a>(operations: &[Operation<'a>]) -> BTreeMap<&'a str, &'a Event> {
     let mut first = BTreeMap::new();
-    for open in operations.iter().filter(|operation| operation.f() == "open") {
-        first.entry(open.invoked.value["nonce"].as_str().unwrap_or_default()).or_insert(open.invoked);
+    for open in operations
+        .iter()
+        .filter(|operation| operation.f() == "open")
+    {
+        first
+            .entry(open.invoked.value["nonce"].as_str().unwrap_or_default())
+            .or_insert(open.invoked);
     }
     first
 }
@@ -183,13 +242,22 @@ fn lives(operations: &[Operation<'_>]) -> BTreeMap<Epoch, Life> {
     for operation in operations {
         let value = &operation.invoked.value;
         let epoch = match operation.f() {
-            "open" => operation.result().and_then(|session| session["epoch"].as_u64()),
-            "renew" | "end" => operation.key().strip_prefix("s-").and_then(|epoch| epoch.parse().ok()),
+            "open" => operation
+                .result()
+                .and_then(|session| session["epoch"].as_u64()),
+            "renew" | "end" => operation
+                .key()
+                .strip_prefix("s-")
+                .and_then(|epoch| epoch.parse().ok()),
             "register" | "unregister" => id(&value["connection"]).map(|id| id.epoch),
             _ => None,
         };
-        let Some(life) = epoch.map(|epoch| lives.entry(epoch).or_default()) else { continue };
-        let Some(ended) = operation.ended else { continue };
+        let Some(life) = epoch.map(|epoch| lives.entry(epoch).or_default()) else {
+            continue;
+        };
+        let Some(ended) = operation.ended else {
+            continue;
+        };
         let refused = ended.error.as_deref().unwrap_or_default();
         let says_over = refused.starts_with("gone") || refused.starts_with("fenced");
         match (operation.f(), ended.kind) {
@@ -226,7 +294,8 @@ fn step(operation: &Operation<'_>) -> Option<Step> {
     let exclusive = asked["policy"] == "newest_wins";
     let what = match operation.f() {
         "register" => {
-            let max = usize::try_from(asked["max"].as_u64().unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
+            let max =
+                usize::try_from(asked["max"].as_u64().unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
             UserOperation::Register {
                 id: id(&asked["connection"])?,
                 exclusive,
@@ -236,27 +305,52 @@ fn step(operation: &Operation<'_>) -> Option<Step> {
         }
         "unregister" => {
             let existed = result.and_then(|result| result["existed"].as_bool());
-            UserOperation::Unregister { id: id(&asked["connection"])?, exclusive, existed }
+            UserOperation::Unregister {
+                id: id(&asked["connection"])?,
+                exclusive,
+                existed,
+            }
         }
-        "lookup" => UserOperation::Lookup { shown: shown(result?)? },
+        "lookup" => UserOperation::Lookup {
+            shown: shown(result?)?,
+        },
         _ => return None,
     };
     let revision = result.and_then(|result| result["revision"].as_u64());
-    let ended = operation.known().and(operation.ended).map(|ended| ended.index);
-    Some(Step { what, began: operation.invoked.index, ended, revision })
+    let ended = operation
+        .known()
+        .and(operation.ended)
+        .map(|ended| ended.index);
+    Some(Step {
+        what,
+        began: operation.invoked.index,
+        ended,
+        revision,
+    })
 }
 
 fn registered(result: &Value) -> Option<RegisterAnswer> {
     if result["limit"] == true {
         return Some(RegisterAnswer::Limit);
     }
-    let superseded = result["superseded"].as_array().into_iter().flatten().filter_map(id).collect();
-    Some(RegisterAnswer::Granted { granted: result["granted"].as_u64()?, superseded })
+    let superseded = result["superseded"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(id)
+        .collect();
+    Some(RegisterAnswer::Granted {
+        granted: result["granted"].as_u64()?,
+        superseded,
+    })
 }
 
 /// Connections of a lookup in the format `{"connections":[["c-1-2",17],…]}`.
 fn shown(result: &Value) -> Option<Vec<(ConnectionId, u64)>> {
-    let all = result["connections"].as_array()?.iter().map(|pair| Some((id(&pair[0])?, pair[1].as_u64()?)));
+    let all = result["connections"]
+        .as_array()?
+        .iter()
+        .map(|pair| Some((id(&pair[0])?, pair[1].as_u64()?)));
     let mut shown: Vec<_> = all.collect::<Option<_>>()?;
     shown.sort_unstable();
     Some(shown)

@@ -36,24 +36,37 @@ pub fn check(history: &History) -> CheckResult {
 /// granted them, so `granted` does not order them.
 fn equal_grants(user: &User) -> usize {
     let grants = user.steps.iter().filter_map(|step| match step.what {
-        UserOperation::Register { exclusive: true, answer: Some(RegisterAnswer::Granted { granted, .. }), .. } => {
-            Some(granted)
-        }
+        UserOperation::Register {
+            exclusive: true,
+            answer: Some(RegisterAnswer::Granted { granted, .. }),
+            ..
+        } => Some(granted),
         _ => None,
     });
     let (grants, mut different) = (grants.collect::<Vec<_>>(), BTreeSet::new());
-    grants.into_iter().filter(|granted| !different.insert(*granted)).count()
+    grants
+        .into_iter()
+        .filter(|granted| !different.insert(*granted))
+        .count()
 }
 
 /// Finds the anomalies of one user.
 pub(super) fn anomalies_of(name: &str, user: &User) -> Vec<Anomaly> {
-    let mut judge = Judge { name, lives: lives(user), anomalies: Vec::new() };
+    let mut judge = Judge {
+        name,
+        lives: lives(user),
+        anomalies: Vec::new(),
+    };
     judge.order(&user.steps);
     let mut answers = BTreeMap::new();
     for step in &user.steps {
         match &step.what {
             UserOperation::Lookup { shown } => judge.lookup(step, shown, user, &mut answers),
-            UserOperation::Register { answer: Some(RegisterAnswer::Limit), max, .. } => judge.limit(step, *max),
+            UserOperation::Register {
+                answer: Some(RegisterAnswer::Limit),
+                max,
+                ..
+            } => judge.limit(step, *max),
             UserOperation::Register {
                 id,
                 answer: Some(RegisterAnswer::Granted { superseded, .. }),
@@ -63,7 +76,11 @@ pub(super) fn anomalies_of(name: &str, user: &User) -> Vec<Anomaly> {
                 judge.superseded(step, (*id, *exclusive), superseded, user);
                 judge.room(step, if *exclusive { usize::MAX } else { *max });
             }
-            UserOperation::Unregister { id, exclusive: false, existed: Some(existed) } => {
+            UserOperation::Unregister {
+                id,
+                exclusive: false,
+                existed: Some(existed),
+            } => {
                 judge.unregister(step, *id, *existed);
             }
             _ => {}
@@ -98,7 +115,8 @@ impl Life {
     /// Whether an answer of this revision, complete before event `at`, must show the connection.
     fn is_there(&self, revision: u64, at: usize) -> bool {
         let granted = self.acknowledged && self.granted.is_some_and(|granted| granted <= revision);
-        let removed = self.gone.is_some_and(|gone| gone <= revision) || self.suspects.iter().any(|began| *began < at);
+        let removed = self.gone.is_some_and(|gone| gone <= revision)
+            || self.suspects.iter().any(|began| *began < at);
         granted && !removed
     }
 
@@ -142,14 +160,21 @@ fn lives(user: &User) -> BTreeMap<ConnectionId, Life> {
 fn remove(lives: &mut BTreeMap<ConnectionId, Life>, step: &Step) {
     match &step.what {
         UserOperation::Unregister { id, existed, .. } => {
-            let Some(life) = lives.get_mut(id) else { return };
+            let Some(life) = lives.get_mut(id) else {
+                return;
+            };
             match (existed, step.revision) {
                 (Some(true), Some(revision)) => life.is_gone_at(revision),
                 (Some(_), _) => {}
                 (None, _) => life.suspects.push(step.began),
             }
         }
-        UserOperation::Register { id, exclusive: true, answer, .. } if *answer != Some(RegisterAnswer::Limit) => {
+        UserOperation::Register {
+            id,
+            exclusive: true,
+            answer,
+            ..
+        } if *answer != Some(RegisterAnswer::Limit) => {
             let granted = lives.get(id).and_then(|life| life.granted);
             let superseded = match answer {
                 Some(RegisterAnswer::Granted { superseded, .. }) => superseded.as_slice(),
@@ -182,10 +207,17 @@ struct Judge<'a> {
 
 impl Judge<'_> {
     fn tell(&mut self, name: &str, step: &Step, what: &str) {
-        let events = [Some(step.began), step.ended].into_iter().flatten().collect();
+        let events = [Some(step.began), step.ended]
+            .into_iter()
+            .flatten()
+            .collect();
         let revision = step.revision.unwrap_or_default();
         let what = format!("{}, revision {revision}: {what}", self.name);
-        self.anomalies.push(Anomaly { name: name.to_owned(), what, events });
+        self.anomalies.push(Anomaly {
+            name: name.to_owned(),
+            what,
+            events,
+        });
     }
 
     /// Checks that an operation that starts after an answer gets no lower revision, and a change a
@@ -205,9 +237,21 @@ impl Judge<'_> {
                 highest = highest.max(revision);
             } else if revision < highest {
                 let what = format!("it began after an answer of revision {highest}");
-                self.tell(if reads { "stale read" } else { "revision going back" }, step, &what);
+                self.tell(
+                    if reads {
+                        "stale read"
+                    } else {
+                        "revision going back"
+                    },
+                    step,
+                    &what,
+                );
             } else if revision == highest && !reads {
-                self.tell("revision going back", step, "it changed a state that had been answered before it began");
+                self.tell(
+                    "revision going back",
+                    step,
+                    "it changed a state that had been answered before it began",
+                );
             }
         }
     }
@@ -219,11 +263,25 @@ impl Judge<'_> {
         user: &User,
         answers: &mut BTreeMap<u64, BTreeSet<ConnectionId>>,
     ) {
-        let (Some(revision), Some(ended)) = (step.revision, step.ended) else { return };
+        let (Some(revision), Some(ended)) = (step.revision, step.ended) else {
+            return;
+        };
         let ids: BTreeSet<ConnectionId> = shown.iter().map(|(id, _)| *id).collect();
-        let exclusive = |step: &&Step| matches!(step.what, UserOperation::Register { exclusive: true, .. });
+        let exclusive = |step: &&Step| {
+            matches!(
+                step.what,
+                UserOperation::Register {
+                    exclusive: true,
+                    ..
+                }
+            )
+        };
         if ids.len() > 1 && user.steps.iter().any(|step| exclusive(&step)) {
-            self.tell("two owners", step, &format!("{} connections of an exclusive user", ids.len()));
+            self.tell(
+                "two owners",
+                step,
+                &format!("{} connections of an exclusive user", ids.len()),
+            );
         }
         if ids.len() < shown.len() {
             self.tell("shown twice", step, "a connection is shown more than once");
@@ -236,55 +294,105 @@ impl Judge<'_> {
         };
         let lost: Vec<_> = self.lives.iter().filter_map(lost).collect();
         for (id, granted) in lost {
-            let what = format!("{id}, granted at {}, is not shown", granted.unwrap_or_default());
+            let what = format!(
+                "{id}, granted at {}, is not shown",
+                granted.unwrap_or_default()
+            );
             self.tell("lost registration", step, &what);
         }
         if answers.get(&revision).is_some_and(|other| *other != ids) {
-            self.tell("two answers", step, "another lookup showed something else at the same revision");
+            self.tell(
+                "two answers",
+                step,
+                "another lookup showed something else at the same revision",
+            );
         }
         answers.insert(revision, ids);
     }
 
-    fn shown(&mut self, step: &Step, (id, granted): (ConnectionId, u64), (revision, ended): (u64, usize), user: &User) {
+    fn shown(
+        &mut self,
+        step: &Step,
+        (id, granted): (ConnectionId, u64),
+        (revision, ended): (u64, usize),
+        user: &User,
+    ) {
         let Some(life) = self.lives.get(&id).filter(|life| life.began < ended) else {
-            let name = if user.refused.contains(&id) { "refused registration" } else { "read from the future" };
-            return self.tell(name, step, &format!("{id} is shown, which nobody had registered"));
+            let name = if user.refused.contains(&id) {
+                "refused registration"
+            } else {
+                "read from the future"
+            };
+            return self.tell(
+                name,
+                step,
+                &format!("{id} is shown, which nobody had registered"),
+            );
         };
         let (known, gone, over) = (life.granted, life.gone, life.over);
         if granted > revision {
-            self.tell("read from the future", step, &format!("{id} is shown as granted at {granted}"));
+            self.tell(
+                "read from the future",
+                step,
+                &format!("{id} is shown as granted at {granted}"),
+            );
         }
         if known.is_some_and(|known| known != granted) {
-            let what = format!("{id} is shown as granted at {granted}, and was at {}", known.unwrap_or_default());
+            let what = format!(
+                "{id} is shown as granted at {granted}, and was at {}",
+                known.unwrap_or_default()
+            );
             self.tell("grant changed", step, &what);
         }
         if gone.is_some_and(|gone| gone <= revision) {
-            let what = format!("{id} is shown, which was gone at {}", gone.unwrap_or_default());
+            let what = format!(
+                "{id} is shown, which was gone at {}",
+                gone.unwrap_or_default()
+            );
             self.tell("stale read", step, &what);
         }
         if over.is_some_and(|over| over < step.began) {
-            self.tell("stale read", step, &format!("{id} is shown, whose session was known to be over"));
+            self.tell(
+                "stale read",
+                step,
+                &format!("{id} is shown, whose session was known to be over"),
+            );
         }
     }
 
     fn limit(&mut self, step: &Step, max: usize) {
-        let (Some(revision), Some(ended)) = (step.revision, step.ended) else { return };
-        let most = self.lives.values().filter(|life| life.may_be_there(revision, ended)).count();
+        let (Some(revision), Some(ended)) = (step.revision, step.ended) else {
+            return;
+        };
+        let most = self
+            .lives
+            .values()
+            .filter(|life| life.may_be_there(revision, ended))
+            .count();
         if most < max {
-            let what = format!("refused although there were {most} connections at most, and {max} are allowed");
+            let what = format!(
+                "refused although there were {most} connections at most, and {max} are allowed"
+            );
             self.tell("refused without reason", step, &what);
         }
     }
 
     fn room(&mut self, step: &Step, max: usize) {
-        let (Some(revision), Some(ended)) = (step.revision, step.ended) else { return };
+        let (Some(revision), Some(ended)) = (step.revision, step.ended) else {
+            return;
+        };
         // Connections that come or go with the same log entry may do so before or after the
         // registration.
-        let stays =
-            |life: &&Life| life.granted.is_some_and(|granted| granted < revision) && life.is_there(revision, ended);
+        let stays = |life: &&Life| {
+            life.granted.is_some_and(|granted| granted < revision) && life.is_there(revision, ended)
+        };
         let least = self.lives.values().filter(stays).count();
         if least >= max {
-            self.tell("beyond the limit", step, &format!("granted beside {least}, and {max} are allowed"));
+            self.tell(
+                "beyond the limit",
+                step,
+                &format!("granted beside {least}, and {max} are allowed"),
+            );
         }
     }
 
@@ -296,11 +404,21 @@ impl Judge<'_> {
         superseded: &[ConnectionId],
         user: &User,
     ) {
-        let (Some(revision), Some(ended)) = (step.revision, step.ended) else { return };
+        let (Some(revision), Some(ended)) = (step.revision, step.ended) else {
+            return;
+        };
         for other in superseded {
-            let may = exclusive && self.lives.get(other).is_some_and(|life| life.may_be_there(revision, ended));
+            let may = exclusive
+                && self
+                    .lives
+                    .get(other)
+                    .is_some_and(|life| life.may_be_there(revision, ended));
             if !may {
-                self.tell("superseded in vain", step, &format!("{id} took the place of {other}, which was not there"));
+                self.tell(
+                    "superseded in vain",
+                    step,
+                    &format!("{id} took the place of {other}, which was not there"),
+                );
             }
         }
         // Another operation of the same log entry may have replaced the connection in between.
@@ -311,28 +429,50 @@ impl Judge<'_> {
                 .filter(|step| step.revision == Some(revision))
                 .all(|other| other == step || matches!(other.what, UserOperation::Lookup { .. }));
         let before = revision.saturating_sub(1);
-        let there = self.lives.iter().filter(|(other, life)| **other != id && life.is_there(before, ended));
-        let missed = there.map(|(other, _)| *other).find(|other| alone && !superseded.contains(other));
+        let there = self
+            .lives
+            .iter()
+            .filter(|(other, life)| **other != id && life.is_there(before, ended));
+        let missed = there
+            .map(|(other, _)| *other)
+            .find(|other| alone && !superseded.contains(other));
         if let Some(other) = missed {
-            self.tell("lost registration", step, &format!("{id} did not find {other}, whose place it takes"));
+            self.tell(
+                "lost registration",
+                step,
+                &format!("{id} did not find {other}, whose place it takes"),
+            );
         }
     }
 
     fn unregister(&mut self, step: &Step, id: ConnectionId, existed: bool) {
-        let (Some(revision), Some(ended)) = (step.revision, step.ended) else { return };
+        let (Some(revision), Some(ended)) = (step.revision, step.ended) else {
+            return;
+        };
         let (is, may_be) = match self.lives.get(&id) {
             // A removed connection is gone at this revision and existed right before. A connection
             // that the same log entry grants may have come later.
             Some(life) => {
                 let before = life.granted.is_some_and(|granted| granted < revision);
-                (before && life.is_there(revision, ended), life.may_be_there(revision, ended))
+                (
+                    before && life.is_there(revision, ended),
+                    life.may_be_there(revision, ended),
+                )
             }
             None => (false, false),
         };
         if !existed && is {
-            self.tell("lost registration", step, &format!("{id} was not there any more"));
+            self.tell(
+                "lost registration",
+                step,
+                &format!("{id} was not there any more"),
+            );
         } else if existed && !may_be {
-            self.tell("came back", step, &format!("{id} was there, which had gone or never come"));
+            self.tell(
+                "came back",
+                step,
+                &format!("{id} was there, which had gone or never come"),
+            );
         }
     }
 
@@ -348,8 +488,15 @@ impl Judge<'_> {
             }
             for id in ids {
                 if missing.remove(id).is_some() {
-                    let what = format!("{}, revision {revision}: {id} is shown again after it was gone", self.name);
-                    self.anomalies.push(Anomaly { name: "came back".to_owned(), what, events: Vec::new() });
+                    let what = format!(
+                        "{}, revision {revision}: {id} is shown again after it was gone",
+                        self.name
+                    );
+                    self.anomalies.push(Anomaly {
+                        name: "came back".to_owned(),
+                        what,
+                        events: Vec::new(),
+                    });
                 }
                 last.insert(*id, *revision);
             }
@@ -370,14 +517,33 @@ mod tests {
         let id = json!({ "connection": "c-5-1", "policy": "multi", "max": 3 });
         for at in [11, 12] {
             let mut story = SequentialHistory::default();
-            let (registers, unregisters) =
-                (story.begin("register", "alice", id.clone()), story.begin("unregister", "alice", id.clone()));
-            story.end(registers, Kind::Ok, json!({ "granted": 11, "superseded": [], "revision": 11 }), None);
-            story.end(unregisters, Kind::Ok, json!({ "existed": false, "revision": at }), None);
+            let (registers, unregisters) = (
+                story.begin("register", "alice", id.clone()),
+                story.begin("unregister", "alice", id.clone()),
+            );
+            story.end(
+                registers,
+                Kind::Ok,
+                json!({ "granted": 11, "superseded": [], "revision": 11 }),
+                None,
+            );
+            story.end(
+                unregisters,
+                Kind::Ok,
+                json!({ "existed": false, "revision": at }),
+                None,
+            );
             story.lives();
-            let names: Vec<String> =
-                check(&story.history()).anomalies.into_iter().map(|anomaly| anomaly.name).collect();
-            assert_eq!(names.is_empty(), at == 11, "{names:?}: by a later entry it would have been found");
+            let names: Vec<String> = check(&story.history())
+                .anomalies
+                .into_iter()
+                .map(|anomaly| anomaly.name)
+                .collect();
+            assert_eq!(
+                names.is_empty(),
+                at == 11,
+                "{names:?}: by a later entry it would have been found"
+            );
         }
     }
 }

@@ -30,8 +30,14 @@ pub fn check(history: &History) -> CheckResult {
     anomalies.extend(unseen);
     let (lists, differing) = lists(&operations, &log);
     anomalies.extend(differing);
-    let lines = segments.iter().map(|segment| segment.lines.len()).sum::<usize>();
-    let resumed = segments.iter().filter(|segment| segment.from.is_some_and(|from| from.0 > 0)).count();
+    let lines = segments
+        .iter()
+        .map(|segment| segment.lines.len())
+        .sum::<usize>();
+    let resumed = segments
+        .iter()
+        .filter(|segment| segment.from.is_some_and(|from| from.0 > 0))
+        .count();
     let summary = format!(
         "{} streams showed {lines} lines of {} changes; {writes} acknowledged writes and {lists} lists were compared with them.",
         segments.len(),
@@ -52,7 +58,11 @@ pub fn check(history: &History) -> CheckResult {
 }
 
 fn anomaly(name: &str, what: String, events: Vec<usize>) -> Anomaly {
-    Anomaly { name: name.to_owned(), what, events }
+    Anomaly {
+        name: name.to_owned(),
+        what,
+        events,
+    }
 }
 
 /// Checks the order, the uniqueness and the marks within one stream.
@@ -66,18 +76,33 @@ fn out_of_order(segment: &Segment<'_>) -> Vec<Anomaly> {
             continue;
         };
         let is_mark = line["type"] == "progress";
-        if line["id"].as_str().is_some_and(|id| position(id) != Some(at)) {
-            told("wrong id", format!("the id of a server-sent event is not that of its change: {line}"));
+        if line["id"]
+            .as_str()
+            .is_some_and(|id| position(id) != Some(at))
+        {
+            told(
+                "wrong id",
+                format!("the id of a server-sent event is not that of its change: {line}"),
+            );
         }
         match last {
             Some((before, true)) if at <= before && !is_mark => {
-                told("change behind a mark", format!("{} came after the mark {}", mark(at), mark(before)));
+                told(
+                    "change behind a mark",
+                    format!("{} came after the mark {}", mark(at), mark(before)),
+                );
             }
             Some((before, _)) if at == before && !is_mark => {
-                told("repeated change", format!("{} came twice in one stream", mark(at)));
+                told(
+                    "repeated change",
+                    format!("{} came twice in one stream", mark(at)),
+                );
             }
             Some((before, _)) if at < before => {
-                told("reordered change", format!("{} came after {}", mark(at), mark(before)));
+                told(
+                    "reordered change",
+                    format!("{} came after {}", mark(at), mark(before)),
+                );
             }
             _ => {}
         }
@@ -88,17 +113,33 @@ fn out_of_order(segment: &Segment<'_>) -> Vec<Anomaly> {
 
 /// Finds changes that a stream omitted or showed differently, compared with other streams.
 fn gaps(segment: &Segment<'_>, log: &Log<'_>) -> Vec<Anomaly> {
-    let Some((from, to)) = segment.range() else { return Vec::new() };
-    let shown: BTreeMap<Position, &Value> =
-        segment.lines.iter().filter_map(|line| Some((place(line)?, line))).collect();
+    let Some((from, to)) = segment.range() else {
+        return Vec::new();
+    };
+    let shown: BTreeMap<Position, &Value> = segment
+        .lines
+        .iter()
+        .filter_map(|line| Some((place(line)?, line)))
+        .collect();
     let mut found = Vec::new();
-    let after = (std::ops::Bound::Excluded(from), std::ops::Bound::Included(to));
-    for (at, (change, event)) in log.changes.range(after).filter(|(_, (change, _))| segment.filter.wants(change)) {
+    let after = (
+        std::ops::Bound::Excluded(from),
+        std::ops::Bound::Included(to),
+    );
+    for (at, (change, event)) in log
+        .changes
+        .range(after)
+        .filter(|(_, (change, _))| segment.filter.wants(change))
+    {
         let events = vec![*event, segment.event];
         match shown.get(at) {
             None => {
-                let what =
-                    format!("{} is missing in a stream from {} to {}: {change}", mark(*at), mark(from), mark(to));
+                let what = format!(
+                    "{} is missing in a stream from {} to {}: {change}",
+                    mark(*at),
+                    mark(from),
+                    mark(to)
+                );
                 found.push(anomaly("gap", what, events));
             }
             Some(line) if !same(line, change) => {
@@ -121,7 +162,10 @@ fn gaps(segment: &Segment<'_>, log: &Log<'_>) -> Vec<Anomaly> {
 fn same(one: &Value, other: &Value) -> bool {
     let told = |line: &Value| -> BTreeMap<String, Value> {
         let fields = line.as_object().cloned().unwrap_or_default();
-        fields.into_iter().filter(|(name, _)| name != "id" && name != "at").collect()
+        fields
+            .into_iter()
+            .filter(|(name, _)| name != "id" && name != "at")
+            .collect()
     };
     told(one) == told(other)
 }
@@ -132,10 +176,20 @@ fn holes(log: &Log<'_>) -> Vec<Anomaly> {
     let mut found = Vec::new();
     let mut last: Position = (0, ALL);
     for (at, (change, event)) in &log.changes {
-        let expected = if at.0 == last.0 { last.1.wrapping_add(1) } else { 0 };
-        let covered = log.covered.iter().any(|(from, to)| *from <= (at.0.saturating_sub(1), ALL) && at <= to);
+        let expected = if at.0 == last.0 {
+            last.1.wrapping_add(1)
+        } else {
+            0
+        };
+        let covered = log
+            .covered
+            .iter()
+            .any(|(from, to)| *from <= (at.0.saturating_sub(1), ALL) && at <= to);
         if covered && at.1 != expected {
-            let what = format!("what came before {} within its revision is missing: {change}", mark(*at));
+            let what = format!(
+                "what came before {} within its revision is missing: {change}",
+                mark(*at)
+            );
             found.push(anomaly("hole in a revision", what, vec![*event]));
         }
         last = *at;
@@ -146,18 +200,37 @@ fn holes(log: &Log<'_>) -> Vec<Anomaly> {
 /// Checks that `compacted` is only answered for changes that are no longer retained.
 fn compactions(operations: &[Operation<'_>]) -> Vec<Anomaly> {
     let mut found = Vec::new();
-    for operation in operations.iter().filter(|operation| operation.f() == "watch") {
-        let Some(refused) = operation.result().map(|result| &result["compacted"]).filter(|told| told.is_object())
+    for operation in operations
+        .iter()
+        .filter(|operation| operation.f() == "watch")
+    {
+        let Some(refused) = operation
+            .result()
+            .map(|result| &result["compacted"])
+            .filter(|told| told.is_object())
         else {
             continue;
         };
-        let from = operation.invoked.value["from"].as_str().and_then(position).unwrap_or_default();
-        let (oldest, now) = (refused["oldest_revision"].as_u64().unwrap_or_default(), refused["revision"].as_u64());
+        let from = operation.invoked.value["from"]
+            .as_str()
+            .and_then(position)
+            .unwrap_or_default();
+        let (oldest, now) = (
+            refused["oldest_revision"].as_u64().unwrap_or_default(),
+            refused["revision"].as_u64(),
+        );
         // A watch after R.n starts within R, so R itself must be retained.
         let is_old = from.0 < oldest || (from.0 == oldest && from.1 != ALL);
         if !is_old && now.is_none_or(|now| from.0 <= now) {
-            let what = format!("the mark {} was refused, while everything after {oldest} is held", mark(from));
-            found.push(anomaly("false compacted", what, operation.ended.iter().map(|ended| ended.index).collect()));
+            let what = format!(
+                "the mark {} was refused, while everything after {oldest} is held",
+                mark(from)
+            );
+            found.push(anomaly(
+                "false compacted",
+                what,
+                operation.ended.iter().map(|ended| ended.index).collect(),
+            ));
         }
     }
     found
@@ -172,15 +245,22 @@ fn writes(operations: &[Operation<'_>], log: &Log<'_>) -> (usize, Vec<Anomaly>) 
     // that end, too.
     let began = |operation: &Operation<'_>| {
         let revision = operation.result()?["revision"].as_u64()?;
-        (matches!(operation.f(), "batch" | "list") && revision <= log.complete_to()).then_some(operation.began())
+        (matches!(operation.f(), "batch" | "list") && revision <= log.complete_to())
+            .then_some(operation.began())
     };
     let last_began = operations.iter().filter_map(began).max().unwrap_or(0);
-    for operation in operations.iter().filter(|operation| matches!(operation.f(), "open" | "end" | "batch")) {
-        let index = operation.ended.map_or(operation.invoked.index, |ended| ended.index);
+    for operation in operations
+        .iter()
+        .filter(|operation| matches!(operation.f(), "open" | "end" | "batch"))
+    {
+        let index = operation
+            .ended
+            .map_or(operation.invoked.index, |ended| ended.index);
         match (operation.f(), operation.result()) {
             ("batch", result) => {
                 written.batch(operation, result, index);
-                count += result.map_or(0, |result| result["results"].as_array().map_or(0, Vec::len));
+                count +=
+                    result.map_or(0, |result| result["results"].as_array().map_or(0, Vec::len));
             }
             ("open", Some(result)) => {
                 let epoch = result["epoch"].as_u64().unwrap_or_default();
@@ -213,20 +293,30 @@ impl WriteJudge {
     fn of(log: &Log<'_>) -> Self {
         let mut seen: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         for (at, (change, _)) in &log.changes {
-            let about = change["connection"].as_str().map_or_else(|| change["epoch"].to_string(), str::to_owned);
+            let about = change["connection"]
+                .as_str()
+                .map_or_else(|| change["epoch"].to_string(), str::to_owned);
             let about = format!("{} of {about}", change["type"].as_str().unwrap_or_default());
             seen.entry(about).or_default().push(at.0);
         }
         let (ours, asked) = Default::default();
-        Self { seen, complete_to: log.complete_to(), ours, asked, anomalies: Vec::new() }
+        Self {
+            seen,
+            complete_to: log.complete_to(),
+            ours,
+            asked,
+            anomalies: Vec::new(),
+        }
     }
 
     /// Requires a change at this revision and at no other.
     fn once(&mut self, revision: u64, what: &str, event: usize) {
         let seen = self.seen.get(what).map_or(&[][..], Vec::as_slice);
         if revision <= self.complete_to && seen != [revision] {
-            let what = format!("{what} was acknowledged at {revision} and is in the watch at {seen:?}");
-            self.anomalies.push(anomaly("write and watch differ", what, vec![event]));
+            let what =
+                format!("{what} was acknowledged at {revision} and is in the watch at {seen:?}");
+            self.anomalies
+                .push(anomaly("write and watch differ", what, vec![event]));
         }
     }
 
@@ -234,8 +324,10 @@ impl WriteJudge {
     fn there(&mut self, revision: u64, what: &str, event: usize) {
         let seen = self.seen.get(what).map_or(&[][..], Vec::as_slice);
         if revision <= self.complete_to && !seen.contains(&revision) {
-            let what = format!("{what} was acknowledged at {revision} and is in the watch at {seen:?}");
-            self.anomalies.push(anomaly("write and watch differ", what, vec![event]));
+            let what =
+                format!("{what} was acknowledged at {revision} and is in the watch at {seen:?}");
+            self.anomalies
+                .push(anomaly("write and watch differ", what, vec![event]));
         }
     }
 
@@ -243,31 +335,42 @@ impl WriteJudge {
     fn at_all(&mut self, what: &str, event: usize) {
         if !self.seen.contains_key(what) {
             let what = format!("{what} was acknowledged and is not in the watch");
-            self.anomalies.push(anomaly("write and watch differ", what, vec![event]));
+            self.anomalies
+                .push(anomaly("write and watch differ", what, vec![event]));
         }
     }
 
     /// Requires that a change is absent at this revision.
     fn absent(&mut self, revision: u64, what: &str, event: usize) {
-        if self.seen.get(what).is_some_and(|seen| seen.contains(&revision)) {
+        if self
+            .seen
+            .get(what)
+            .is_some_and(|seen| seen.contains(&revision))
+        {
             let what = format!("{what} was refused, and is in the watch at {revision}");
-            self.anomalies.push(anomaly("refused and seen", what, vec![event]));
+            self.anomalies
+                .push(anomaly("refused and seen", what, vec![event]));
         }
     }
 
     fn batch(&mut self, operation: &Operation<'_>, result: Option<&Value>, event: usize) {
-        let (asked, revision) = (&operation.invoked.value, result.and_then(|result| result["revision"].as_u64()));
+        let (asked, revision) = (
+            &operation.invoked.value,
+            result.and_then(|result| result["revision"].as_u64()),
+        );
         for (nth, op) in asked["ops"].as_array().into_iter().flatten().enumerate() {
             let id = format!("c-{}-{}", asked["epoch"], op["serial"]);
             let done = result.map(|result| &result["results"][nth]);
-            let refused = operation.kind() == Kind::Fail || done.is_some_and(|done| done["error"].is_object());
+            let refused = operation.kind() == Kind::Fail
+                || done.is_some_and(|done| done["error"].is_object());
             let opened = format!("connection.opened of {id}");
             match (op["op"].as_str(), revision) {
                 (Some("register"), _) if refused => {
                     self.absent(revision.unwrap_or_default(), &opened, event);
                 }
                 (Some("register"), revision) => {
-                    self.asked.insert(id, op["user"].as_str().unwrap_or_default().to_owned());
+                    self.asked
+                        .insert(id, op["user"].as_str().unwrap_or_default().to_owned());
                     if let Some(revision) = revision {
                         self.once(revision, &opened, event);
                     }
@@ -289,10 +392,18 @@ impl WriteJudge {
 
     /// Adds the changes that no client requested, and returns all anomalies.
     fn verdict(mut self, log: &Log<'_>) -> Vec<Anomaly> {
-        for (at, (change, event)) in log.changes.iter().filter(|(_, (change, _))| change["type"] == "connection.opened")
+        for (at, (change, event)) in log
+            .changes
+            .iter()
+            .filter(|(_, (change, _))| change["type"] == "connection.opened")
         {
-            let (id, user) = (change["connection"].as_str().unwrap_or_default(), change["user"].as_str());
-            let is_ours = change["epoch"].as_u64().is_some_and(|epoch| self.ours.contains(&epoch));
+            let (id, user) = (
+                change["connection"].as_str().unwrap_or_default(),
+                change["user"].as_str(),
+            );
+            let is_ours = change["epoch"]
+                .as_u64()
+                .is_some_and(|epoch| self.ours.contains(&epoch));
             if is_ours && self.asked.get(id).map(String::as_str) != user {
                 let what = format!("nobody asked for what is at {}: {change}", mark(*at));
                 self.anomalies.push(anomaly("phantom", what, vec![*event]));
@@ -307,17 +418,31 @@ impl WriteJudge {
 fn lists(operations: &[Operation<'_>], log: &Log<'_>) -> (usize, Vec<Anomaly>) {
     let mut found = Vec::new();
     let known = CommittedRevisions::of(operations);
-    let listed = operations.iter().filter(|operation| operation.f() == "list");
+    let listed = operations
+        .iter()
+        .filter(|operation| operation.f() == "list");
     for list in listed.clone() {
         let revision = list.result().and_then(|result| result["revision"].as_u64());
         let must = known.before(list.began());
-        if let Some((revision, ended)) = revision.zip(list.ended).filter(|(revision, _)| *revision < must) {
-            let what = format!("{} listed what was there at {revision}, when {must} was known", list.key());
+        if let Some((revision, ended)) = revision
+            .zip(list.ended)
+            .filter(|(revision, _)| *revision < must)
+        {
+            let what = format!(
+                "{} listed what was there at {revision}, when {must} was known",
+                list.key()
+            );
             found.push(anomaly("stale list", what, vec![ended.index]));
         }
     }
     let mut lists: Vec<(u64, &Value, usize)> = listed
-        .filter_map(|list| Some((list.result()?["revision"].as_u64()?, list.result()?, list.ended?.index)))
+        .filter_map(|list| {
+            Some((
+                list.result()?["revision"].as_u64()?,
+                list.result()?,
+                list.ended?.index,
+            ))
+        })
         .filter(|(revision, ..)| *revision <= log.complete_to())
         .collect();
     lists.sort_by_key(|(revision, _, index)| (*revision, *index));
@@ -330,26 +455,36 @@ fn lists(operations: &[Operation<'_>], log: &Log<'_>) -> (usize, Vec<Anomaly>) {
             .flatten()
             .filter_map(|connection| Some((connection["id"].as_str()?, connection)))
             .collect();
-        for id in shown.keys().chain(state.connections.keys()).collect::<BTreeSet<_>>() {
+        for id in shown
+            .keys()
+            .chain(state.connections.keys())
+            .collect::<BTreeSet<_>>()
+        {
             let (followed, shown) = (state.connections.get(id), shown.get(id));
             let agree = followed.zip(shown).is_some_and(|(followed, shown)| {
                 followed.user == shown["user"]
                     && followed.gateway == shown["gateway"]
                     && followed.granted == shown["granted"]
                     && followed.device == shown["device"].as_str().unwrap_or_default()
-                    && followed
-                        .meta
-                        .is_none_or(|(meta, version)| *meta == shown["meta"] && shown["meta_version"] == version)
+                    && followed.meta.is_none_or(|(meta, version)| {
+                        *meta == shown["meta"] && shown["meta_version"] == version
+                    })
             });
             if !agree {
-                let what = format!("{id} at {revision}: the changes make {followed:?}, a process lists {shown:?}");
+                let what = format!(
+                    "{id} at {revision}: the changes make {followed:?}, a process lists {shown:?}"
+                );
                 found.push(anomaly("state and watch differ", what, vec![*index]));
             }
         }
     }
     replay.to(log.complete_to());
-    found
-        .extend(replay.misfits.into_iter().map(|(what, event)| anomaly("change that does not fit", what, vec![event])));
+    found.extend(
+        replay
+            .misfits
+            .into_iter()
+            .map(|(what, event)| anomaly("change that does not fit", what, vec![event])),
+    );
     (lists.len(), found)
 }
 

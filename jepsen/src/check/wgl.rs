@@ -27,7 +27,8 @@ const PENDING_MAX: usize = 128;
 /// Checks each user of the history.
 pub fn check(history: &History) -> CheckResult {
     let users = users(history);
-    let (mut anomalies, mut undecided, mut operations, mut looked_at) = (Vec::new(), Vec::new(), 0, 0);
+    let (mut anomalies, mut undecided, mut operations, mut looked_at) =
+        (Vec::new(), Vec::new(), 0, 0);
     for (name, user) in &users {
         operations += user.steps.len();
         match search(user) {
@@ -53,13 +54,20 @@ pub fn check(history: &History) -> CheckResult {
 }
 
 fn tell(user: &str, step: &Step, states: &[State]) -> Anomaly {
-    let mut what = format!("{user}: no order of the operations explains {:?}; before it there could be", step.what);
+    let mut what = format!(
+        "{user}: no order of the operations explains {:?}; before it there could be",
+        step.what
+    );
     for state in states.iter().take(4) {
         let live: Vec<String> = state.live.iter().map(ToString::to_string).collect();
         let _ = write!(what, " [{}]", live.join(" "));
     }
     let events = [Some(step.began), step.ended];
-    Anomaly { name: "not linearizable".to_owned(), what, events: events.into_iter().flatten().collect() }
+    Anomaly {
+        name: "not linearizable".to_owned(),
+        what,
+        events: events.into_iter().flatten().collect(),
+    }
 }
 
 /// Result of a search.
@@ -95,7 +103,10 @@ impl<'a> PendingSteps<'a> {
 
     fn slot_of(&self, step: &Step) -> usize {
         let same = |slot: &Option<&Step>| slot.is_some_and(|there| std::ptr::eq(there, step));
-        self.slots.iter().position(same).expect("what returns was under way")
+        self.slots
+            .iter()
+            .position(same)
+            .expect("what returns was under way")
     }
 
     /// Lets all operations take effect that fit this state and never change any. An operation that
@@ -110,7 +121,11 @@ impl<'a> PendingSteps<'a> {
     }
 
     fn open(&self, done: Mask) -> impl Iterator<Item = (usize, &'a Step)> {
-        let all = self.slots.iter().enumerate().filter_map(|(slot, step)| Some((slot, (*step)?)));
+        let all = self
+            .slots
+            .iter()
+            .enumerate()
+            .filter_map(|(slot, step)| Some((slot, (*step)?)));
         all.filter(move |(slot, _)| done & (1 << slot) == 0)
     }
 }
@@ -124,7 +139,10 @@ pub(super) fn search(user: &User) -> SearchResult {
         events.extend(step.ended.map(|ended| (ended, true, step)));
     }
     events.sort_by_key(|(at, ends, _)| (*at, *ends));
-    let mut pending = PendingSteps { slots: [None; PENDING_MAX], unknown: 0 };
+    let mut pending = PendingSteps {
+        slots: [None; PENDING_MAX],
+        unknown: 0,
+    };
     let mut configurations = vec![(State::default(), 0)];
     let mut looked_at = 0;
     for (_, ends, step) in events {
@@ -141,12 +159,17 @@ pub(super) fn search(user: &User) -> SearchResult {
         };
         if next.is_empty() {
             let states = configurations.into_iter().map(|(state, _)| state).collect();
-            return SearchResult::NoOrder { step: Box::new(step.clone()), states };
+            return SearchResult::NoOrder {
+                step: Box::new(step.clone()),
+                states,
+            };
         }
         pending.slots[slot] = None;
         configurations = fewest(next, pending.unknown);
     }
-    SearchResult::Order { configurations: looked_at }
+    SearchResult::Order {
+        configurations: looked_at,
+    }
 }
 
 /// All configurations in which the operation in `slot` has taken effect; `None` if there are too
@@ -175,7 +198,9 @@ fn extend(
             continue;
         }
         for (other, step) in pending.open(done) {
-            let Some(next) = state.after(&step.what) else { continue };
+            let Some(next) = state.after(&step.what) else {
+                continue;
+            };
             if step.ended.is_some() || next != state {
                 stack.push((next, done | (1 << other)));
             }
@@ -196,9 +221,11 @@ fn fewest(configurations: Vec<(State, Mask)>, unknown: Mask) -> Vec<(State, Mask
             masks.push(used);
         }
     }
-    let each = kept
-        .into_iter()
-        .flat_map(|((state, done), masks)| masks.into_iter().map(move |used| (state.clone(), done | used)));
+    let each = kept.into_iter().flat_map(|((state, done), masks)| {
+        masks
+            .into_iter()
+            .map(move |used| (state.clone(), done | used))
+    });
     each.collect()
 }
 
@@ -219,7 +246,12 @@ mod tests {
     }
 
     fn lookup(story: &mut SequentialHistory, shown: &[(&str, u64)], revision: u64) {
-        story.ok("lookup", "alice", json!(null), json!({ "connections": shown, "revision": revision }));
+        story.ok(
+            "lookup",
+            "alice",
+            json!(null),
+            json!({ "connections": shown, "revision": revision }),
+        );
     }
 
     fn refused(story: &SequentialHistory) -> bool {
@@ -250,8 +282,17 @@ mod tests {
     fn what_has_no_answer_may_have_happened_once_at_any_later_time() {
         let mut story = SequentialHistory::default();
         register(&mut story, "c-5-1", 11);
-        let lost = story.begin("unregister", "alice", json!({ "connection": "c-5-1", "policy": "multi" }));
-        story.end(lost, crate::history::Kind::Info, json!(null), Some("no answer"));
+        let lost = story.begin(
+            "unregister",
+            "alice",
+            json!({ "connection": "c-5-1", "policy": "multi" }),
+        );
+        story.end(
+            lost,
+            crate::history::Kind::Info,
+            json!(null),
+            Some("no answer"),
+        );
         lookup(&mut story, &[("c-5-1", 11)], 11);
         lookup(&mut story, &[], 12);
         assert!(!refused(&story));
@@ -260,8 +301,17 @@ mod tests {
         let mut early = SequentialHistory::default();
         register(&mut early, "c-5-1", 11);
         lookup(&mut early, &[], 12);
-        let lost = early.begin("unregister", "alice", json!({ "connection": "c-5-1", "policy": "multi" }));
-        early.end(lost, crate::history::Kind::Info, json!(null), Some("no answer"));
+        let lost = early.begin(
+            "unregister",
+            "alice",
+            json!({ "connection": "c-5-1", "policy": "multi" }),
+        );
+        early.end(
+            lost,
+            crate::history::Kind::Info,
+            json!(null),
+            Some("no answer"),
+        );
         early.lives();
         assert!(refused(&early), "it did not happen before it began");
     }
@@ -269,7 +319,12 @@ mod tests {
     #[test]
     fn the_end_of_a_session_takes_its_connections_at_once_and_for_ever() {
         let mut story = SequentialHistory::default();
-        story.ok("open", "own-1", json!({ "nonce": "n" }), json!({ "epoch": 5 }));
+        story.ok(
+            "open",
+            "own-1",
+            json!({ "nonce": "n" }),
+            json!({ "epoch": 5 }),
+        );
         register(&mut story, "c-5-1", 11);
         register(&mut story, "c-5-2", 12);
         lookup(&mut story, &[("c-5-1", 11), ("c-5-2", 12)], 13);
@@ -289,9 +344,15 @@ mod tests {
     fn what_takes_too_long_is_not_decided() {
         let mut story = SequentialHistory::default();
         for serial in 0..200 {
-            let asked = json!({ "connection": format!("c-5-{serial}"), "policy": "multi", "max": 3 });
+            let asked =
+                json!({ "connection": format!("c-5-{serial}"), "policy": "multi", "max": 3 });
             let lost = story.begin("register", "alice", asked);
-            story.end(lost, crate::history::Kind::Info, json!(null), Some("no answer"));
+            story.end(
+                lost,
+                crate::history::Kind::Info,
+                json!(null),
+                Some("no answer"),
+            );
         }
         lookup(&mut story, &[], 9);
         assert_eq!(check(&story.history()).verdict, Verdict::Unknown);
@@ -301,11 +362,31 @@ mod tests {
     fn a_limit_is_exact() {
         let asked = |id: &str| json!({ "connection": id, "policy": "multi", "max": 2 });
         let mut story = SequentialHistory::default();
-        story.ok("register", "alice", asked("c-5-1"), json!({ "granted": 11, "superseded": [], "revision": 11 }));
-        story.ok("register", "alice", asked("c-5-2"), json!({ "granted": 12, "superseded": [], "revision": 12 }));
-        story.ok("register", "alice", asked("c-5-3"), json!({ "limit": true, "revision": 13 }));
+        story.ok(
+            "register",
+            "alice",
+            asked("c-5-1"),
+            json!({ "granted": 11, "superseded": [], "revision": 11 }),
+        );
+        story.ok(
+            "register",
+            "alice",
+            asked("c-5-2"),
+            json!({ "granted": 12, "superseded": [], "revision": 12 }),
+        );
+        story.ok(
+            "register",
+            "alice",
+            asked("c-5-3"),
+            json!({ "limit": true, "revision": 13 }),
+        );
         assert!(!refused(&story));
-        story.ok("register", "alice", asked("c-5-4"), json!({ "granted": 14, "superseded": [], "revision": 14 }));
+        story.ok(
+            "register",
+            "alice",
+            asked("c-5-4"),
+            json!({ "granted": 14, "superseded": [], "revision": 14 }),
+        );
         assert!(refused(&story));
     }
 }

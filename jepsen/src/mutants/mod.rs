@@ -27,7 +27,9 @@ pub enum TrialOutcome {
 
 /// Folder of the workspace at build time.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("this crate is in a folder of the workspace")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .expect("this crate is in a folder of the workspace")
 }
 
 /// Lists the mutants.
@@ -46,23 +48,42 @@ pub fn list() -> Result<(), HarnessError> {
 /// When a name is unknown, or the copy can't be created.
 pub async fn run(only: &[String]) -> Result<bool, HarnessError> {
     let known = patches(root())?;
-    if let Some(name) = only.iter().find(|name| known.iter().all(|patch| patch.name != **name)) {
+    if let Some(name) = only
+        .iter()
+        .find(|name| known.iter().all(|patch| patch.name != **name))
+    {
         let names: Vec<&str> = known.iter().map(|patch| patch.name.as_str()).collect();
-        return Err(HarnessError(format!("no mutant is called {name}; there are: {}", names.join(", "))));
+        return Err(HarnessError(format!(
+            "no mutant is called {name}; there are: {}",
+            names.join(", ")
+        )));
     }
-    let chosen: Vec<Patch> = known.into_iter().filter(|patch| only.is_empty() || only.contains(&patch.name)).collect();
+    let chosen: Vec<Patch> = known
+        .into_iter()
+        .filter(|patch| only.is_empty() || only.contains(&patch.name))
+        .collect();
     let trial = Trial::new(root())?;
     let mut runs: Vec<&String> = chosen.iter().flat_map(|patch| &patch.caught_by).collect();
     runs.sort_unstable();
     runs.dedup();
     let baseline = trial.baseline(&runs).await?;
     println!("| mutant | what it breaks | invariants | result |\n|---|---|---|---|");
-    println!("| baseline | nothing: all {} runs must pass | - | {} |", runs.len(), baseline_text(&baseline));
+    println!(
+        "| baseline | nothing: all {} runs must pass | - | {} |",
+        runs.len(),
+        baseline_text(&baseline)
+    );
     let mut all = matches!(baseline, TrialOutcome::Survived(_));
     for patch in &chosen {
         let fate = trial.of(patch).await?;
         all &= matches!(fate, TrialOutcome::Caught(_));
-        println!("| {} | {} | {} | {} |", patch.name, patch.breaks, patch.invariants, outcome_text(&fate));
+        println!(
+            "| {} | {} | {} | {} |",
+            patch.name,
+            patch.breaks,
+            patch.invariants,
+            outcome_text(&fate)
+        );
     }
     Ok(all)
 }
@@ -100,7 +121,10 @@ mod tests {
                 patch.name
             );
         }
-        let rows = readme.lines().skip_while(|line| !line.starts_with("| mutant |")).skip(3);
+        let rows = readme
+            .lines()
+            .skip_while(|line| !line.starts_with("| mutant |"))
+            .skip(3);
         for row in rows.take_while(|line| line.starts_with("| ")) {
             let name = row.trim_start_matches("| ").split(" |").next().unwrap();
             assert!(
@@ -115,12 +139,23 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         std::fs::create_dir_all(folder.path().join("jepsen/mutants")).unwrap();
         std::fs::write(folder.path().join("file"), "one\ntwo\n").unwrap();
-        let write = |text: &str| std::fs::write(folder.path().join("jepsen/mutants/m.patch"), text).unwrap();
+        let write = |text: &str| {
+            std::fs::write(folder.path().join("jepsen/mutants/m.patch"), text).unwrap()
+        };
         let head = "Breaks: x\nInvariants: I1\nCaught-by: cargo test x\n";
-        write(&format!("{head}\n--- a/file\n+++ b/file\n@@ -1,2 +1,2 @@\n one\n-two\n+three\n"));
-        patches(folder.path()).unwrap()[0].check(folder.path()).unwrap();
-        write(&format!("{head}\n--- a/file\n+++ b/file\n@@ -1,2 +1,2 @@\n one\n-four\n+three\n"));
-        let refused = patches(folder.path()).unwrap()[0].check(folder.path()).unwrap_err().to_string();
+        write(&format!(
+            "{head}\n--- a/file\n+++ b/file\n@@ -1,2 +1,2 @@\n one\n-two\n+three\n"
+        ));
+        patches(folder.path()).unwrap()[0]
+            .check(folder.path())
+            .unwrap();
+        write(&format!(
+            "{head}\n--- a/file\n+++ b/file\n@@ -1,2 +1,2 @@\n one\n-four\n+three\n"
+        ));
+        let refused = patches(folder.path()).unwrap()[0]
+            .check(folder.path())
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("m does not apply"), "{refused}");
         write("Breaks: x\n");
         let refused = patches(folder.path()).unwrap_err().to_string();

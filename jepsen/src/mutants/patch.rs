@@ -27,9 +27,15 @@ pub fn patches(root: &Path) -> Result<Vec<Patch>, HarnessError> {
     let folder = root.join("jepsen/mutants");
     let failed = |error: std::io::Error| HarnessError(format!("{}: {error}", folder.display()));
     let entries = std::fs::read_dir(&folder).map_err(failed)?;
-    let files = entries.collect::<Result<Vec<_>, _>>().map_err(failed)?.into_iter().map(|entry| entry.path());
+    let files = entries
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(failed)?
+        .into_iter()
+        .map(|entry| entry.path());
     let files = files.filter(|file| file.extension().is_some_and(|ending| ending == "patch"));
-    let mut patches = files.map(|file| Patch::read(&file)).collect::<Result<Vec<_>, _>>()?;
+    let mut patches = files
+        .map(|file| Patch::read(&file))
+        .collect::<Result<Vec<_>, _>>()?;
     patches.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(patches)
 }
@@ -38,14 +44,27 @@ impl Patch {
     fn read(file: &Path) -> Result<Self, HarnessError> {
         let failed = |why: String| HarnessError(format!("{}: {why}", file.display()));
         let text = std::fs::read_to_string(file).map_err(|error| failed(error.to_string()))?;
-        let head: Vec<&str> = text.lines().take_while(|line| !line.starts_with("--- ")).collect();
+        let head: Vec<&str> = text
+            .lines()
+            .take_while(|line| !line.starts_with("--- "))
+            .collect();
         let of = |name: &str| -> Result<Vec<String>, HarnessError> {
-            let lines = head.iter().filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+            let lines = head
+                .iter()
+                .filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
             let found: Vec<String> = lines.map(|line| line.trim().to_owned()).collect();
-            if found.is_empty() { Err(failed(format!("its head has no line {name}:"))) } else { Ok(found) }
+            if found.is_empty() {
+                Err(failed(format!("its head has no line {name}:")))
+            } else {
+                Ok(found)
+            }
         };
         Ok(Self {
-            name: file.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
+            name: file
+                .file_stem()
+                .unwrap_or_default()
+                .to_string_lossy()
+                .into_owned(),
             breaks: of("Breaks")?.join(" "),
             invariants: of("Invariants")?.join(" "),
             caught_by: of("Caught-by")?,
@@ -75,12 +94,18 @@ impl Patch {
         // Otherwise git would treat a tree inside a repository as a part of it, and silently apply
         // nothing.
         git.env("GIT_CEILING_DIRECTORIES", tree.parent().unwrap_or(tree));
-        let done = git.output().map_err(|error| HarnessError(format!("git: {error}")))?;
+        let done = git
+            .output()
+            .map_err(|error| HarnessError(format!("git: {error}")))?;
         let said = String::from_utf8_lossy(&done.stderr);
         if done.status.success() {
             Ok(())
         } else {
-            Err(HarnessError(format!("{} does not apply: {}", self.name, said.trim())))
+            Err(HarnessError(format!(
+                "{} does not apply: {}",
+                self.name,
+                said.trim()
+            )))
         }
     }
 }

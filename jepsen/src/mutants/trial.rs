@@ -64,8 +64,12 @@ impl Trial {
         for (nth, run) in runs.iter().enumerate() {
             match self.fate("baseline", run, nth).await? {
                 TrialOutcome::Survived(_) => {}
-                TrialOutcome::Caught(by) => return Ok(TrialOutcome::Caught(format!("{run}: {by}"))),
-                TrialOutcome::Unclear(why) => return Ok(TrialOutcome::Unclear(format!("{run}: {why}"))),
+                TrialOutcome::Caught(by) => {
+                    return Ok(TrialOutcome::Caught(format!("{run}: {by}")));
+                }
+                TrialOutcome::Unclear(why) => {
+                    return Ok(TrialOutcome::Unclear(format!("{run}: {why}")));
+                }
             }
         }
         Ok(TrialOutcome::Survived("all runs".to_owned()))
@@ -99,7 +103,10 @@ impl Trial {
     /// them.
     fn copy(&self) -> Result<(), HarnessError> {
         let wanted = files(&self.root, &LEFT_OUT)?;
-        for name in files(&self.tree, &[])?.iter().filter(|name| !wanted.contains(name)) {
+        for name in files(&self.tree, &[])?
+            .iter()
+            .filter(|name| !wanted.contains(name))
+        {
             let file = self.tree.join(name);
             std::fs::remove_file(&file).map_err(|error| failed(&file, &error))?;
         }
@@ -123,7 +130,8 @@ impl Trial {
         let store = self.logs.join(format!("{name}-{nth}"));
         let (build, arguments) = match words.as_slice() {
             ["cargo", "test", rest @ ..] => {
-                let words = |extra: &[&str]| [&["test", "--locked"], extra, rest].concat().join(" ");
+                let words =
+                    |extra: &[&str]| [&["test", "--locked"], extra, rest].concat().join(" ");
                 (words(&["--no-run"]), words(&[]))
             }
             ["jepsen", rest @ ..] => {
@@ -132,19 +140,34 @@ impl Trial {
                 if rest.first() == Some(&"test") {
                     run.push_str(&format!(" --store {}", store.display()));
                 }
-                ("build --locked -p jepsen -p switchboard --bins".to_owned(), run)
+                (
+                    "build --locked -p jepsen -p switchboard --bins".to_owned(),
+                    run,
+                )
             }
-            _ => return Ok(TrialOutcome::Unclear(format!("neither a cargo test nor a jepsen run: {run}"))),
+            _ => {
+                return Ok(TrialOutcome::Unclear(format!(
+                    "neither a cargo test nor a jepsen run: {run}"
+                )));
+            }
         };
         let log = self.logs.join(format!("{name}-{nth}.log"));
         match self.cargo(&build, &log, BUILD_WITHIN).await? {
             Some(status) if status.success() => {}
-            _ => return Ok(TrialOutcome::Unclear(format!("it does not build; see {}", log.display()))),
+            _ => {
+                return Ok(TrialOutcome::Unclear(format!(
+                    "it does not build; see {}",
+                    log.display()
+                )));
+            }
         }
         let ended = self.cargo(&arguments, &log, RUN_WITHIN).await?;
         let said = std::fs::read_to_string(&log).map_err(|error| failed(&log, &error))?;
         let Some(status) = ended else {
-            return Ok(TrialOutcome::Unclear(format!("no end within {RUN_WITHIN:?}; see {}", log.display())));
+            return Ok(TrialOutcome::Unclear(format!(
+                "no end within {RUN_WITHIN:?}; see {}",
+                log.display()
+            )));
         };
         Ok(match words[0] {
             "cargo" => of_tests(run, status.success(), &said),
@@ -154,7 +177,12 @@ impl Trial {
 
     /// Runs cargo in the copy, in its own process group, with its output in `log`. Returns `None`
     /// after a timeout, which ends the whole group.
-    async fn cargo(&self, arguments: &str, log: &Path, within: Duration) -> Result<Option<ExitStatus>, HarnessError> {
+    async fn cargo(
+        &self,
+        arguments: &str,
+        log: &Path,
+        within: Duration,
+    ) -> Result<Option<ExitStatus>, HarnessError> {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let out = File::create(log).map_err(|error| failed(log, &error))?;
         let errors = out.try_clone().map_err(|error| failed(log, &error))?;
@@ -170,7 +198,9 @@ impl Trial {
             .kill_on_drop(true)
             .spawn()
             .map_err(|error| HarnessError(format!("cargo: {error}")))?;
-        let group = child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
+        let group = child
+            .id()
+            .and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         let interrupted = tokio::select! {
             ended = child.wait() => return ended.map(Some).map_err(|error| HarnessError(format!("cargo: {error}"))),
             () = tokio::time::sleep(within) => false,
@@ -183,7 +213,11 @@ impl Trial {
                 break;
             }
         }
-        if interrupted { Err(HarnessError("interrupted".to_owned())) } else { Ok(None) }
+        if interrupted {
+            Err(HarnessError("interrupted".to_owned()))
+        } else {
+            Ok(None)
+        }
     }
 }
 
@@ -215,15 +249,25 @@ fn files(root: &Path, left_out: &[&str]) -> Result<Vec<PathBuf>, HarnessError> {
 
 /// Judges the output of `cargo test`. A run without tests proves nothing.
 fn of_tests(run: &str, passed: bool, said: &str) -> TrialOutcome {
-    let count = |line: &str| line.strip_prefix("running ")?.split(' ').next()?.parse::<u64>().ok();
+    let count = |line: &str| {
+        line.strip_prefix("running ")?
+            .split(' ')
+            .next()?
+            .parse::<u64>()
+            .ok()
+    };
     if said.lines().filter_map(count).sum::<u64>() == 0 {
         return TrialOutcome::Unclear("it ran no test".to_owned());
     }
     if passed {
         return TrialOutcome::Survived(format!("`{run}`"));
     }
-    let failed = said.lines().filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
-    let mut names: Vec<&str> = failed.map(|name| name.rsplit("::").next().unwrap_or(name)).collect();
+    let failed = said
+        .lines()
+        .filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
+    let mut names: Vec<&str> = failed
+        .map(|name| name.rsplit("::").next().unwrap_or(name))
+        .collect();
     let more = names.len().saturating_sub(FAILED_TESTS_MAX);
     names.truncate(FAILED_TESTS_MAX);
     let mut told: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
@@ -241,8 +285,12 @@ fn of_run(run: &str, code: Option<i32>, said: &str) -> TrialOutcome {
     match code {
         Some(0) => TrialOutcome::Survived(format!("`{run}`")),
         Some(1) => {
-            let checker = said.lines().find_map(|line| line.strip_prefix("Invalid  ")?.split_once(':'));
-            let seen = said.lines().find_map(|line| line.split_once(": VIOLATION of ")?.1.split_once(':'));
+            let checker = said
+                .lines()
+                .find_map(|line| line.strip_prefix("Invalid  ")?.split_once(':'));
+            let seen = said
+                .lines()
+                .find_map(|line| line.split_once(": VIOLATION of ")?.1.split_once(':'));
             TrialOutcome::Caught(match (checker, seen) {
                 (Some((checker, _)), _) => format!("the checker {checker}"),
                 (None, Some((promise, _))) => format!("the simulation ({promise})"),
@@ -262,21 +310,40 @@ mod tests {
     fn what_tests_say_is_told_apart() {
         let failed = "running 0 tests\n\nrunning 2 tests\ntest a::b::one_of_them ... FAILED\ntest two ... ok\n";
         let tests = |passed, said| of_tests("cargo test x", passed, said);
-        assert_eq!(tests(false, failed), TrialOutcome::Caught("`one_of_them`".to_owned()));
-        assert_eq!(tests(true, "running 2 tests\n"), TrialOutcome::Survived("`cargo test x`".to_owned()));
+        assert_eq!(
+            tests(false, failed),
+            TrialOutcome::Caught("`one_of_them`".to_owned())
+        );
+        assert_eq!(
+            tests(true, "running 2 tests\n"),
+            TrialOutcome::Survived("`cargo test x`".to_owned())
+        );
         assert!(
             matches!(tests(true, "running 0 tests\n"), TrialOutcome::Unclear(_)),
             "a name that is gone shows nothing"
         );
-        assert!(matches!(tests(false, "running 1 test\nSIGABRT\n"), TrialOutcome::Caught(_)));
+        assert!(matches!(
+            tests(false, "running 1 test\nSIGABRT\n"),
+            TrialOutcome::Caught(_)
+        ));
         let run = |code, said| of_run("jepsen test x", code, said);
-        assert_eq!(run(Some(1), "Invalid  register: x\n"), TrialOutcome::Caught("the checker register".to_owned()));
+        assert_eq!(
+            run(Some(1), "Invalid  register: x\n"),
+            TrialOutcome::Caught("the checker register".to_owned())
+        );
         assert_eq!(
             run(Some(1), "seed 3: VIOLATION of I3: x\n"),
             TrialOutcome::Caught("the simulation (I3)".to_owned())
         );
-        assert_eq!(run(Some(0), ""), TrialOutcome::Survived("`jepsen test x`".to_owned()));
-        assert!([Some(2), Some(3), None].iter().all(|code| matches!(run(*code, ""), TrialOutcome::Unclear(_))));
+        assert_eq!(
+            run(Some(0), ""),
+            TrialOutcome::Survived("`jepsen test x`".to_owned())
+        );
+        assert!(
+            [Some(2), Some(3), None]
+                .iter()
+                .all(|code| matches!(run(*code, ""), TrialOutcome::Unclear(_)))
+        );
     }
 
     #[test]
@@ -287,19 +354,33 @@ mod tests {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, text).unwrap();
         };
-        let copied = |name: &str| std::fs::read_to_string(root.path().join("target/mutants/tree").join(name)).ok();
+        let copied = |name: &str| {
+            std::fs::read_to_string(root.path().join("target/mutants/tree").join(name)).ok()
+        };
         write("src/a", "1");
         write("src/b", "1");
         write("jepsen/store/x", "1");
         let trial = Trial::new(root.path()).unwrap();
         trial.copy().unwrap();
-        let changed = std::fs::metadata(trial.tree.join("src/a")).unwrap().modified().unwrap();
+        let changed = std::fs::metadata(trial.tree.join("src/a"))
+            .unwrap()
+            .modified()
+            .unwrap();
         // Changes like those of a mutant.
         std::fs::write(trial.tree.join("src/b"), "2").unwrap();
         std::fs::write(trial.tree.join("src/c"), "2").unwrap();
         trial.copy().unwrap();
-        assert_eq!([copied("src/a"), copied("src/b")], [Some("1".to_owned()), Some("1".to_owned())]);
+        assert_eq!(
+            [copied("src/a"), copied("src/b")],
+            [Some("1".to_owned()), Some("1".to_owned())]
+        );
         assert_eq!([copied("src/c"), copied("jepsen/store/x")], [None, None]);
-        assert_eq!(std::fs::metadata(trial.tree.join("src/a")).unwrap().modified().unwrap(), changed);
+        assert_eq!(
+            std::fs::metadata(trial.tree.join("src/a"))
+                .unwrap()
+                .modified()
+                .unwrap(),
+            changed
+        );
     }
 }

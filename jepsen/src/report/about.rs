@@ -26,14 +26,21 @@ impl RunOrigin {
             began: humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
             command: again(std::env::args().skip(1), seed),
             program: said_by(Command::new(binary).arg("--version")),
-            revision: said_by(Command::new("git").args(["describe", "--always", "--dirty", "--exclude", "*"])),
+            revision: said_by(Command::new("git").args([
+                "describe",
+                "--always",
+                "--dirty",
+                "--exclude",
+                "*",
+            ])),
         }
     }
 }
 
 fn said_by(command: &mut Command) -> String {
     let said = command.output().ok().filter(|said| said.status.success());
-    said.map(|said| String::from_utf8_lossy(&said.stdout).trim().to_owned()).unwrap_or_default()
+    said.map(|said| String::from_utf8_lossy(&said.stdout).trim().to_owned())
+        .unwrap_or_default()
 }
 
 /// Builds the command that repeats a run. It contains the seed, but no folder, so that it
@@ -42,7 +49,10 @@ fn again(arguments: impl Iterator<Item = String>, seed: u64) -> String {
     let mut words: Vec<String> = Vec::new();
     let mut arguments = arguments;
     while let Some(argument) = arguments.next() {
-        match argument.split_once('=').map_or(argument.as_str(), |(name, _)| name) {
+        match argument
+            .split_once('=')
+            .map_or(argument.as_str(), |(name, _)| name)
+        {
             name @ ("--store" | "--seed") => {
                 if argument == name {
                     arguments.next();
@@ -51,8 +61,15 @@ fn again(arguments: impl Iterator<Item = String>, seed: u64) -> String {
             _ => words.push(quoted(&argument)),
         }
     }
-    let profile = if cfg!(debug_assertions) { "" } else { " --release" };
-    format!("cargo run{profile} -p jepsen -- {} --seed {seed}", words.join(" "))
+    let profile = if cfg!(debug_assertions) {
+        ""
+    } else {
+        " --release"
+    };
+    format!(
+        "cargo run{profile} -p jepsen -- {} --seed {seed}",
+        words.join(" ")
+    )
 }
 
 /// Quotes a word for the shell, if necessary.
@@ -71,14 +88,29 @@ mod tests {
 
     #[test]
     fn the_command_asks_for_the_same_run_and_writes_over_no_other() {
-        let typed =
-            ["test", "--workload", "register", "--store", "a folder", "--nemesis=kill,pause", "--binary", "a b"];
+        let typed = [
+            "test",
+            "--workload",
+            "register",
+            "--store",
+            "a folder",
+            "--nemesis=kill,pause",
+            "--binary",
+            "a b",
+        ];
         let command = again(typed.map(str::to_owned).into_iter(), 7);
         assert!(
-            command.ends_with("-- test --workload register --nemesis=kill,pause --binary 'a b' --seed 7"),
+            command.ends_with(
+                "-- test --workload register --nemesis=kill,pause --binary 'a b' --seed 7"
+            ),
             "{command}"
         );
-        let seeded = again(["test", "--seed", "9", "--store=x"].map(str::to_owned).into_iter(), 9);
+        let seeded = again(
+            ["test", "--seed", "9", "--store=x"]
+                .map(str::to_owned)
+                .into_iter(),
+            9,
+        );
         assert!(seeded.ends_with("-- test --seed 9"), "{seeded}");
     }
 }

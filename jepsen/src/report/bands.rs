@@ -31,7 +31,10 @@ pub(super) struct Band {
 
 /// Colour of a fault.
 fn colour(fault: &str) -> &'static str {
-    FAULTS.iter().find(|known| known.name == fault).map_or(GREY, |known| known.colour)
+    FAULTS
+        .iter()
+        .find(|known| known.name == fault)
+        .map_or(GREY, |known| known.colour)
 }
 
 /// Time of the last event.
@@ -47,13 +50,17 @@ pub(super) fn bands(history: &History) -> Vec<Band> {
     for operation in history.faults() {
         if let Some(fault) = operation.f().strip_suffix(END) {
             let healed = operation.ended.map_or(over, |ended| ended.time);
-            let open = bands.iter_mut().filter(|band| band.fault == fault && band.end == u64::MAX);
+            let open = bands
+                .iter_mut()
+                .filter(|band| band.fault == fault && band.end == u64::MAX);
             open.for_each(|band| band.end = healed);
         } else if operation.kind() != Kind::Fail {
             bands.push(begun(&operation));
         }
     }
-    bands.iter_mut().for_each(|band| band.end = band.end.min(over));
+    bands
+        .iter_mut()
+        .for_each(|band| band.end = band.end.min(over));
     bands
 }
 
@@ -61,7 +68,9 @@ fn begun(operation: &Operation<'_>) -> Band {
     Band {
         fault: operation.f().to_owned(),
         colour: colour(operation.f()),
-        what: operation.ended.map_or(Value::Null, |ended| ended.value.clone()),
+        what: operation
+            .ended
+            .map_or(Value::Null, |ended| ended.value.clone()),
         event: operation.invoked.index,
         begin: operation.began(),
         end: u64::MAX,
@@ -70,10 +79,18 @@ fn begun(operation: &Operation<'_>) -> Band {
 
 /// Skipped faults: index and time of the event, name, and reason.
 pub(super) fn skipped(history: &History) -> Vec<(usize, u64, String, Value)> {
-    let faults = history.faults().into_iter().filter(|operation| operation.kind() == Kind::Fail);
+    let faults = history
+        .faults()
+        .into_iter()
+        .filter(|operation| operation.kind() == Kind::Fail);
     let told = faults.filter_map(|fault| {
         let ended = fault.ended?;
-        Some((fault.invoked.index, ended.time, fault.f().to_owned(), ended.value.clone()))
+        Some((
+            fault.invoked.index,
+            ended.time,
+            fault.f().to_owned(),
+            ended.value.clone(),
+        ))
     });
     told.collect()
 }

@@ -52,9 +52,15 @@ impl OutcomeCounts {
 impl Counts {
     /// Counts the operations and faults of a history.
     pub fn of(history: &History) -> Self {
-        let mut counts = Self { seconds: seconds(bands::end_of(history)), ..Self::default() };
+        let mut counts = Self {
+            seconds: seconds(bands::end_of(history)),
+            ..Self::default()
+        };
         for operation in history.operations() {
-            let ended = counts.operations.entry(operation.f().to_owned()).or_default();
+            let ended = counts
+                .operations
+                .entry(operation.f().to_owned())
+                .or_default();
             match operation.kind() {
                 _ if was_seen(&operation) => ended.seen += 1,
                 Kind::Ok => ended.ok += 1,

@@ -61,14 +61,25 @@ enum Mark {
 pub(super) fn layout<'a>(history: &'a History, centres: &BTreeSet<usize>) -> Layout<'a> {
     let all = history.operations();
     let shown = chosen(&all, centres);
-    let mut page =
-        Layout { faults: history.faults().into_iter().map(|fault| (fault, 0)).collect(), ..Layout::default() };
+    let mut page = Layout {
+        faults: history
+            .faults()
+            .into_iter()
+            .map(|fault| (fault, 0))
+            .collect(),
+        ..Layout::default()
+    };
     let operations: Vec<Operation<'a>> = shown.iter().map(|nth| all[*nth]).collect();
     let (columns, of) = columns(&operations);
     page.columns = columns;
     page.placed = operations
         .into_iter()
-        .map(|operation| PlacedOperation { column: of[&operation.invoked.process], operation, top: 0, bottom: 0 })
+        .map(|operation| PlacedOperation {
+            column: of[&operation.invoked.process],
+            operation,
+            top: 0,
+            bottom: 0,
+        })
         .collect();
     page.place(&shown, all.len());
     page
@@ -91,7 +102,8 @@ impl Layout<'_> {
             before = before.max(time);
             match mark {
                 Mark::Begin(nth) => {
-                    let hidden = shown[nth] - nth.checked_sub(1).map_or(0, |former| shown[former] + 1);
+                    let hidden =
+                        shown[nth] - nth.checked_sub(1).map_or(0, |former| shown[former] + 1);
                     if hidden > 0 {
                         self.gaps.push((hidden, y));
                         y += LINE + 2;
@@ -132,15 +144,26 @@ impl Layout<'_> {
         let mut marks: Vec<(usize, u64, Mark)> = Vec::new();
         for (nth, PlacedOperation { operation, .. }) in self.placed.iter().enumerate() {
             marks.push((operation.invoked.index, operation.began(), Mark::Begin(nth)));
-            let end = operation.ended.map_or((usize::MAX, operation.began()), |ended| (ended.index, ended.time));
+            let end = operation
+                .ended
+                .map_or((usize::MAX, operation.began()), |ended| {
+                    (ended.index, ended.time)
+                });
             marks.push((end.0, end.1, Mark::End(nth)));
         }
         for (nth, (fault, _)) in self.faults.iter().enumerate() {
             marks.push((fault.invoked.index, fault.began(), Mark::Fault(nth)));
-            marks.extend(fault.ended.map(|ended| (ended.index, ended.time, Mark::Edge)));
+            marks.extend(
+                fault
+                    .ended
+                    .map(|ended| (ended.index, ended.time, Mark::Edge)),
+            );
         }
         marks.sort_by_key(|(index, ..)| *index);
-        marks.into_iter().map(|(_, time, mark)| (time, mark)).collect()
+        marks
+            .into_iter()
+            .map(|(_, time, mark)| (time, mark))
+            .collect()
     }
 }
 
@@ -148,13 +171,19 @@ impl Layout<'_> {
 fn chosen(all: &[Operation<'_>], centres: &BTreeSet<usize>) -> Vec<usize> {
     let central = |operation: &Operation<'_>| {
         centres.contains(&operation.invoked.index)
-            || operation.ended.is_some_and(|ended| centres.contains(&ended.index))
+            || operation
+                .ended
+                .is_some_and(|ended| centres.contains(&ended.index))
     };
     let mut nearest = vec![usize::MAX; all.len()];
     let mut walk = |order: &mut dyn Iterator<Item = usize>| {
         let mut distance = usize::MAX;
         for nth in order {
-            distance = if central(&all[nth]) { 0 } else { distance.saturating_add(1) };
+            distance = if central(&all[nth]) {
+                0
+            } else {
+                distance.saturating_add(1)
+            };
             nearest[nth] = nearest[nth].min(distance);
         }
     };
@@ -172,7 +201,9 @@ fn columns(operations: &[Operation<'_>]) -> (Vec<Vec<Process>>, BTreeMap<Process
     let mut spans: BTreeMap<Process, (usize, usize)> = BTreeMap::new();
     for operation in operations {
         let end = operation.ended.map_or(usize::MAX, |ended| ended.index);
-        let span = spans.entry(operation.invoked.process).or_insert((operation.invoked.index, end));
+        let span = spans
+            .entry(operation.invoked.process)
+            .or_insert((operation.invoked.index, end));
         span.1 = span.1.max(end);
     }
     let mut spans: Vec<(Process, (usize, usize))> = spans.into_iter().collect();
@@ -180,7 +211,9 @@ fn columns(operations: &[Operation<'_>]) -> (Vec<Vec<Process>>, BTreeMap<Process
     let mut columns: Vec<(usize, Vec<Process>)> = Vec::new();
     let mut of = BTreeMap::new();
     for (process, (begin, end)) in spans {
-        let free = columns.iter().position(|(busy_until, _)| *busy_until < begin);
+        let free = columns
+            .iter()
+            .position(|(busy_until, _)| *busy_until < begin);
         let column = free.unwrap_or_else(|| {
             columns.push((0, Vec::new()));
             columns.len() - 1
@@ -189,5 +222,11 @@ fn columns(operations: &[Operation<'_>]) -> (Vec<Vec<Process>>, BTreeMap<Process
         columns[column].1.push(process);
         of.insert(process, column);
     }
-    (columns.into_iter().map(|(_, processes)| processes).collect(), of)
+    (
+        columns
+            .into_iter()
+            .map(|(_, processes)| processes)
+            .collect(),
+        of,
+    )
 }

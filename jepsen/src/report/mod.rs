@@ -41,7 +41,9 @@ fn failed(folder: &Path, file: &str) -> impl Fn(std::io::Error) -> HarnessError 
 
 /// Writes only the history, which must survive a failure of the harness.
 pub fn keep(folder: &Path, history: &History) -> Result<(), HarnessError> {
-    history.write(&folder.join(HISTORY)).map_err(failed(folder, HISTORY))
+    history
+        .write(&folder.join(HISTORY))
+        .map_err(failed(folder, HISTORY))
 }
 
 /// Reads the history that [`keep`] wrote.
@@ -63,13 +65,24 @@ pub fn results(folder: &Path) -> Result<Results, HarnessError> {
 
 /// Writes all files that derive from the history.
 pub fn write(folder: &Path, history: &History, results: &Results) -> Result<(), HarnessError> {
-    let put = |file: &str, text: &[u8]| std::fs::write(folder.join(file), text).map_err(failed(folder, file));
-    put(RESULTS, &serde_json::to_vec_pretty(results).expect("results are plain data"))?;
+    let put = |file: &str, text: &[u8]| {
+        std::fs::write(folder.join(file), text).map_err(failed(folder, file))
+    };
+    put(
+        RESULTS,
+        &serde_json::to_vec_pretty(results).expect("results are plain data"),
+    )?;
     let bands = bands::bands(history);
     let plots = [latency::svg(history, &bands), rate::svg(history, &bands)];
     put("latency.svg", plots[0].as_bytes())?;
     put("rate.svg", plots[1].as_bytes())?;
-    put("timeline.html", timeline::html(history, &bands, &results.checked).as_bytes())?;
+    put(
+        "timeline.html",
+        timeline::html(history, &bands, &results.checked).as_bytes(),
+    )?;
     put(EDN, edn::text(history).as_bytes())?;
-    put(INDEX, index::html(folder, history, &bands, results, &plots).as_bytes())
+    put(
+        INDEX,
+        index::html(folder, history, &bands, results, &plots).as_bytes(),
+    )
 }

@@ -47,11 +47,17 @@ pub(super) fn page(title: &str, body: &str) -> String {
 /// Renders a table of HTML cells.
 pub(super) fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
     let mut html = String::from("<table>\n<tr>");
-    let mut put = |text: std::fmt::Arguments<'_>| html.write_fmt(text).expect("writing to a string can't fail");
-    heads.iter().for_each(|head| put(format_args!("<th>{}</th>", escape(head))));
+    let mut put = |text: std::fmt::Arguments<'_>| {
+        html.write_fmt(text)
+            .expect("writing to a string can't fail")
+    };
+    heads
+        .iter()
+        .for_each(|head| put(format_args!("<th>{}</th>", escape(head))));
     for row in rows {
         put(format_args!("</tr>\n<tr>"));
-        row.iter().for_each(|cell| put(format_args!("<td>{cell}</td>")));
+        row.iter()
+            .for_each(|cell| put(format_args!("<td>{cell}</td>")));
     }
     put(format_args!("</tr>\n</table>\n"));
     html
@@ -97,6 +103,9 @@ mod tests {
         );
         assert_eq!(cut("größe", 3), "grö…");
         assert_eq!(cut("größe", 5), "größe");
-        assert_eq!([grouped(7), grouped(1_234), grouped(1_234_567)], ["7", "1,234", "1,234,567"]);
+        assert_eq!(
+            [grouped(7), grouped(1_234), grouped(1_234_567)],
+            ["7", "1,234", "1,234,567"]
+        );
     }
 }

@@ -23,14 +23,20 @@ const STYLE: &str = "<style>\
 .plot .band{fill-opacity:.3}.plot .ok{stroke:#6db4fb}}</style>";
 
 /// Possible steps of the time axis, in seconds.
-const STEPS: [f64; 15] = [0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1_800.0, 3_600.0];
+const STEPS: [f64; 15] = [
+    0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0, 1_800.0, 3_600.0,
+];
 
 /// Maximum number of steps on the time axis.
 const MARKS_MAX: f64 = 14.0;
 
 /// Outcomes of operations: CSS class and label.
-pub(super) const OUTCOMES: [(&str, &str); 4] =
-    [("ok", "ok"), ("fail", "failed"), ("info", "unknown"), ("seen", "observed")];
+pub(super) const OUTCOMES: [(&str, &str); 4] = [
+    ("ok", "ok"),
+    ("fail", "failed"),
+    ("info", "unknown"),
+    ("seen", "observed"),
+];
 
 /// Chart under construction.
 pub(super) struct Plot {
@@ -42,7 +48,10 @@ impl Plot {
     /// Creates an empty chart for the time from 0 to `over` (in nanoseconds), with a title and the
     /// bands of faults.
     pub(super) fn new(title: &str, over: u64, bands: &[Band]) -> Self {
-        let mut plot = Self { over: seconds(over).max(0.001), body: String::new() };
+        let mut plot = Self {
+            over: seconds(over).max(0.001),
+            body: String::new(),
+        };
         let (left, top, right, bottom) = FIELD;
         plot.put(format_args!(
             "<svg class=\"plot\" xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {} {}\">{STYLE}\n\
@@ -89,13 +98,19 @@ impl Plot {
 
     /// Adds the dots or lines of one outcome.
     pub(super) fn path(&mut self, outcome: &str, kind: &str, path: &str) {
-        self.put(format_args!("<path class=\"{outcome} {kind}\" d=\"{path}\"/>\n"));
+        self.put(format_args!(
+            "<path class=\"{outcome} {kind}\" d=\"{path}\"/>\n"
+        ));
     }
 
     /// Finishes the chart with a legend of these outcomes.
     pub(super) fn done(mut self, outcomes: &[&str]) -> String {
         let mut x = FIELD.2;
-        for (class, label) in OUTCOMES.iter().rev().filter(|(class, _)| outcomes.contains(class)) {
+        for (class, label) in OUTCOMES
+            .iter()
+            .rev()
+            .filter(|(class, _)| outcomes.contains(class))
+        {
             x -= 7.0 * width(label);
             self.put(format_args!(
                 "<path class=\"{class} dots\" style=\"stroke-width:8\" d=\"M{:.0} 16h0\"/><text x=\"{x:.0}\" y=\"20\">{label}</text>\n",
@@ -108,7 +123,11 @@ impl Plot {
     }
 
     fn axis(&mut self, right: f64, bottom: f64) {
-        let step = STEPS.iter().copied().find(|step| self.over / step <= MARKS_MAX).unwrap_or(self.over / MARKS_MAX);
+        let step = STEPS
+            .iter()
+            .copied()
+            .find(|step| self.over / step <= MARKS_MAX)
+            .unwrap_or(self.over / MARKS_MAX);
         let mut at = 0.0;
         while at <= self.over {
             let x = FIELD.0 + (right - FIELD.0) * at / self.over;
@@ -124,7 +143,10 @@ impl Plot {
 
     fn faults(&mut self, bands: &[Band]) {
         let mut x = FIELD.0;
-        let colours: BTreeMap<&str, &str> = bands.iter().map(|band| (band.fault.as_str(), band.colour)).collect();
+        let colours: BTreeMap<&str, &str> = bands
+            .iter()
+            .map(|band| (band.fault.as_str(), band.colour))
+            .collect();
         for (fault, colour) in colours {
             self.put(format_args!(
                 "<rect x=\"{x:.0}\" y=\"300\" width=\"12\" height=\"12\" rx=\"2\" fill=\"{colour}\"/><text x=\"{:.0}\" y=\"310\">{}</text>\n",
@@ -136,7 +158,9 @@ impl Plot {
     }
 
     fn put(&mut self, text: std::fmt::Arguments<'_>) {
-        self.body.write_fmt(text).expect("writing to a string can't fail");
+        self.body
+            .write_fmt(text)
+            .expect("writing to a string can't fail");
     }
 }
 
@@ -156,6 +180,15 @@ fn label(at: f64) -> String {
 
 /// Description of a fault.
 pub(super) fn told(band: &Band) -> String {
-    let what = if band.what.is_null() { String::new() } else { format!(" {}", cut(&band.what.to_string(), 200)) };
-    format!("{}{what}, {:.1} s to {:.1} s", band.fault, seconds(band.begin), seconds(band.end))
+    let what = if band.what.is_null() {
+        String::new()
+    } else {
+        format!(" {}", cut(&band.what.to_string(), 200))
+    };
+    format!(
+        "{}{what}, {:.1} s to {:.1} s",
+        band.fault,
+        seconds(band.begin),
+        seconds(band.end)
+    )
 }

@@ -103,13 +103,28 @@ pub async fn run(settings: &Settings) -> Result<Results, HarnessError> {
     let history = recorder.history();
     report::keep(&settings.folder, &history)?;
     acted?;
-    let asked: Vec<String> = settings.faults.iter().map(|fault| fault.name.to_owned()).collect();
-    let results = judge(settings.workload, &settings.folder, &history, &asked, |results| {
-        let whole = Duration::from_nanos(recorder.now());
-        results.time_s = if settings.workload.takes_faults() { settings.time } else { whole }.as_secs();
-        results.seed = settings.seed;
-        results.about = settings.about.clone();
-    });
+    let asked: Vec<String> = settings
+        .faults
+        .iter()
+        .map(|fault| fault.name.to_owned())
+        .collect();
+    let results = judge(
+        settings.workload,
+        &settings.folder,
+        &history,
+        &asked,
+        |results| {
+            let whole = Duration::from_nanos(recorder.now());
+            results.time_s = if settings.workload.takes_faults() {
+                settings.time
+            } else {
+                whole
+            }
+            .as_secs();
+            results.seed = settings.seed;
+            results.about = settings.about.clone();
+        },
+    );
     if results.verdict == Verdict::Valid && !settings.keep_data {
         forget_data(&settings.folder)?;
     }
@@ -121,7 +136,11 @@ pub async fn run(settings: &Settings) -> Result<Results, HarnessError> {
 ///
 /// # Errors
 /// When the folder has no readable history.
-pub fn judge_again(folder: &Path, workload: Workload, former: &Results) -> Result<Results, HarnessError> {
+pub fn judge_again(
+    folder: &Path,
+    workload: Workload,
+    former: &Results,
+) -> Result<Results, HarnessError> {
     let history = report::kept(folder)?;
     let results = judge(workload, folder, &history, &former.nemesis, |results| {
         results.time_s = former.time_s;
@@ -140,13 +159,34 @@ pub(crate) fn judge(
     asked: &[String],
     about: impl FnOnce(&mut Results),
 ) -> Results {
-    let mut checked: Vec<CheckResult> = workload.checkers.iter().map(|check| check(history)).collect();
-    checked.extend([processes::check(history, folder), coverage::check(history, asked), age::check(history)]);
-    let verdict = checked.iter().map(|checked| checked.verdict).max().unwrap_or(Verdict::Unknown);
+    let mut checked: Vec<CheckResult> = workload
+        .checkers
+        .iter()
+        .map(|check| check(history))
+        .collect();
+    checked.extend([
+        processes::check(history, folder),
+        coverage::check(history, asked),
+        age::check(history),
+    ]);
+    let verdict = checked
+        .iter()
+        .map(|checked| checked.verdict)
+        .max()
+        .unwrap_or(Verdict::Unknown);
     let workload = workload.name.to_owned();
     let (time_s, seed, about_run, counts) = (0, 0, RunOrigin::default(), Counts::of(history));
     let nemesis = asked.to_vec();
-    let mut results = Results { verdict, workload, nemesis, time_s, seed, about: about_run, counts, checked };
+    let mut results = Results {
+        verdict,
+        workload,
+        nemesis,
+        time_s,
+        seed,
+        about: about_run,
+        counts,
+        checked,
+    };
     about(&mut results);
     results
 }
@@ -206,8 +246,8 @@ async fn act_under_faults(
     nemesis::note_violations(cluster, recorder);
     stop.send_replace(true);
     let stopped = tokio::time::timeout(SETTLE_WITHIN, clients.join_next()).await;
-    if let Some(Err(error)) =
-        stopped.map_err(|_| HarnessError(format!("clients did not stop within {SETTLE_WITHIN:?}")))?
+    if let Some(Err(error)) = stopped
+        .map_err(|_| HarnessError(format!("clients did not stop within {SETTLE_WITHIN:?}")))?
     {
         return Err(HarnessError(format!("the workload failed: {error}")));
     }
@@ -215,7 +255,9 @@ async fn act_under_faults(
     // them.
     if recovered {
         let settled = tokio::time::timeout(SETTLE_WITHIN, settle(context)).await;
-        settled.map_err(|_| HarnessError(format!("the last look took longer than {SETTLE_WITHIN:?}")))?;
+        settled.map_err(|_| {
+            HarnessError(format!("the last look took longer than {SETTLE_WITHIN:?}"))
+        })?;
         nemesis::note_violations(cluster, recorder);
     }
     Ok(())
@@ -228,7 +270,11 @@ async fn haunt_until_enough(
     settings: &Settings,
     recorder: &Recorder,
 ) -> Result<(), HarnessError> {
-    let (mut rng, mut faults, mut time) = (Rng::with_seed(settings.seed), settings.faults.clone(), settings.time);
+    let (mut rng, mut faults, mut time) = (
+        Rng::with_seed(settings.seed),
+        settings.faults.clone(),
+        settings.time,
+    );
     for extensions in 0.. {
         let until = Instant::now() + time;
         nemesis::haunt(cluster, &faults, &mut rng, recorder, until).await?;
@@ -236,11 +282,24 @@ async fn haunt_until_enough(
         let history = recorder.history();
         let is_missing = |fault: &&Fault| coverage::injections(&history, fault.name) == 0;
         let missing: Vec<Fault> = settings.faults.iter().filter(is_missing).copied().collect();
-        let lacks_operations = || settings.workload.checkers.iter().any(|check| check(&history).lacks_operations);
+        let lacks_operations = || {
+            settings
+                .workload
+                .checkers
+                .iter()
+                .any(|check| check(&history).lacks_operations)
+        };
         if extensions == EXTENSIONS_MAX || missing.is_empty() && !lacks_operations() {
             break;
         }
-        (faults, time) = (if missing.is_empty() { settings.faults.clone() } else { missing }, settings.time / 2);
+        (faults, time) = (
+            if missing.is_empty() {
+                settings.faults.clone()
+            } else {
+                missing
+            },
+            settings.time / 2,
+        );
         println!("  too little has happened; the run goes on for {time:?}");
     }
     Ok(())
@@ -249,7 +308,10 @@ async fn haunt_until_enough(
 /// Waits for a signal to stop, and returns its name.
 pub(crate) async fn interrupted() -> &'static str {
     let listen = |kind| signal(kind).expect("signals can be listened to");
-    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt()), listen(SignalKind::terminate()));
+    let (mut interrupt, mut terminate) = (
+        listen(SignalKind::interrupt()),
+        listen(SignalKind::terminate()),
+    );
     tokio::select! {
         _ = interrupt.recv() => "SIGINT",
         _ = terminate.recv() => "SIGTERM",

@@ -30,17 +30,50 @@ const ROWS: [(&str, Option<&str>); 16] = [
     ("follower killed", Some("kill-follower")),
     ("gateway killed", Some("kill-gateway")),
     ("leader frozen", Some("pause-leader")),
-    ("follower frozen that a gateway has a stream to", Some("pause-followed")),
-    ("leader and one gateway cut off from each other", Some("partition-leader-gateway")),
-    ("leader not heard by one gateway", Some("partition-leader-to-gateway")),
-    ("one gateway not heard by the leader", Some("partition-gateway-to-leader")),
-    ("leader and one follower cut off from each other", Some("partition-leader-follower")),
-    ("leader not heard by one follower", Some("partition-leader-to-follower")),
-    ("one follower not heard by the leader", Some("partition-follower-to-leader")),
-    ("leader cut off from all directory nodes", Some("partition-leader")),
-    ("disk of the leader full within one write", Some("disk-full-at-once")),
-    ("350 ms for every sync on all directory nodes", Some("disk-slow-all")),
-    ("100 ms round trip between directory nodes", Some("delay-members")),
+    (
+        "follower frozen that a gateway has a stream to",
+        Some("pause-followed"),
+    ),
+    (
+        "leader and one gateway cut off from each other",
+        Some("partition-leader-gateway"),
+    ),
+    (
+        "leader not heard by one gateway",
+        Some("partition-leader-to-gateway"),
+    ),
+    (
+        "one gateway not heard by the leader",
+        Some("partition-gateway-to-leader"),
+    ),
+    (
+        "leader and one follower cut off from each other",
+        Some("partition-leader-follower"),
+    ),
+    (
+        "leader not heard by one follower",
+        Some("partition-leader-to-follower"),
+    ),
+    (
+        "one follower not heard by the leader",
+        Some("partition-follower-to-leader"),
+    ),
+    (
+        "leader cut off from all directory nodes",
+        Some("partition-leader"),
+    ),
+    (
+        "disk of the leader full within one write",
+        Some("disk-full-at-once"),
+    ),
+    (
+        "350 ms for every sync on all directory nodes",
+        Some("disk-slow-all"),
+    ),
+    (
+        "100 ms round trip between directory nodes",
+        Some("delay-members"),
+    ),
 ];
 
 /// Duration of a failure: longer than a lease, and longer than the longest allowed pause.
@@ -75,13 +108,25 @@ struct Turn {
 }
 
 /// Injects every failure into one cluster, prints the table and writes a report.
-pub async fn run(arguments: &Arguments, binary: PathBuf, folder: &Path) -> Result<Results, HarnessError> {
+pub async fn run(
+    arguments: &Arguments,
+    binary: PathBuf,
+    folder: &Path,
+) -> Result<Results, HarnessError> {
     let rows = rows(&arguments.only)?;
     let faults: Vec<Fault> = rows.iter().filter_map(|(_, fault)| *fault).collect();
-    let mut plan = Plan { nodes: 3, gateways: 2, ..Plan::of(binary) };
+    let mut plan = Plan {
+        nodes: 3,
+        gateways: 2,
+        ..Plan::of(binary)
+    };
     nemesis::prepare(&mut plan, &faults)?;
-    std::fs::create_dir_all(folder).map_err(|error| HarnessError(format!("{}: {error}", folder.display())))?;
-    let (recorder, about) = (Recorder::default(), RunOrigin::now(&plan.binary, arguments.seed));
+    std::fs::create_dir_all(folder)
+        .map_err(|error| HarnessError(format!("{}: {error}", folder.display())))?;
+    let (recorder, about) = (
+        Recorder::default(),
+        RunOrigin::now(&plan.binary, arguments.seed),
+    );
     let turns = tokio::select! {
         turns = measure(&plan, folder, &rows, arguments, &recorder) => turns?,
         signal = run::interrupted() => return Err(HarnessError(format!("it was interrupted by {signal}"))),
@@ -90,7 +135,9 @@ pub async fn run(arguments: &Arguments, binary: PathBuf, folder: &Path) -> Resul
     report::keep(folder, &history)?;
     let asked: Vec<String> = faults.iter().map(|fault| fault.name.to_owned()).collect();
     let results = run::judge(available::AVAILABLE, folder, &history, &asked, |results| {
-        results.time_s = turns.last().map_or(0, |turn| Duration::from_nanos(turn.span.1).as_secs());
+        results.time_s = turns
+            .last()
+            .map_or(0, |turn| Duration::from_nanos(turn.span.1).as_secs());
         results.seed = arguments.seed;
         results.about = about;
     });
@@ -133,14 +180,34 @@ type Row = (&'static str, Option<Fault>);
 
 /// Selects the rows with these faults; all rows if `only` is empty.
 fn rows(only: &[String]) -> Result<Vec<Row>, HarnessError> {
-    let known = |name: &str| FAULTS.iter().find(|fault| fault.name == name).copied().expect("rows name faults");
-    let rows: Vec<Row> = ROWS.iter().map(|(what, fault)| (*what, fault.map(known))).collect();
-    if let Some(name) = only.iter().find(|name| !ROWS.iter().any(|(_, fault)| *fault == Some(name))) {
+    let known = |name: &str| {
+        FAULTS
+            .iter()
+            .find(|fault| fault.name == name)
+            .copied()
+            .expect("rows name faults")
+    };
+    let rows: Vec<Row> = ROWS
+        .iter()
+        .map(|(what, fault)| (*what, fault.map(known)))
+        .collect();
+    if let Some(name) = only
+        .iter()
+        .find(|name| !ROWS.iter().any(|(_, fault)| *fault == Some(name)))
+    {
         let all: Vec<&str> = ROWS.iter().filter_map(|(_, fault)| *fault).collect();
-        return Err(HarnessError(format!("--only: there is no failure {name}; there are: {}", all.join(", "))));
+        return Err(HarnessError(format!(
+            "--only: there is no failure {name}; there are: {}",
+            all.join(", ")
+        )));
     }
-    let is_wanted = |fault: &Option<Fault>| only.is_empty() || fault.is_some_and(|f| only.iter().any(|o| o == f.name));
-    Ok(rows.into_iter().filter(|(_, fault)| is_wanted(fault)).collect())
+    let is_wanted = |fault: &Option<Fault>| {
+        only.is_empty() || fault.is_some_and(|f| only.iter().any(|o| o == f.name))
+    };
+    Ok(rows
+        .into_iter()
+        .filter(|(_, fault)| is_wanted(fault))
+        .collect())
 }
 
 /// Injects all failures, one after the other, in each round.
@@ -156,7 +223,11 @@ async fn fail(
         for (row, (_, fault)) in rows.iter().enumerate() {
             let began = recorder.now();
             match fault {
-                Some(fault) if !nemesis::hold(cluster, *fault, &mut rng, recorder, HOLD).await? => continue,
+                Some(fault)
+                    if !nemesis::hold(cluster, *fault, &mut rng, recorder, HOLD).await? =>
+                {
+                    continue;
+                }
                 Some(_) => {}
                 None => sleep(HOLD).await,
             }
@@ -164,7 +235,11 @@ async fn fail(
             cluster.wait_ready(READY_WITHIN).await?;
             sleep(CALM).await;
             nemesis::note_violations(cluster, recorder);
-            turns.push(Turn { row, span: (began, recorder.now()), healed });
+            turns.push(Turn {
+                row,
+                span: (began, recorder.now()),
+                healed,
+            });
         }
     }
     Ok(turns)
@@ -173,13 +248,19 @@ async fn fail(
 /// Formats the longest pause of each service in each row as a Markdown table.
 fn table(history: &History, rows: &[Row], turns: &[Turn]) -> String {
     let pauses = pauses::of(history, &SERVICES);
-    let mut text = String::from("| failure | registrations | renewals | reads | pushes | sessions ended |\n");
+    let mut text =
+        String::from("| failure | registrations | renewals | reads | pushes | sessions ended |\n");
     text += "|---|---|---|---|---|---|\n";
     for (row, (what, _)) in rows.iter().enumerate() {
         let of_row = turns.iter().filter(|turn| turn.row == row);
-        let seen: Vec<MeasuredPause<'_>> = of_row.flat_map(|turn| MeasuredPause::during(*turn, &pauses)).collect();
+        let seen: Vec<MeasuredPause<'_>> = of_row
+            .flat_map(|turn| MeasuredPause::during(*turn, &pauses))
+            .collect();
         let cells = SERVICES.map(|f| cell(seen.iter().filter(|seen| seen.pause.f == f)));
-        let ended = seen.iter().filter(|seen| availability::ends_session(&seen.pause)).count();
+        let ended = seen
+            .iter()
+            .filter(|seen| availability::ends_session(&seen.pause))
+            .count();
         let _ = writeln!(text, "| {what} | {} | {ended} |", cells.join(" | "));
     }
     text
@@ -193,7 +274,12 @@ struct MeasuredPause<'a> {
 
 impl<'a> MeasuredPause<'a> {
     fn during(turn: Turn, pauses: &[Pause<'a>]) -> impl Iterator<Item = Self> {
-        pauses.iter().filter_map(move |pause| Some(Self { turn, pause: pause.within(turn.span)? }))
+        pauses.iter().filter_map(move |pause| {
+            Some(Self {
+                turn,
+                pause: pause.within(turn.span)?,
+            })
+        })
     }
 
     /// Whether the pause lasted until the failure was healed.
@@ -204,7 +290,9 @@ impl<'a> MeasuredPause<'a> {
 }
 
 fn cell<'a: 'b, 'b>(seen: impl Iterator<Item = &'b MeasuredPause<'a>>) -> String {
-    let Some(longest) = seen.max_by_key(|seen| seen.pause.length()) else { return "not measured".to_owned() };
+    let Some(longest) = seen.max_by_key(|seen| seen.pause.length()) else {
+        return "not measured".to_owned();
+    };
     let length = Duration::from_nanos(longest.pause.length()).as_secs_f64();
     match longest.pause.beyond(PAUSE_MAX) {
         PauseVerdict::Within => format!("{length:.1} s"),
@@ -224,20 +312,37 @@ mod tests {
         let two = ["kill-leader".to_owned(), "disk-slow-all".to_owned()];
         assert_eq!(rows(&two).unwrap().len(), 2);
         let refused = rows(&["kill-all".to_owned()]).err().unwrap().to_string();
-        assert!(refused.contains("kill-all") && refused.contains("kill-leader"), "{refused}");
+        assert!(
+            refused.contains("kill-all") && refused.contains("kill-leader"),
+            "{refused}"
+        );
     }
 
     #[test]
     fn a_cell_tells_the_longest_pause_and_whether_it_ended_before_the_failure_did() {
         const S: u64 = 1_000_000_000;
-        let turn = Turn { row: 0, span: (10 * S, 17 * S), healed: 15 * S };
+        let turn = Turn {
+            row: 0,
+            span: (10 * S, 17 * S),
+            healed: 15 * S,
+        };
         let told = |spans: &[Span]| {
-            let pause = |span: &Span| Pause { f: "read", key: "gw-1", span: *span, stalled: 0, between: [None, None] };
+            let pause = |span: &Span| Pause {
+                f: "read",
+                key: "gw-1",
+                span: *span,
+                stalled: 0,
+                between: [None, None],
+            };
             let pauses: Vec<Pause<'_>> = spans.iter().map(pause).collect();
             let seen: Vec<MeasuredPause<'_>> = MeasuredPause::during(turn, &pauses).collect();
             cell(seen.iter())
         };
-        assert_eq!(told(&[(0, 11 * S), (12 * S, 12 * S + 1), (17 * S, 30 * S)]), "1.0 s", "the rest is of others");
+        assert_eq!(
+            told(&[(0, 11 * S), (12 * S, 12 * S + 1), (17 * S, 30 * S)]),
+            "1.0 s",
+            "the rest is of others"
+        );
         assert_eq!(told(&[(10 * S, 14 * S)]), "**4.0 s**");
         assert_eq!(told(&[(10 * S, 16 * S)]), "**until it is over**");
         assert_eq!(told(&[]), "not measured");

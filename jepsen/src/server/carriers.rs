@@ -92,12 +92,17 @@ impl Carriers {
     /// Address of the current stream, if no later `attach` was sent.
     pub(super) fn latest_address(&self) -> Option<&str> {
         let stream = self.streams.get(&self.current?)?;
-        stream.attach.is_some_and(|(number, _)| number == self.attachments).then_some(stream.address.as_str())
+        stream
+            .attach
+            .is_some_and(|(number, _)| number == self.attachments)
+            .then_some(stream.address.as_str())
     }
 
     /// Whether the session has no stream, or one that is silent or leaving.
     pub(super) fn is_lacking(&self) -> bool {
-        self.current.and_then(|id| self.streams.get(&id)).is_none_or(|stream| stream.is_leaving || stream.is_silent())
+        self.current
+            .and_then(|id| self.streams.get(&id))
+            .is_none_or(|stream| stream.is_leaving || stream.is_silent())
     }
 
     /// Queues a frame. The frames of a stream that has ended are lost.
@@ -109,11 +114,16 @@ impl Carriers {
 
     /// Notes a frame of a stream, and returns whether the server still holds that stream.
     pub(super) fn hear(&mut self, stream: StreamId) -> bool {
-        self.streams.get_mut(&stream).map(|stream| stream.heard = Instant::now()).is_some()
+        self.streams
+            .get_mut(&stream)
+            .map(|stream| stream.heard = Instant::now())
+            .is_some()
     }
 
     pub(super) fn leave(&mut self, stream: StreamId) {
-        self.streams.entry(stream).and_modify(|stream| stream.is_leaving = true);
+        self.streams
+            .entry(stream)
+            .and_modify(|stream| stream.is_leaving = true);
     }
 
     /// Gives up a late attempt and silent former streams, and starts an attempt if one `is_wanted`.
@@ -123,7 +133,8 @@ impl Carriers {
             self.close(stream);
         }
         let (current, attempt) = (self.current, self.attempt.map(|(stream, _)| stream));
-        self.streams.retain(|id, stream| [current, attempt].contains(&Some(*id)) || !stream.is_silent());
+        self.streams
+            .retain(|id, stream| [current, attempt].contains(&Some(*id)) || !stream.is_silent());
         if is_wanted && attempt.is_none() && self.retry_at <= now {
             self.dial(now);
         }
@@ -133,17 +144,31 @@ impl Carriers {
         self.dialed += 1;
         let address = self.addresses[self.dialed as usize % self.addresses.len()].clone();
         let (outbox, frames) = unbounded_channel();
-        let dial = Dial { stream: self.dialed, address: address.clone(), frames };
+        let dial = Dial {
+            stream: self.dialed,
+            address: address.clone(),
+            frames,
+        };
         // Without a receiver, the server is ending.
         let _ = self.dialer.send(dial);
-        let stream = Stream { address, outbox, heard: now, patience: HELLO_WITHIN, attach: None, is_leaving: false };
+        let stream = Stream {
+            address,
+            outbox,
+            heard: now,
+            patience: HELLO_WITHIN,
+            attach: None,
+            is_leaving: false,
+        };
         self.streams.insert(self.dialed, stream);
         self.attempt = Some((self.dialed, now + HELLO_WITHIN));
     }
 
     /// Sends the `attach` of the attempt, with the next number.
     pub(super) fn attach(&mut self, id: StreamId, heartbeat: Duration, mut body: Value) {
-        let (now, stream) = (Instant::now(), self.streams.get_mut(&id).expect("the attempt has a stream"));
+        let (now, stream) = (
+            Instant::now(),
+            self.streams.get_mut(&id).expect("the attempt has a stream"),
+        );
         self.attachments += 1;
         (stream.attach, stream.patience) = (Some((self.attachments, now)), heartbeat * 5 / 2);
         self.attempt = Some((id, now + ATTACH_WITHIN));
@@ -160,14 +185,21 @@ impl Carriers {
             self.close(former);
         }
         (self.attempt, self.failures) = (None, 0);
-        self.streams[&id].attach.expect("a response follows its request").1
+        self.streams[&id]
+            .attach
+            .expect("a response follows its request")
+            .1
     }
 
     /// Closes a stream, or forgets one that the carrier has closed.
     pub(super) fn close(&mut self, stream: StreamId) {
         self.streams.remove(&stream);
         self.current.take_if(|current| *current == stream);
-        if self.attempt.take_if(|(attempt, _)| *attempt == stream).is_none() {
+        if self
+            .attempt
+            .take_if(|(attempt, _)| *attempt == stream)
+            .is_none()
+        {
             return;
         }
         self.failures += 1;

@@ -45,7 +45,13 @@ pub(super) struct Deliveries {
 
 impl Deliveries {
     /// Starts a delivery, and sends its result or its acknowledgement.
-    pub(super) fn start(&mut self, origin: Origin, body: &Value, table: &mut Table, carriers: &Carriers) {
+    pub(super) fn start(
+        &mut self,
+        origin: Origin,
+        body: &Value,
+        table: &mut Table,
+        carriers: &Carriers,
+    ) {
         let result = if body["call"].is_object() {
             self.call(origin, &body["call"], table)
         } else if body["type"] == "release" {
@@ -67,16 +73,25 @@ impl Deliveries {
 
     fn push(&mut self, origin: Origin, body: &Value, table: &mut Table) -> Option<Value> {
         let write = |connection: &str| {
-            let receipt = match table.find(connection).map(|serial| (serial, table.write(serial, body))) {
+            let receipt = match table
+                .find(connection)
+                .map(|serial| (serial, table.write(serial, body)))
+            {
                 None => Receipt::Status("gone"),
                 Some((_, None)) => Receipt::Status("fenced"),
-                Some((serial, Some(seq))) if body["ack"] == "client" => Receipt::Awaited(serial, seq),
+                Some((serial, Some(seq))) if body["ack"] == "client" => {
+                    Receipt::Awaited(serial, seq)
+                }
                 Some(_) => Receipt::Status("written"),
             };
             (connection.to_owned(), receipt)
         };
         let receipts = texts(&body["connections"]).map(write).collect();
-        let push = OpenPush { origin, deadline: Instant::now() + millis(&body["timeout_ms"]), receipts };
+        let push = OpenPush {
+            origin,
+            deadline: Instant::now() + millis(&body["timeout_ms"]),
+            receipts,
+        };
         let result = push.result(table);
         self.pushes.extend(result.is_none().then_some(push));
         result
@@ -89,15 +104,30 @@ impl Deliveries {
             Some(serial) if !table.serves(serial) => return Some(call_status("fenced")),
             Some(serial) => serial,
         };
-        let (id, deadline) = (call["id"].clone(), Instant::now() + millis(&call["timeout_ms"]));
-        table.send(serial, json!({ "type": "call", "id": id, "event": call["event"], "data": call["data"] }));
-        self.calls.push(OpenCall { origin, deadline, id, connection, serial });
+        let (id, deadline) = (
+            call["id"].clone(),
+            Instant::now() + millis(&call["timeout_ms"]),
+        );
+        table.send(
+            serial,
+            json!({ "type": "call", "id": id, "event": call["event"], "data": call["data"] }),
+        );
+        self.calls.push(OpenCall {
+            origin,
+            deadline,
+            id,
+            connection,
+            serial,
+        });
         None
     }
 
     /// Passes the answer of a client to its caller.
     pub(super) fn answer(&mut self, serial: Serial, frame: &Value, carriers: &Carriers) {
-        for call in self.calls.extract_if(.., |call| call.serial == serial && call.id == frame["re"]) {
+        for call in self
+            .calls
+            .extract_if(.., |call| call.serial == serial && call.id == frame["re"])
+        {
             let mut result = call_status("answered");
             match frame.get("error") {
                 Some(error) => result["call"]["error"] = error.clone(),
@@ -109,17 +139,29 @@ impl Deliveries {
 
     /// Cancels the call with this `seq` on a stream, or else all calls of the stream.
     pub(super) fn cancel(&mut self, stream: StreamId, seq: Option<u64>, table: &Table) {
-        let is_meant = |call: &mut OpenCall| call.origin.0 == stream && seq.is_none_or(|seq| seq == call.origin.1);
+        let is_meant = |call: &mut OpenCall| {
+            call.origin.0 == stream && seq.is_none_or(|seq| seq == call.origin.1)
+        };
         for call in self.calls.extract_if(.., is_meant) {
-            table.send(call.serial, json!({ "type": "cancel", "re": call.id, "reason": "cancelled" }));
+            table.send(
+                call.serial,
+                json!({ "type": "cancel", "re": call.id, "reason": "cancelled" }),
+            );
         }
     }
 
     /// Sends the results of the deliveries whose wait is over.
     pub(super) fn advance(&mut self, table: &Table, carriers: &Carriers) {
-        self.pushes
-            .retain(|push| push.result(table).inspect(|result| respond(push.origin, result, carriers)).is_none());
-        self.calls.retain(|call| call.result(table).inspect(|result| respond(call.origin, result, carriers)).is_none());
+        self.pushes.retain(|push| {
+            push.result(table)
+                .inspect(|result| respond(push.origin, result, carriers))
+                .is_none()
+        });
+        self.calls.retain(|call| {
+            call.result(table)
+                .inspect(|result| respond(call.origin, result, carriers))
+                .is_none()
+        });
     }
 }
 
@@ -154,16 +196,26 @@ impl OpenCall {
 }
 
 fn broadcast(body: &Value, table: &mut Table) -> Value {
-    let topics: Vec<&str> = texts(&body["topics"]).chain(body["topic"].as_str()).collect();
+    let topics: Vec<&str> = texts(&body["topics"])
+        .chain(body["topic"].as_str())
+        .collect();
     let audience = table.audience(&topics, body["all"] == true);
-    let delivered = audience.iter().filter_map(|serial| table.write(*serial, body)).count();
+    let delivered = audience
+        .iter()
+        .filter_map(|serial| table.write(*serial, body))
+        .count();
     json!({ "delivered": delivered, "failed": audience.len() - delivered })
 }
 
 fn tell_missed(notice: &Value, table: &Table) {
-    let audience = table.audience(&texts(&notice["topics"]).collect::<Vec<_>>(), notice["all"] == true);
+    let audience = table.audience(
+        &texts(&notice["topics"]).collect::<Vec<_>>(),
+        notice["all"] == true,
+    );
     let named = texts(&notice["connections"]).filter_map(|connection| table.find(connection));
-    named.chain(audience).for_each(|serial| table.tell_missed(serial));
+    named
+        .chain(audience)
+        .for_each(|serial| table.tell_missed(serial));
 }
 
 fn call_status(status: &str) -> Value {

@@ -69,7 +69,10 @@ pub(crate) struct Server(Arc<Mutex<Session>>);
 
 impl Server {
     /// Creates a server, and the future that runs it.
-    pub(crate) fn new(settings: Settings, listener: Listener) -> (Self, impl Future<Output = Infallible>) {
+    pub(crate) fn new(
+        settings: Settings,
+        listener: Listener,
+    ) -> (Self, impl Future<Output = Infallible>) {
         let (dialer, dials) = unbounded_channel();
         let server = Self(Arc::new(Mutex::new(Session::new(settings, dialer))));
         (server.clone(), server.run(listener, dials))
@@ -82,7 +85,10 @@ impl Server {
 
     /// Time for which the server may still serve exclusive connections, by its own clock.
     pub(crate) fn lease_left(&self) -> Duration {
-        self.session().table.serve_until.saturating_duration_since(Instant::now())
+        self.session()
+            .table
+            .serve_until
+            .saturating_duration_since(Instant::now())
     }
 
     /// Connections that the server would write a push to now.
@@ -96,7 +102,9 @@ impl Server {
     }
 
     fn session(&self) -> MutexGuard<'_, Session> {
-        self.0.lock().expect("nothing panics while it holds the session")
+        self.0
+            .lock()
+            .expect("nothing panics while it holds the session")
     }
 
     /// Changes the state, and sends everything that is due afterwards.
@@ -121,32 +129,56 @@ impl Server {
         }
     }
 
-    async fn hold_stream(self, Dial { stream, address, frames }: Dial) {
+    async fn hold_stream(
+        self,
+        Dial {
+            stream,
+            address,
+            frames,
+        }: Dial,
+    ) {
         let code = match upgrade(&address, "/v1/sessions:stream").await {
-            Some(socket) => relay(socket, frames, |frame| self.act(|session| session.read(stream, &frame))).await,
+            Some(socket) => {
+                relay(socket, frames, |frame| {
+                    self.act(|session| session.read(stream, &frame))
+                })
+                .await
+            }
             None => None,
         };
         self.act(|session| session.closed(stream, code));
     }
 
-    #[expect(clippy::result_large_err, reason = "the library chooses the type of the refusal")]
+    #[expect(
+        clippy::result_large_err,
+        reason = "the library chooses the type of the refusal"
+    )]
     async fn serve_client(self, stream: net::Stream) {
         let mut query = String::new();
         let read_query = |request: &Request, response: Response| {
             query.push_str(request.uri().query().unwrap_or_default());
             Ok(response)
         };
-        let Ok(socket) = tokio_tungstenite::accept_hdr_async(stream, read_query).await else { return };
+        let Ok(socket) = tokio_tungstenite::accept_hdr_async(stream, read_query).await else {
+            return;
+        };
         let (outbox, frames) = unbounded_channel();
         let serial = self.act(|session| session.table.open(&query, outbox));
-        relay(socket, frames, |frame| self.act(|session| session.read_client(serial, &frame))).await;
+        relay(socket, frames, |frame| {
+            self.act(|session| session.read_client(serial, &frame))
+        })
+        .await;
         self.act(|session| session.table.remove(serial));
     }
 }
 
 /// Writes `frames` and passes received ones to `take`, until the socket or the queue ends. Returns
 /// the close code of the other side.
-async fn relay(mut socket: Socket, mut frames: UnboundedReceiver<Value>, take: impl Fn(Value)) -> Option<u16> {
+async fn relay(
+    mut socket: Socket,
+    mut frames: UnboundedReceiver<Value>,
+    take: impl Fn(Value),
+) -> Option<u16> {
     let code = loop {
         tokio::select! {
             biased;

@@ -38,7 +38,10 @@ pub(crate) struct Arguments {
 fn policy(name: &str) -> Result<Policy, &'static str> {
     match name {
         "multi" => Ok(Policy::multi(16)),
-        "newest_wins" => Ok(Policy::NewestWins { per: Per::User, handover: Handover::Wait }),
+        "newest_wins" => Ok(Policy::NewestWins {
+            per: Per::User,
+            handover: Handover::Wait,
+        }),
         "oldest_wins" => Ok(Policy::OldestWins { per: Per::User }),
         _ => Err("it is multi, newest_wins or oldest_wins"),
     }
@@ -46,7 +49,14 @@ fn policy(name: &str) -> Result<Policy, &'static str> {
 
 /// Runs a server until its process is killed. Returns only if the server can't listen.
 pub(crate) async fn run(arguments: Arguments) -> io::Error {
-    let Arguments { name, listen, carriers, policy, lease, used_serials } = arguments;
+    let Arguments {
+        name,
+        listen,
+        carriers,
+        policy,
+        lease,
+        used_serials,
+    } = arguments;
     let listener = match Listener::bind(&listen).await {
         Ok(listener) => listener,
         Err(error) => return error,
@@ -54,7 +64,15 @@ pub(crate) async fn run(arguments: Arguments) -> io::Error {
     let seed = fastrand::u64(..);
     let name = format!("{name}-{seed:x}");
     println!("{}", json!({ "name": name }));
-    let settings = Settings { name, carriers, policy, lease, used_serials, seed, report: Box::new(log) };
+    let settings = Settings {
+        name,
+        carriers,
+        policy,
+        lease,
+        used_serials,
+        seed,
+        report: Box::new(log),
+    };
     match Server::new(settings, listener).1.await {}
 }
 
@@ -62,6 +80,8 @@ fn log(report: Report) {
     let now = humantime::format_rfc3339_millis(std::time::SystemTime::now());
     match report {
         Report::Event(_, details) => eprintln!("{now} {details}"),
-        Report::BrokenPromise(promise, evidence) => eprintln!("{now} {BROKEN_PROMISE}: {promise}: {evidence}"),
+        Report::BrokenPromise(promise, evidence) => {
+            eprintln!("{now} {BROKEN_PROMISE}: {promise}: {evidence}")
+        }
     }
 }

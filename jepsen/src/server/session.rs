@@ -61,7 +61,15 @@ pub(super) struct Session {
 
 impl Session {
     pub(super) fn new(settings: Settings, dialer: UnboundedSender<Dial>) -> Self {
-        let Settings { name, carriers, policy, lease, used_serials, seed, report } = settings;
+        let Settings {
+            name,
+            carriers,
+            policy,
+            lease,
+            used_serials,
+            seed,
+            report,
+        } = settings;
         Self {
             carriers: Carriers::new(carriers, dialer, Rng::with_seed(seed)),
             identity: json!({ "gateway": name, "nonce": format!("{seed:x}"), "lease_ms": lease.as_millis() }),
@@ -85,15 +93,23 @@ impl Session {
     pub(super) fn advance(&mut self) {
         self.deliveries.advance(&self.table, &self.carriers);
         self.carriers.advance(self.wants_carrier());
-        let has_news = self.batch.is_empty() && !(self.table.changes.is_empty() && self.unsent.is_empty());
+        let has_news =
+            self.batch.is_empty() && !(self.table.changes.is_empty() && self.unsent.is_empty());
         let is_due = self.sync_at <= Instant::now() || (has_news && !self.has_failed);
-        if let Some(stream) = self.carriers.current().filter(|_| is_due && self.sync.is_none()) {
+        if let Some(stream) = self
+            .carriers
+            .current()
+            .filter(|_| is_due && self.sync.is_none())
+        {
             self.send_sync(stream);
         }
     }
 
     fn wants_carrier(&self) -> bool {
-        let is_late = self.sync.as_ref().is_some_and(|sync| sync.sent.elapsed() > self.lease / 4);
+        let is_late = self
+            .sync
+            .as_ref()
+            .is_some_and(|sync| sync.sent.elapsed() > self.lease / 4);
         is_late || self.has_failed || self.carriers.is_lacking()
     }
 
@@ -104,12 +120,19 @@ impl Session {
             self.unconfirmed.append(&mut self.unsent);
         }
         self.last_id += 1;
-        let sync = OpenSync { id: self.last_id, sent: Instant::now(), pending: self.table.pending() };
+        let sync = OpenSync {
+            id: self.last_id,
+            sent: Instant::now(),
+            pending: self.table.pending(),
+        };
         let mut body = json!({ "pending": sync.pending });
         if !self.batch.is_empty() {
             (body["seq"], body["ops"]) = (json!(self.seq), json!(self.batch));
         }
-        self.carriers.send(stream, json!({ "type": "sync", "id": sync.id, "body": body }));
+        self.carriers.send(
+            stream,
+            json!({ "type": "sync", "id": sync.id, "body": body }),
+        );
         self.sync = Some(sync);
     }
 
@@ -119,11 +142,19 @@ impl Session {
             Some("subscribe") => {
                 let is_new = self.table.subscribe(serial, texts(&frame["topics"]));
                 let revision = if is_new { self.revision + 1 } else { 0 };
-                self.unsent.push(Subscription { serial, id: frame["id"].clone(), revision });
+                self.unsent.push(Subscription {
+                    serial,
+                    id: frame["id"].clone(),
+                    revision,
+                });
             }
-            Some("ack") => self.table.acknowledge(serial, frame["seq"].as_u64().unwrap_or_default()),
+            Some("ack") => self
+                .table
+                .acknowledge(serial, frame["seq"].as_u64().unwrap_or_default()),
             Some("answer") => self.deliveries.answer(serial, frame, &self.carriers),
-            _ => self.table.send(serial, json!({ "type": "error", "re": frame["id"] })),
+            _ => self
+                .table
+                .send(serial, json!({ "type": "error", "re": frame["id"] })),
         }
     }
 
@@ -136,11 +167,21 @@ impl Session {
             (Some("hello"), _) if self.carriers.is_attempt(stream) => self.attach(stream, frame),
             (Some("response"), _) => self.responded(stream, frame),
             (Some("move"), _) => self.carriers.leave(stream),
-            (Some("cancel"), _) => self.deliveries.cancel(stream, frame["re"].as_u64(), &self.table),
-            (Some("deliver"), Some(seq)) => {
-                self.deliveries.start((stream, seq), &frame["body"], &mut self.table, &self.carriers);
+            (Some("cancel"), _) => {
+                self.deliveries
+                    .cancel(stream, frame["re"].as_u64(), &self.table)
             }
-            (_, Some(seq)) => self.carriers.send(stream, json!({ "type": "result", "re": seq, "body": {} })),
+            (Some("deliver"), Some(seq)) => {
+                self.deliveries.start(
+                    (stream, seq),
+                    &frame["body"],
+                    &mut self.table,
+                    &self.carriers,
+                );
+            }
+            (_, Some(seq)) => self
+                .carriers
+                .send(stream, json!({ "type": "result", "re": seq, "body": {} })),
             _ => {}
         }
     }
@@ -148,10 +189,16 @@ impl Session {
     /// Handles the end of a stream.
     pub(super) fn closed(&mut self, stream: StreamId, code: Option<u16>) {
         if code == Some(1008) {
-            self.broken("a sound process is accepted", format!("stream {stream} was closed with 1008"));
+            self.broken(
+                "a sound process is accepted",
+                format!("stream {stream} was closed with 1008"),
+            );
         }
         if self.carriers.current() == Some(stream) {
-            (self.report)(Report::Event("streams lost", format!("stream {stream} is closed with {code:?}")));
+            (self.report)(Report::Event(
+                "streams lost",
+                format!("stream {stream} is closed with {code:?}"),
+            ));
             if code == Some(REPLACED) {
                 self.refused("the close code 4410");
             }
@@ -169,14 +216,24 @@ impl Session {
         if let Some(epoch) = self.table.epoch {
             body["session"] = json!(format!("s-{epoch}"));
         }
-        (self.report)(Report::Event("attempts to attach", format!("asks {} on stream {stream}", hello["gateway"])));
-        self.carriers.attach(stream, millis(&hello["heartbeat_ms"]), body);
+        (self.report)(Report::Event(
+            "attempts to attach",
+            format!("asks {} on stream {stream}", hello["gateway"]),
+        ));
+        self.carriers
+            .attach(stream, millis(&hello["heartbeat_ms"]), body);
     }
 
     fn responded(&mut self, stream: StreamId, frame: &Value) {
-        let (id, status) = (frame["re"].as_u64().unwrap_or_default(), frame["status"].as_u64().unwrap_or_default());
+        let (id, status) = (
+            frame["re"].as_u64().unwrap_or_default(),
+            frame["status"].as_u64().unwrap_or_default(),
+        );
         if matches!(status, 400 | 409 | 413) || frame["body"]["error"]["code"] == "conflict" {
-            self.broken("a sound process is accepted", format!("stream {stream} answers {frame}"));
+            self.broken(
+                "a sound process is accepted",
+                format!("stream {stream} answers {frame}"),
+            );
         }
         if id == ATTACH && self.carriers.is_attempt(stream) {
             return match status {
@@ -184,7 +241,9 @@ impl Session {
                 _ => self.carriers.close(stream),
             };
         }
-        let Some(sync) = self.sync.take_if(|sync| sync.id == id) else { return };
+        let Some(sync) = self.sync.take_if(|sync| sync.id == id) else {
+            return;
+        };
         self.has_failed = status != 200;
         self.sync_at = Instant::now() + RETRY;
         match status {
@@ -206,18 +265,30 @@ impl Session {
     /// a former attachment or an early expiry can be the cause.
     fn refused(&self, evidence: &str) {
         if self.carriers.latest_address().is_some() && self.table.has_lease() {
-            let what = format!("the latest stream of s-{} got {evidence}", self.table.epoch.unwrap_or_default());
+            let what = format!(
+                "the latest stream of s-{} got {evidence}",
+                self.table.epoch.unwrap_or_default()
+            );
             self.broken("I3 an attached session lasts for its lease", what);
         }
     }
 
     fn attached(&mut self, stream: StreamId, response: &Value) {
         let sent = self.carriers.attached(stream);
-        let epoch = response["session"].as_str().and_then(|id| id.strip_prefix("s-")?.parse().ok());
+        let epoch = response["session"]
+            .as_str()
+            .and_then(|id| id.strip_prefix("s-")?.parse().ok());
         let epoch = epoch.expect("a response names its session");
         let is_same = self.table.epoch == Some(epoch);
-        let kind = if is_same { "changes of carrier" } else { "stream sessions" };
-        (self.report)(Report::Event(kind, format!("has s-{epoch} on stream {stream}")));
+        let kind = if is_same {
+            "changes of carrier"
+        } else {
+            "stream sessions"
+        };
+        (self.report)(Report::Event(
+            kind,
+            format!("has s-{epoch} on stream {stream}"),
+        ));
         if !is_same {
             (self.batch, self.seq) = (Vec::new(), 0);
             self.table.restart(epoch);
@@ -229,14 +300,30 @@ impl Session {
 
     fn synced(&mut self, sync: &OpenSync, response: &Value) {
         if response["error"].is_null() {
-            for (operation, result) in take(&mut self.batch).iter().zip(items(&response["results"])) {
+            for (operation, result) in take(&mut self.batch)
+                .iter()
+                .zip(items(&response["results"]))
+            {
                 if operation["op"] == "register" {
-                    self.table.settle(operation["serial"].as_u64().unwrap_or_default(), result);
+                    self.table
+                        .settle(operation["serial"].as_u64().unwrap_or_default(), result);
                 }
             }
-            for Subscription { serial, id, revision } in take(&mut self.unconfirmed) {
-                let kind = if self.table.is_granted(serial) { "ok" } else { "error" };
-                self.table.send(serial, json!({ "type": kind, "re": id, "revision": revision }));
+            for Subscription {
+                serial,
+                id,
+                revision,
+            } in take(&mut self.unconfirmed)
+            {
+                let kind = if self.table.is_granted(serial) {
+                    "ok"
+                } else {
+                    "error"
+                };
+                self.table.send(
+                    serial,
+                    json!({ "type": kind, "re": id, "revision": revision }),
+                );
             }
         }
         for (serial, granted) in sync.pending.iter().zip(items(&response["granted"])) {
@@ -249,8 +336,13 @@ impl Session {
     }
 
     fn renewed(&mut self, sent: Instant, response: &Value) {
-        self.table.serve_until = self.table.serve_until.max(sent + millis(&response["serve_ms"]));
-        self.revision = self.revision.max(response["revision"].as_u64().unwrap_or_default());
+        self.table.serve_until = self
+            .table
+            .serve_until
+            .max(sent + millis(&response["serve_ms"]));
+        self.revision = self
+            .revision
+            .max(response["revision"].as_u64().unwrap_or_default());
         items(&response["requests"]).for_each(|request| self.table.release(request));
     }
 

@@ -49,12 +49,23 @@ pub(super) struct Table {
 impl Table {
     pub(super) fn new(name: String, policy: Policy, last_serial: Serial) -> Self {
         let (changes, sockets) = (Vec::new(), BTreeMap::new());
-        Self { name, policy, epoch: None, serve_until: Instant::now(), changes, sockets, last_serial }
+        Self {
+            name,
+            policy,
+            epoch: None,
+            serve_until: Instant::now(),
+            changes,
+            sockets,
+            last_serial,
+        }
     }
 
     /// Adds a socket with the `user`, `device` and `topics` of its query.
     pub(super) fn open(&mut self, query: &str, outbox: UnboundedSender<Value>) -> Serial {
-        let parameters: BTreeMap<&str, &str> = query.split('&').filter_map(|pair| pair.split_once('=')).collect();
+        let parameters: BTreeMap<&str, &str> = query
+            .split('&')
+            .filter_map(|pair| pair.split_once('='))
+            .collect();
         let parameter = |name: &str| parameters.get(name).copied().unwrap_or_default();
         let socket = Socket {
             user: parameter("user").to_owned(),
@@ -76,48 +87,83 @@ impl Table {
 
     /// Stops serving a socket, which closes it, and unregisters it.
     pub(super) fn remove(&mut self, serial: Serial) {
-        let Some(socket) = self.sockets.remove(&serial) else { return };
-        self.changes.push(json!({ "op": "unregister", "serial": serial }));
+        let Some(socket) = self.sockets.remove(&serial) else {
+            return;
+        };
+        self.changes
+            .push(json!({ "op": "unregister", "serial": serial }));
         for topic in socket.topics {
             if !self.has_topic(&topic) {
-                self.changes.push(json!({ "op": "leave", "topics": [topic] }));
+                self.changes
+                    .push(json!({ "op": "leave", "topics": [topic] }));
             }
         }
     }
 
     /// Adds topics to a socket, and returns whether the session lacked one of them.
-    pub(super) fn subscribe<'a>(&mut self, serial: Serial, topics: impl Iterator<Item = &'a str>) -> bool {
+    pub(super) fn subscribe<'a>(
+        &mut self,
+        serial: Serial,
+        topics: impl Iterator<Item = &'a str>,
+    ) -> bool {
         let before = self.changes.len();
         for topic in topics {
             let is_new = !self.has_topic(topic);
-            let Some(socket) = self.sockets.get_mut(&serial) else { break };
+            let Some(socket) = self.sockets.get_mut(&serial) else {
+                break;
+            };
             socket.topics.insert(topic.to_owned());
-            self.changes.extend(is_new.then(|| json!({ "op": "join", "topics": [topic] })));
+            self.changes
+                .extend(is_new.then(|| json!({ "op": "join", "topics": [topic] })));
         }
         self.changes.len() > before
     }
 
     fn has_topic(&self, topic: &str) -> bool {
-        self.sockets.values().any(|socket| socket.topics.contains(topic))
+        self.sockets
+            .values()
+            .any(|socket| socket.topics.contains(topic))
     }
 
     /// Begins an empty session: joins all topics, and registers all sockets again.
     pub(super) fn restart(&mut self, epoch: Epoch) {
         (self.epoch, self.serve_until) = (Some(epoch), Instant::now());
-        self.sockets.values_mut().for_each(|socket| socket.registration = Registration::Requested);
-        let topics: BTreeSet<&String> = self.sockets.values().flat_map(|socket| &socket.topics).collect();
-        let joins = topics.into_iter().map(|topic| json!({ "op": "join", "topics": [topic] }));
-        self.changes = joins.chain(self.sockets.keys().map(|serial| self.registration(*serial))).collect();
+        self.sockets
+            .values_mut()
+            .for_each(|socket| socket.registration = Registration::Requested);
+        let topics: BTreeSet<&String> = self
+            .sockets
+            .values()
+            .flat_map(|socket| &socket.topics)
+            .collect();
+        let joins = topics
+            .into_iter()
+            .map(|topic| json!({ "op": "join", "topics": [topic] }));
+        self.changes = joins
+            .chain(self.sockets.keys().map(|serial| self.registration(*serial)))
+            .collect();
     }
 
     fn registration(&self, serial: Serial) -> Value {
-        let Socket { user, device, granted, .. } = &self.sockets[&serial];
+        let Socket {
+            user,
+            device,
+            granted,
+            ..
+        } = &self.sockets[&serial];
         let (mut operation, per) = match self.policy {
             Policy::Multi { max, per } => (json!({ "policy": "multi", "max": max }), per),
             Policy::OldestWins { per } => (json!({ "policy": "oldest_wins" }), per),
             Policy::NewestWins { per, handover } => {
-                let handover = if handover == Handover::Wait { "wait" } else { "immediate" };
-                (json!({ "policy": "newest_wins", "handover": handover }), per)
+                let handover = if handover == Handover::Wait {
+                    "wait"
+                } else {
+                    "immediate"
+                };
+                (
+                    json!({ "policy": "newest_wins", "handover": handover }),
+                    per,
+                )
             }
         };
         (operation["op"], operation["serial"]) = (json!("register"), json!(serial));
@@ -132,17 +178,30 @@ impl Table {
     /// Acts on the result of a registration, or on a later grant.
     pub(super) fn settle(&mut self, serial: Serial, result: &Value) {
         let id = self.id(serial).to_string();
-        let Some(socket) = self.sockets.get_mut(&serial) else { return };
+        let Some(socket) = self.sockets.get_mut(&serial) else {
+            return;
+        };
         if let Some(granted) = result["granted"].as_u64() {
             socket.registration = Registration::Granted;
-            let kind = if socket.granted.replace(granted).is_some() { "rebound" } else { "welcome" };
+            let kind = if socket.granted.replace(granted).is_some() {
+                "rebound"
+            } else {
+                "welcome"
+            };
             let frame = json!({ "type": kind, "connection": id, "gateway": self.name, "granted": granted,
                 "revision": granted });
             self.send(serial, frame);
         } else if result["pending"] == true {
             socket.registration = Registration::Pending;
         } else if result["error"].is_object() {
-            self.evict(serial, &json!(if result["error"]["temporary"] == true { 1013 } else { 4004 }));
+            self.evict(
+                serial,
+                &json!(if result["error"]["temporary"] == true {
+                    1013
+                } else {
+                    4004
+                }),
+            );
         }
     }
 
@@ -172,8 +231,15 @@ impl Table {
             self.tell_missed(serial);
             return None;
         }
-        let (socket, id) = (self.sockets.get_mut(&serial)?, message["id"].as_str().unwrap_or_default());
-        if let Some(position) = socket.written.iter().position(|written| id.starts_with(KEYED) && written == id) {
+        let (socket, id) = (
+            self.sockets.get_mut(&serial)?,
+            message["id"].as_str().unwrap_or_default(),
+        );
+        if let Some(position) = socket
+            .written
+            .iter()
+            .position(|written| id.starts_with(KEYED) && written == id)
+        {
             return Some(position as u64 + 1);
         }
         socket.written.push(id.to_owned());
@@ -210,18 +276,28 @@ impl Table {
 
     /// Subscribers of any of these topics, or `all` sockets.
     pub(super) fn audience(&self, topics: &[&str], all: bool) -> Vec<Serial> {
-        let is_meant = |socket: &Socket| all || topics.iter().any(|topic| socket.topics.contains(*topic));
-        self.sockets.iter().filter(|(_, socket)| is_meant(socket)).map(|(serial, _)| *serial).collect()
+        let is_meant =
+            |socket: &Socket| all || topics.iter().any(|topic| socket.topics.contains(*topic));
+        self.sockets
+            .iter()
+            .filter(|(_, socket)| is_meant(socket))
+            .map(|(serial, _)| *serial)
+            .collect()
     }
 
     /// Sockets that wait for their places.
     pub(super) fn pending(&self) -> Vec<Serial> {
-        let pending = self.sockets.iter().filter(|(_, socket)| socket.registration == Registration::Pending);
+        let pending = self
+            .sockets
+            .iter()
+            .filter(|(_, socket)| socket.registration == Registration::Pending);
         pending.map(|(serial, _)| *serial).collect()
     }
 
     pub(super) fn is_granted(&self, serial: Serial) -> bool {
-        self.sockets.get(&serial).is_some_and(|socket| socket.registration == Registration::Granted)
+        self.sockets
+            .get(&serial)
+            .is_some_and(|socket| socket.registration == Registration::Granted)
     }
 
     pub(super) fn has_lease(&self) -> bool {
@@ -233,7 +309,10 @@ impl Table {
     }
 
     pub(super) fn served(&self) -> Vec<ServedConnection> {
-        let served = self.sockets.iter().filter(|(serial, _)| self.serves(**serial));
+        let served = self
+            .sockets
+            .iter()
+            .filter(|(serial, _)| self.serves(**serial));
         let describe = |(serial, socket): (&Serial, &Socket)| ServedConnection {
             id: self.id(*serial),
             user: socket.user.as_str().into(),
@@ -244,6 +323,9 @@ impl Table {
     }
 
     fn id(&self, serial: Serial) -> ConnectionId {
-        ConnectionId { epoch: self.epoch.unwrap_or_default(), serial }
+        ConnectionId {
+            epoch: self.epoch.unwrap_or_default(),
+            serial,
+        }
     }
 }

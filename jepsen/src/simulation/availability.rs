@@ -39,12 +39,22 @@ impl Availability {
     pub(super) fn look(&mut self, cluster: &Cluster, disturbed: Duration, now: Duration) {
         self.follow(Conditions::of(cluster, disturbed), cluster.nodes.len(), now);
         for (at, seat) in cluster.gateways.iter().enumerate() {
-            let Some(since) = self.served_since.get(&(cluster.nodes.len() + at)) else { continue };
+            let Some(since) = self.served_since.get(&(cluster.nodes.len() + at)) else {
+                continue;
+            };
             let since = (*since).max(self.changes[1]);
-            let held = seat.probe().and_then(|probe| seat.machine.look(|| probe.is_held()));
+            let held = seat
+                .probe()
+                .and_then(|probe| seat.machine.look(|| probe.is_held()));
             if now > since + FAIL_OVER && held != Some(true) {
-                let what = format!("{} has no lease {:?} after the last change", seat.machine.name, now - since);
-                cluster.book.violate("whoever reaches a majority has a lease", what);
+                let what = format!(
+                    "{} has no lease {:?} after the last change",
+                    seat.machine.name,
+                    now - since
+                );
+                cluster
+                    .book
+                    .violate("whoever reaches a majority has a lease", what);
             }
         }
     }
@@ -69,11 +79,20 @@ impl Availability {
         for (at, seat) in cluster.gateways.iter().enumerate() {
             let since = self.served_since.get(&(cluster.nodes.len() + at));
             let is_served = since.is_some_and(|since| *since + APART <= now) && !is_second;
-            if is_served && seat.probe().is_some_and(|probe| probe.epoch() == Some(ended.epoch)) {
+            if is_served
+                && seat
+                    .probe()
+                    .is_some_and(|probe| probe.epoch() == Some(ended.epoch))
+            {
                 let name = &seat.machine.name;
-                let what =
-                    format!("s-{} of {name} ended as {:?}, and it reached a majority", ended.epoch, ended.reason);
-                cluster.book.violate("one failure ends no session of whoever reaches a majority", what);
+                let what = format!(
+                    "s-{} of {name} ended as {:?}, and it reached a majority",
+                    ended.epoch, ended.reason
+                );
+                cluster.book.violate(
+                    "one failure ends no session of whoever reaches a majority",
+                    what,
+                );
             }
         }
     }
@@ -83,11 +102,23 @@ impl Conditions {
     fn of(cluster: &Cluster, disturbed: Duration) -> Self {
         let nodes = cluster.nodes.iter().map(|seat| &seat.machine);
         let gateways = cluster.gateways.iter().map(|seat| &seat.machine);
-        let runs = nodes.chain(gateways).enumerate().filter(|(_, machine)| machine.runs() && !machine.frozen);
+        let runs = nodes
+            .chain(gateways)
+            .enumerate()
+            .filter(|(_, machine)| machine.runs() && !machine.frozen);
         let is_well = |host: &Host| !cluster.is_stormy && !cluster.unwell.contains(host);
         let up = runs.map(|(host, _)| host).filter(is_well).collect();
         // The network lists links from sender to receiver; `deaf` has the receiver first.
-        let deaf = cluster.network.cuts().into_iter().map(|(from, to)| (to, from)).collect();
-        Self { up, deaf, disturbed }
+        let deaf = cluster
+            .network
+            .cuts()
+            .into_iter()
+            .map(|(from, to)| (to, from))
+            .collect();
+        Self {
+            up,
+            deaf,
+            disturbed,
+        }
     }
 }

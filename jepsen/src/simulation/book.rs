@@ -54,7 +54,9 @@ pub(super) struct TraceState {
 
 impl Trace {
     pub(super) fn pages(&self) -> MutexGuard<'_, TraceState> {
-        self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.0
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     pub(super) fn set_now(&self, now: Duration) {
@@ -139,21 +141,33 @@ impl TraceState {
         let (least, largest) = self.ranges.entry(kind).or_insert((number, number));
         (*least, *largest) = (number.min(*least), number.max(*largest));
         if let Some(past) = self.past.filter(|past| number <= last(*past)) {
-            self.violate("numbers continue after the past", &format!("{number} is among the {kind} after {past:?}"));
+            self.violate(
+                "numbers continue after the past",
+                &format!("{number} is among the {kind} after {past:?}"),
+            );
         }
     }
 
     /// Kinds of numbers that the run had on both sides of its border.
     pub(super) fn crossed(&self) -> Vec<&'static str> {
-        let crosses =
-            |(least, largest): (u64, u64)| self.past.is_some_and(|past| least < past.border && past.border <= largest);
-        self.ranges.iter().filter(|(_, range)| crosses(**range)).map(|(kind, _)| *kind).collect()
+        let crosses = |(least, largest): (u64, u64)| {
+            self.past
+                .is_some_and(|past| least < past.border && past.border <= largest)
+        };
+        self.ranges
+            .iter()
+            .filter(|(_, range)| crosses(**range))
+            .map(|(kind, _)| *kind)
+            .collect()
     }
 
     /// State at a revision, which is that of the last entry up to it. `None` if the state is no
     /// longer retained, or does not exist yet.
     pub(super) fn state_at(&self, revision: Revision) -> Option<&Directory> {
-        self.states.range(..=revision).next_back().map(|(_, state)| state)
+        self.states
+            .range(..=revision)
+            .next_back()
+            .map(|(_, state)| state)
     }
 
     /// State after the last entry that any node applied.
@@ -163,7 +177,9 @@ impl TraceState {
 
     /// Whether the revision is too old for a comparison.
     pub(super) fn is_forgotten(&self, revision: Revision) -> bool {
-        self.states.first_key_value().is_none_or(|(first, _)| *first > revision)
+        self.states
+            .first_key_value()
+            .is_none_or(|(first, _)| *first > revision)
     }
 
     fn applied(&mut self, host: Host, revision: Revision, entry: &Entry) {
@@ -172,24 +188,38 @@ impl TraceState {
         match self.entries.get(&revision) {
             Some(known) if *known == hash => return,
             Some(_) => {
-                let what = format!("{name} applied at revision {revision} {entry:?}, others another entry");
+                let what = format!(
+                    "{name} applied at revision {revision} {entry:?}, others another entry"
+                );
                 return self.violate("committed entries never change", &what);
             }
             None => {}
         }
-        if let Some((last, _)) = self.entries.last_key_value().filter(|(last, _)| **last > revision) {
-            let what = format!("{name} applied {entry:?} at {revision}; others have none there and are at {last}");
+        if let Some((last, _)) = self
+            .entries
+            .last_key_value()
+            .filter(|(last, _)| **last > revision)
+        {
+            let what = format!(
+                "{name} applied {entry:?} at {revision}; others have none there and are at {last}"
+            );
             return self.violate("committed entries never change", &what);
         }
         self.entries.insert(revision, hash);
         self.saw("revisions", revision, |past| past.revision);
-        let short = format!("{:02x}{:02x}{:02x}{:02x}", hash[0], hash[1], hash[2], hash[3]);
+        let short = format!(
+            "{:02x}{:02x}{:02x}{:02x}",
+            hash[0], hash[1], hash[2], hash[3]
+        );
         self.note(&format!("{name} applied {revision} {short}"));
         *self.counts.entry("entries").or_default() += 1;
         let mut state = self.newest().cloned().unwrap_or_default();
         let applied = state.apply(revision, entry);
         if let Err(what) = state.check_invariants() {
-            self.violate("the directory's own invariants", &format!("at revision {revision}: {what}"));
+            self.violate(
+                "the directory's own invariants",
+                &format!("at revision {revision}: {what}"),
+            );
         }
         for event in &applied.events {
             self.happened(revision, event);
@@ -204,60 +234,116 @@ impl TraceState {
         match event {
             Event::Opened { id, connection, .. } => {
                 self.saw("serials", id.serial, |past| past.serial);
-                let granted = self.granted.entry(Arc::clone(&connection.user)).or_default();
+                let granted = self
+                    .granted
+                    .entry(Arc::clone(&connection.user))
+                    .or_default();
                 let before = std::mem::replace(granted, (*granted).max(connection.granted));
-                if connection.granted < before || connection.granted != revision || id.epoch >= revision {
-                    let what = format!("{id} of {} was granted {} after {before}", connection.user, connection.granted);
+                if connection.granted < before
+                    || connection.granted != revision
+                    || id.epoch >= revision
+                {
+                    let what = format!(
+                        "{id} of {} was granted {} after {before}",
+                        connection.user, connection.granted
+                    );
                     self.violate("granted only grows", &what);
                 }
             }
             Event::SessionOpened { epoch, session } => {
                 self.saw("epochs", *epoch, |past| past.revision);
                 if *epoch != revision {
-                    self.violate("an epoch is the revision of its session", &format!("s-{epoch} at {revision}"));
+                    self.violate(
+                        "an epoch is the revision of its session",
+                        &format!("s-{epoch} at {revision}"),
+                    );
                 }
                 self.note(&format!("session s-{epoch} of {}", session.gateway));
             }
-            Event::SessionEnded { epoch, gateway, reason } => {
-                self.note(&format!("session s-{epoch} of {gateway} ended as {reason:?}"));
+            Event::SessionEnded {
+                epoch,
+                gateway,
+                reason,
+            } => {
+                self.note(&format!(
+                    "session s-{epoch} of {gateway} ended as {reason:?}"
+                ));
                 *self.counts.entry("sessions ended").or_default() += 1;
-                self.ended.push(EndedSession { epoch: *epoch, reason: *reason });
+                self.ended.push(EndedSession {
+                    epoch: *epoch,
+                    reason: *reason,
+                });
             }
             _ => {}
         }
     }
 
     /// Checks a connection that a client learned of.
-    pub(super) fn welcomed(&mut self, client: &str, id: ConnectionId, granted: Revision, revision: Revision) {
-        self.note(&format!("{client} has {id} granted {granted} at {revision}"));
+    pub(super) fn welcomed(
+        &mut self,
+        client: &str,
+        id: ConnectionId,
+        granted: Revision,
+        revision: Revision,
+    ) {
+        self.note(&format!(
+            "{client} has {id} granted {granted} at {revision}"
+        ));
         self.acknowledged = self.acknowledged.max(revision);
         let newest = self.entries.last_key_value().map_or(0, |(last, _)| *last);
         if granted > newest {
-            let what = format!("{client} was told of {id}, granted {granted}; the log ends at {newest}");
+            let what =
+                format!("{client} was told of {id}, granted {granted}; the log ends at {newest}");
             return self.violate("acknowledged is committed", &what);
         }
         if self.is_forgotten(granted) {
             return;
         }
-        let there = self.state_at(granted).and_then(|state| state.connection(id));
+        let there = self
+            .state_at(granted)
+            .and_then(|state| state.connection(id));
         if there.is_none_or(|there| there.connection.granted != granted) {
-            let what = format!("{client} was told of {id}, granted {granted}; the log does not say so");
+            let what =
+                format!("{client} was told of {id}, granted {granted}; the log does not say so");
             self.violate("no acknowledged registration is lost", &what);
         }
     }
 
     /// Checks a linearizable read that started when the revision `floor` was acknowledged.
-    pub(super) fn read(&mut self, at: &str, floor: Revision, user: &str, revision: Revision, found: &[ConnectionId]) {
-        self.note(&format!("a read at {at} of {user} shows {} connections at {revision}", found.len()));
+    pub(super) fn read(
+        &mut self,
+        at: &str,
+        floor: Revision,
+        user: &str,
+        revision: Revision,
+        found: &[ConnectionId],
+    ) {
+        self.note(&format!(
+            "a read at {at} of {user} shows {} connections at {revision}",
+            found.len()
+        ));
         self.acknowledged = self.acknowledged.max(revision);
         if revision < floor {
-            let what = format!("a read at {at} shows revision {revision}; {floor} was acknowledged before it began");
+            let what = format!(
+                "a read at {at} shows revision {revision}; {floor} was acknowledged before it began"
+            );
             return self.violate("reads are linearizable", &what);
         }
-        let Some(state) = self.state_at(revision).filter(|_| !self.is_forgotten(revision)) else { return };
-        let truth: Vec<ConnectionId> = state.connections_of(user).iter().map(|live| live.id).collect();
+        let Some(state) = self
+            .state_at(revision)
+            .filter(|_| !self.is_forgotten(revision))
+        else {
+            return;
+        };
+        let truth: Vec<ConnectionId> = state
+            .connections_of(user)
+            .iter()
+            .map(|live| live.id)
+            .collect();
         if truth != found {
-            let what = format!("a read at {at} of {user} shows {found:?} at {revision}, the log {truth:?}");
+            let what = format!(
+                "a read at {at} of {user} shows {found:?} at {revision}, the log {truth:?}"
+            );
             self.violate("reads are linearizable", &what);
         }
     }

@@ -34,8 +34,16 @@ impl Calls {
         for agent in agents {
             runtime.spawn(agent);
         }
-        let callers = callers.into_iter().map(|caller| runtime.spawn(caller)).collect();
-        Self { recorder, history: History::default(), callers, book }
+        let callers = callers
+            .into_iter()
+            .map(|caller| runtime.spawn(caller))
+            .collect();
+        Self {
+            recorder,
+            history: History::default(),
+            callers,
+            book,
+        }
     }
 
     /// Ends the callers. The agents go on, so that a late call is seen.
@@ -47,9 +55,14 @@ impl Calls {
     pub(super) fn follow(&mut self) {
         for event in self.recorder.events_from(self.history.events.len()) {
             if !event.value.is_null() {
-                let (user, why) =
-                    (event.key.as_deref().unwrap_or_default(), event.error.as_deref().unwrap_or_default());
-                self.book.note(format!("{user}: {} {:?} {} {why}", event.f, event.kind, event.value).trim_end());
+                let (user, why) = (
+                    event.key.as_deref().unwrap_or_default(),
+                    event.error.as_deref().unwrap_or_default(),
+                );
+                self.book.note(
+                    format!("{user}: {} {:?} {} {why}", event.f, event.kind, event.value)
+                        .trim_end(),
+                );
             }
             self.history.events.push(event);
             if self.history.events.len().is_multiple_of(JUDGE_EVERY) {
@@ -62,14 +75,18 @@ impl Calls {
     pub(super) fn end(&self) {
         let checked = self.judge();
         for what in check::calls::MINIMUMS.map(|(what, _)| what) {
-            self.book.pages().counts.insert(what, checked.figures[what].as_u64().unwrap_or_default());
+            self.book
+                .pages()
+                .counts
+                .insert(what, checked.figures[what].as_u64().unwrap_or_default());
         }
     }
 
     fn judge(&self) -> CheckResult {
         let checked = check::calls::check(&self.history);
         if let Some(anomaly) = checked.anomalies.first() {
-            self.book.violate(&format!("I16 {}", anomaly.name), &anomaly.what);
+            self.book
+                .violate(&format!("I16 {}", anomaly.name), &anomaly.what);
         }
         checked
     }

@@ -35,7 +35,12 @@ impl User {
             let gateway = self.gateways[self.rng.usize(0..self.gateways.len())].clone();
             let stay = Duration::from_millis(self.rng.u64(50..6000));
             let polite = self.rng.bool();
-            if let Some(mut socket) = open(&gateway, &format!("user={}&device={}", self.name, self.device)).await {
+            if let Some(mut socket) = open(
+                &gateway,
+                &format!("user={}&device={}", self.name, self.device),
+            )
+            .await
+            {
                 self.book.count("sockets");
                 self.stay(&mut socket, stay).await;
                 if polite {
@@ -54,8 +59,12 @@ impl User {
         let mut until = Instant::now() + WELCOME;
         let who = format!("{}/{}", self.name, self.device);
         while let Ok(Some(Ok(message))) = timeout_at(until, socket.next()).await {
-            let Message::Text(text) = message else { continue };
-            let Ok(frame) = serde_json::from_str::<Value>(text.as_str()) else { continue };
+            let Message::Text(text) = message else {
+                continue;
+            };
+            let Ok(frame) = serde_json::from_str::<Value>(text.as_str()) else {
+                continue;
+            };
             match frame["type"].as_str() {
                 Some("welcome") => {
                     until = Instant::now() + stay;
@@ -66,7 +75,9 @@ impl User {
                     told(&self.book, &who, &frame);
                     self.book.count("rebounds");
                 }
-                Some("goodbye") => self.book.note(format!("{who} is sent away with {}", frame["code"])),
+                Some("goodbye") => self
+                    .book
+                    .note(format!("{who} is sent away with {}", frame["code"])),
                 Some("ping") => {
                     let answered = socket.send(Message::text(r#"{"type":"pong"}"#)).await;
                     if answered.is_err() {
@@ -81,10 +92,14 @@ impl User {
 
 /// Records the connection that a frame contains.
 fn told(book: &Trace, who: &str, frame: &Value) {
-    let id = frame["connection"].as_str().and_then(|id| id.parse::<ConnectionId>().ok());
+    let id = frame["connection"]
+        .as_str()
+        .and_then(|id| id.parse::<ConnectionId>().ok());
     let (granted, revision) = (frame["granted"].as_u64(), frame["revision"].as_u64());
     match (id, granted, revision) {
-        (Some(id), Some(granted), Some(revision)) => book.pages().welcomed(who, id, granted, revision),
+        (Some(id), Some(granted), Some(revision)) => {
+            book.pages().welcomed(who, id, granted, revision)
+        }
         _ => book.violate("frames are complete", format!("{who} got {frame}")),
     }
 }
@@ -93,7 +108,9 @@ fn told(book: &Trace, who: &str, frame: &Value) {
 pub(super) async fn welcome(socket: &mut Socket, within: Duration) -> bool {
     let waiting = async {
         while let Some(Ok(message)) = socket.next().await {
-            let Message::Text(text) = message else { continue };
+            let Message::Text(text) = message else {
+                continue;
+            };
             if text.as_str().contains(r#""type":"welcome""#) {
                 return true;
             }
@@ -113,13 +130,27 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(cluster: &str, nodes: &[(String, String)], users: &[String], book: Trace, rng: Rng) -> Self {
+    pub(super) fn new(
+        cluster: &str,
+        nodes: &[(String, String)],
+        users: &[String],
+        book: Trace,
+        rng: Rng,
+    ) -> Self {
         let nodes = nodes.iter().map(|(name, address)| {
-            let settings =
-                Settings { cluster: cluster.to_owned(), name: String::from("reader"), nodes: vec![address.clone()] };
+            let settings = Settings {
+                cluster: cluster.to_owned(),
+                name: String::from("reader"),
+                nodes: vec![address.clone()],
+            };
             (name.clone(), Directory::new(settings))
         });
-        Self { nodes: nodes.collect(), users: users.to_vec(), book, rng }
+        Self {
+            nodes: nodes.collect(),
+            users: users.to_vec(),
+            book,
+            rng,
+        }
     }
 
     /// Looks up random users at random nodes, forever.
@@ -137,11 +168,19 @@ impl Reader {
         let (name, directory) = &self.nodes[node];
         let floor = self.book.pages().acknowledged;
         let asked = directory.ask_once(RequestBody::Find(vec![Who::User(user.into())]));
-        let Ok(Ok(Answer::Found(found))) = timeout(PATIENCE, asked).await else { return false };
-        let connections = found.users.iter().flat_map(|user| &user.connections).map(|(id, _)| *id);
+        let Ok(Ok(Answer::Found(found))) = timeout(PATIENCE, asked).await else {
+            return false;
+        };
+        let connections = found
+            .users
+            .iter()
+            .flat_map(|user| &user.connections)
+            .map(|(id, _)| *id);
         let connections: Vec<ConnectionId> = connections.collect();
         self.book.count("reads");
-        self.book.pages().read(name, floor, user, found.revision, &connections);
+        self.book
+            .pages()
+            .read(name, floor, user, found.revision, &connections);
         true
     }
 

@@ -48,12 +48,26 @@ pub(super) struct Shape {
 impl Shape {
     pub(super) fn draw(rng: &mut Rng, limits: Limits, servers: usize) -> Self {
         let per = if rng.bool() { Per::User } else { Per::Device };
-        let wait = |per| Policy::NewestWins { per, handover: Handover::Wait };
+        let wait = |per| Policy::NewestWins {
+            per,
+            handover: Handover::Wait,
+        };
         let gateways = rng.usize(2..=4);
         let policies = match rng.u32(0..6) {
-            0 => vec![Policy::Multi { max: rng.u32(1..4), per }; gateways],
+            0 => vec![
+                Policy::Multi {
+                    max: rng.u32(1..4),
+                    per
+                };
+                gateways
+            ],
             1 => vec![Policy::OldestWins { per }; gateways],
-            2 => vec![Policy::multi(3), Policy::OldestWins { per }, wait(Per::User), wait(Per::Device)],
+            2 => vec![
+                Policy::multi(3),
+                Policy::OldestWins { per },
+                wait(Per::User),
+                wait(Per::Device),
+            ],
             _ => vec![wait(per); gateways],
         };
         Self {
@@ -64,9 +78,15 @@ impl Shape {
             policies,
             snapshot_every: rng.u64(40..400),
             retain_events: rng.usize(50..1000),
-            flush: (Duration::from_micros(200), Duration::from_millis(rng.u64(1..8))),
+            flush: (
+                Duration::from_micros(200),
+                Duration::from_millis(rng.u64(1..8)),
+            ),
             weather: LinkDelays {
-                delay: (Duration::from_micros(100), Duration::from_millis(rng.u64(1..6))),
+                delay: (
+                    Duration::from_micros(100),
+                    Duration::from_millis(rng.u64(1..6)),
+                ),
                 late_one_in: rng.u32(50..500),
                 late_by: Duration::from_millis(rng.u64(5..80)),
             },
@@ -90,7 +110,10 @@ fn shrink(settings: &mut gateway::Settings, limits: &Limits, at: usize) {
     for (flag, setting) in [
         ("--resume-messages-max", &mut clients.resume_messages_max),
         ("--resume-bytes-max", &mut clients.resume_bytes_max),
-        ("--resume-bytes-in-all-max", &mut clients.resume_bytes_in_all_max),
+        (
+            "--resume-bytes-in-all-max",
+            &mut clients.resume_bytes_in_all_max,
+        ),
         ("--outbox-messages-max", &mut clients.outbox_messages_max),
     ] {
         *setting = limits.get(flag).unwrap_or(*setting);
@@ -133,17 +156,29 @@ pub(super) struct SimulatedProcess<P> {
 
 impl<P: Clone> SimulatedProcess<P> {
     fn new(machine: Machine) -> Self {
-        Self { machine, probe: Slot::default(), task: None, stop: CancellationToken::new(), silent_since: None }
+        Self {
+            machine,
+            probe: Slot::default(),
+            task: None,
+            stop: CancellationToken::new(),
+            silent_since: None,
+        }
     }
 
     /// Probe of the process; `None` until it has started.
     pub(super) fn probe(&self) -> Option<P> {
-        self.probe.lock().expect("nothing panics while it holds a probe").clone()
+        self.probe
+            .lock()
+            .expect("nothing panics while it holds a probe")
+            .clone()
     }
 
     /// Starts the process. `run` gets the place for its probe, and its signal to shut down.
-    pub(super) fn start<F>(&mut self, now: Duration, run: impl FnOnce(Slot<P>, CancellationToken) -> F)
-    where
+    pub(super) fn start<F>(
+        &mut self,
+        now: Duration,
+        run: impl FnOnce(Slot<P>, CancellationToken) -> F,
+    ) where
         F: Future<Output = Result<(), String>> + Send + 'static,
     {
         (self.silent_since, self.stop) = (None, CancellationToken::new());
@@ -162,7 +197,10 @@ impl<P: Clone> SimulatedProcess<P> {
     }
 
     pub(super) fn forget(&mut self) {
-        self.probe.lock().expect("nothing panics while it holds a probe").take();
+        self.probe
+            .lock()
+            .expect("nothing panics while it holds a probe")
+            .take();
         self.task = None;
         self.machine.crash();
     }
@@ -203,23 +241,47 @@ impl Cluster {
         mut rng: Rng,
         planted: PlantedBug,
     ) -> Self {
-        let nodes =
-            (0..shape.nodes).map(|at| SimulatedProcess::new(Machine::new(at, format!("node {}", at + 1), &mut rng)));
+        let nodes = (0..shape.nodes).map(|at| {
+            SimulatedProcess::new(Machine::new(at, format!("node {}", at + 1), &mut rng))
+        });
         let nodes = nodes.collect();
         let gateways = (0..shape.gateways).map(|at| {
-            SimulatedProcess::new(Machine::new(shape.nodes + at, format!("gateway gw-{}", at + 1), &mut rng))
+            SimulatedProcess::new(Machine::new(
+                shape.nodes + at,
+                format!("gateway gw-{}", at + 1),
+                &mut rng,
+            ))
         });
         let mut gateways: Vec<SimulatedProcess<_>> = gateways.collect();
         if let Some(drift_ppm) = planted.drift_ppm() {
-            gateways.iter_mut().for_each(|seat| seat.machine.drift_ppm = drift_ppm);
+            gateways
+                .iter_mut()
+                .for_each(|seat| seat.machine.drift_ppm = drift_ppm);
         }
         let servers = (0..shape.servers).map(|at| {
             let host = shape.nodes + shape.gateways + at;
-            SimulatedProcess::new(Machine::new(host, format!("server srv-{}", at + 1), &mut rng))
+            SimulatedProcess::new(Machine::new(
+                host,
+                format!("server srv-{}", at + 1),
+                &mut rng,
+            ))
         });
         let (servers, dead_servers) = (servers.collect(), Vec::new());
         let (unwell, is_stormy) = (BTreeSet::new(), false);
-        Self { shape, nodes, gateways, servers, dead_servers, network, book, dir, rng, planted, unwell, is_stormy }
+        Self {
+            shape,
+            nodes,
+            gateways,
+            servers,
+            dead_servers,
+            network,
+            book,
+            dir,
+            rng,
+            planted,
+            unwell,
+            is_stormy,
+        }
     }
 
     fn data_dir(&self, at: usize) -> PathBuf {
@@ -232,7 +294,9 @@ impl Cluster {
     }
 
     pub(super) fn peer_addresses(&self) -> Vec<String> {
-        (0..self.shape.nodes).map(|at| address(at, PEER).to_string()).collect()
+        (0..self.shape.nodes)
+            .map(|at| address(at, PEER).to_string())
+            .collect()
     }
 
     /// Addresses of the gateways and servers for clients.
@@ -242,12 +306,22 @@ impl Cluster {
 
     /// Addresses of the gateways for clients.
     pub(super) fn gateway_addresses(&self) -> Vec<String> {
-        (0..self.shape.gateways).map(|at| address(self.shape.nodes + at, CLIENTS).to_string()).collect()
+        (0..self.shape.gateways)
+            .map(|at| address(self.shape.nodes + at, CLIENTS).to_string())
+            .collect()
     }
 
     pub(super) fn api_addresses(&self) -> Vec<String> {
-        let port = |host| if host < self.shape.nodes { API } else { GATEWAY_API };
-        (0..self.shape.nodes + self.shape.gateways).map(|host| address(host, port(host)).to_string()).collect()
+        let port = |host| {
+            if host < self.shape.nodes {
+                API
+            } else {
+                GATEWAY_API
+            }
+        };
+        (0..self.shape.nodes + self.shape.gateways)
+            .map(|host| address(host, port(host)).to_string())
+            .collect()
     }
 
     /// Sets the shortest and longest duration of a flush on a node.
@@ -258,17 +332,21 @@ impl Cluster {
             self.unwell.insert(at);
         }
         let mut rng = self.rng.fork();
-        self.disk(at).set_pace(move || least + (most - least).mul_f64(rng.f64()));
+        self.disk(at)
+            .set_pace(move || least + (most - least).mul_f64(rng.f64()));
     }
 
     /// Changes the delays of all links, or restores the usual ones.
     pub(super) fn set_weather(&mut self, storm: Option<LinkDelays>) {
         self.is_stormy = storm.is_some();
-        self.network.set_weather(storm.unwrap_or_else(|| self.shape.weather.clone()));
+        self.network
+            .set_weather(storm.unwrap_or_else(|| self.shape.weather.clone()));
     }
 
     fn node_settings(&self, at: usize) -> node::Settings {
-        let peers = (0..self.shape.nodes).map(|at| (at as u64 + 1, address(at, PEER).to_string())).collect();
+        let peers = (0..self.shape.nodes)
+            .map(|at| (at as u64 + 1, address(at, PEER).to_string()))
+            .collect();
         node::Settings {
             id: at as u64 + 1,
             cluster: CLUSTER.to_owned(),
@@ -287,10 +365,14 @@ impl Cluster {
 
     /// Creates the data directories of all nodes, as those of a cluster with this past.
     pub(super) fn write_past(&mut self, past: Past) {
-        let nodes: Vec<_> = (0..self.shape.nodes).map(|at| self.node_settings(at)).collect();
+        let nodes: Vec<_> = (0..self.shape.nodes)
+            .map(|at| self.node_settings(at))
+            .collect();
         let machine = &mut self.nodes[0].machine;
         let writing = node::probe::write_aged(&nodes, past.term, past.revision);
-        machine.start(Duration::ZERO, |runtime| runtime.block_on(writing)).expect("new disks can be written");
+        machine
+            .start(Duration::ZERO, |runtime| runtime.block_on(writing))
+            .expect("new disks can be written");
         machine.crash();
     }
 
@@ -303,7 +385,9 @@ impl Cluster {
         self.book.note(format!("node {} starts", at + 1));
         self.network.start(at);
         self.nodes[at].start(now, |slot, stop| async move {
-            let node = Node::start(settings, stop).await.map_err(|error| format!("it could not start: {error}"))?;
+            let node = Node::start(settings, stop)
+                .await
+                .map_err(|error| format!("it could not start: {error}"))?;
             *slot.lock().expect("nothing panics while it holds a probe") = Some(node.probe.clone());
             node.wait().await
         });
@@ -328,7 +412,8 @@ impl Cluster {
         self.gateways[at].start(now, |slot, stop| async move {
             let started = Gateway::start(settings, stop, CancellationToken::new()).await;
             let running = started.map_err(|error| format!("it could not start: {error}"))?;
-            *slot.lock().expect("nothing panics while it holds a probe") = Some(running.probe.clone());
+            *slot.lock().expect("nothing panics while it holds a probe") =
+                Some(running.probe.clone());
             running.wait().await.map_err(|error| error.to_string())
         });
     }
@@ -342,10 +427,21 @@ impl Cluster {
         let disk = self.disk(at);
         let unsynced = disk.unsynced();
         // Written data survives the end of the process alone.
-        let kept = if powered { unsynced } else { self.rng.usize(0..=unsynced) };
+        let kept = if powered {
+            unsynced
+        } else {
+            self.rng.usize(0..=unsynced)
+        };
         disk.crash(kept);
-        let how = if powered { "is killed" } else { "loses its power" };
-        self.book.note(format!("node {} {how}; {kept} of {unsynced} unsynced writes are kept", at + 1));
+        let how = if powered {
+            "is killed"
+        } else {
+            "loses its power"
+        };
+        self.book.note(format!(
+            "node {} {how}; {kept} of {unsynced} unsynced writes are kept",
+            at + 1
+        ));
     }
 
     pub(super) fn crash_gateway(&mut self, at: usize, now: Duration, powered: bool) {
@@ -353,7 +449,11 @@ impl Cluster {
         let seat = &mut self.gateways[at];
         seat.silent_since.get_or_insert(now);
         seat.forget();
-        let how = if powered { "is killed" } else { "loses its power" };
+        let how = if powered {
+            "is killed"
+        } else {
+            "loses its power"
+        };
         self.book.note(format!("gateway gw-{} {how}", at + 1));
     }
 
@@ -367,7 +467,9 @@ impl Cluster {
                 Some(at) => self.gateways[at].machine.step(now),
             }
         }
-        self.servers.iter_mut().for_each(|seat| seat.machine.step(now));
+        self.servers
+            .iter_mut()
+            .for_each(|seat| seat.machine.step(now));
     }
 
     /// Processes that have ended by themselves, with their results.
@@ -395,7 +497,11 @@ impl Cluster {
 
     /// Leader of the latest term, according to the nodes.
     pub(super) fn leader(&self) -> Option<(usize, u64)> {
-        let leaders = self.nodes.iter().enumerate().filter_map(|(at, seat)| Some((at, seat.probe()?.leads()?)));
+        let leaders = self
+            .nodes
+            .iter()
+            .enumerate()
+            .filter_map(|(at, seat)| Some((at, seat.probe()?.leads()?)));
         leaders.max_by_key(|(_, term)| *term)
     }
 }

@@ -101,20 +101,38 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     switchboard::node::probe::enter();
     book.note(format!("seed {}: {shape:?} after {past:?}", plan.seed));
     let dir = scratch();
-    let mut cluster = Cluster::new(shape, dir.path().to_owned(), (network, book.clone()), rng.fork(), plan.planted);
+    let mut cluster = Cluster::new(
+        shape,
+        dir.path().to_owned(),
+        (network, book.clone()),
+        rng.fork(),
+        plan.planted,
+    );
     if let Some(past) = past {
         cluster.write_past(past);
     }
     let host = cluster.shape.machines() - 1;
     let clients = Machine::new(host, String::from("the clients"), &mut rng);
-    let seats = cluster.nodes.iter().map(|seat| &seat.machine).chain(cluster.gateways.iter().map(|seat| &seat.machine));
+    let seats = cluster
+        .nodes
+        .iter()
+        .map(|seat| &seat.machine)
+        .chain(cluster.gateways.iter().map(|seat| &seat.machine));
     let seats = seats.chain(cluster.servers.iter().map(|seat| &seat.machine));
     book.pages().names = seats.map(|machine| machine.name.clone()).collect();
     let faults = Faults::new(rng.fork(), plan.strands_leader, plan.servers > 0);
     let mut checks = Checks::default();
     checks.availability = plan.partial.then(Availability::default);
-    let mut course =
-        SimulationRun { cluster, clients, faults, checks, calls: None, residents: None, book, now: Duration::ZERO };
+    let mut course = SimulationRun {
+        cluster,
+        clients,
+        faults,
+        checks,
+        calls: None,
+        residents: None,
+        book,
+        now: Duration::ZERO,
+    };
     course.start(&mut rng);
     course.go_wrong(plan.faults);
     course.recover();
@@ -124,9 +142,15 @@ pub(super) fn run(plan: &Plan) -> Verdict {
 
 /// Temporary folder in memory, if possible: its files are small and synced often.
 fn scratch() -> tempfile::TempDir {
-    let builder = || tempfile::Builder::new().prefix("switchboard-simulation-").to_owned();
+    let builder = || {
+        tempfile::Builder::new()
+            .prefix("switchboard-simulation-")
+            .to_owned()
+    };
     let memory = builder().tempdir_in("/dev/shm");
-    memory.or_else(|_| builder().tempdir()).expect("a temporary folder can be made")
+    memory
+        .or_else(|_| builder().tempdir())
+        .expect("a temporary folder can be made")
 }
 
 impl SimulationRun {
@@ -142,20 +166,39 @@ impl SimulationRun {
         }
         self.cluster.network.start(self.clients.host);
         let gateways = self.cluster.client_addresses();
-        let names: Vec<String> = (0..self.cluster.shape.users).map(|at| format!("user-{at}")).collect();
+        let names: Vec<String> = (0..self.cluster.shape.users)
+            .map(|at| format!("user-{at}"))
+            .collect();
         let mut users = Vec::new();
         for name in &names {
             for device in ["phone", "desk"] {
                 let (gateways, book) = (gateways.clone(), self.book.clone());
-                users.push(User { name: name.clone(), device: device.to_owned(), gateways, book, rng: rng.fork() });
+                users.push(User {
+                    name: name.clone(),
+                    device: device.to_owned(),
+                    gateways,
+                    book,
+                    rng: rng.fork(),
+                });
             }
         }
         let readers = [rng.fork(), rng.fork()].map(|rng| self.reader(&names, rng));
         let (apis, book) = (self.cluster.api_addresses(), &self.book);
-        let prober = Prober { gateways: gateways.clone(), apis: apis.clone(), book: book.clone(), rng: rng.fork() };
+        let prober = Prober {
+            gateways: gateways.clone(),
+            apis: apis.clone(),
+            book: book.clone(),
+            rng: rng.fork(),
+        };
         self.clients.start(self.now, |runtime| {
-            for resumer in (0..RESUMERS).map(|at| Resumer::new(format!("resumer-{at}"), book.clone())) {
-                runtime.spawn(resumer.clone().come_and_go(self.cluster.gateway_addresses(), rng.fork()));
+            for resumer in
+                (0..RESUMERS).map(|at| Resumer::new(format!("resumer-{at}"), book.clone()))
+            {
+                runtime.spawn(
+                    resumer
+                        .clone()
+                        .come_and_go(self.cluster.gateway_addresses(), rng.fork()),
+                );
                 runtime.spawn(resumer.push(apis.clone(), rng.fork()));
             }
             runtime.spawn(prober.run());
@@ -165,14 +208,22 @@ impl SimulationRun {
             for reader in readers {
                 runtime.spawn(reader.run());
             }
-            self.calls = Some(Calls::start(runtime, &Targets { gateways, apis }, book.clone(), rng));
-            self.residents = (!self.cluster.servers.is_empty()).then(|| Residents::start(runtime, &self.cluster, rng));
+            self.calls = Some(Calls::start(
+                runtime,
+                &Targets { gateways, apis },
+                book.clone(),
+                rng,
+            ));
+            self.residents = (!self.cluster.servers.is_empty())
+                .then(|| Residents::start(runtime, &self.cluster, rng));
         });
     }
 
     fn reader(&self, users: &[String], rng: Rng) -> Reader {
         let named = self.cluster.peer_addresses().into_iter().zip(1..);
-        let nodes: Vec<_> = named.map(|(address, id): (String, u64)| (format!("node {id}"), address)).collect();
+        let nodes: Vec<_> = named
+            .map(|(address, id): (String, u64)| (format!("node {id}"), address))
+            .collect();
         Reader::new(CLUSTER, &nodes, users, self.book.clone(), rng)
     }
 
@@ -201,7 +252,8 @@ impl SimulationRun {
             && host < self.cluster.nodes.len()
             && !why.contains("the simulated disk fails")
         {
-            self.book.violate("nodes go on", format!("{name} has ended: {why}"));
+            self.book
+                .violate("nodes go on", format!("{name} has ended: {why}"));
         }
         self.checks.disturbed = self.now;
         self.faults.start_later(host, &self.cluster, self.now);
@@ -214,14 +266,16 @@ impl SimulationRun {
     fn go_wrong(&mut self, time: Duration) {
         while self.now < time && !self.is_over() {
             self.step();
-            self.faults.step(&mut self.cluster, &mut self.checks, self.now);
+            self.faults
+                .step(&mut self.cluster, &mut self.checks, self.now);
         }
     }
 
     /// Heals all faults, and checks that the cluster recovers.
     fn recover(&mut self) {
         let until = self.now + RECOVERY;
-        self.faults.heal(&mut self.cluster, &mut self.checks, self.now);
+        self.faults
+            .heal(&mut self.cluster, &mut self.checks, self.now);
         self.cluster.set_weather(None);
         for at in 0..self.cluster.nodes.len() {
             self.cluster.disk(at).set_failing(false);
@@ -230,7 +284,8 @@ impl SimulationRun {
         }
         while self.now < until && !self.is_over() {
             self.step();
-            self.faults.undo_due(&mut self.cluster, &mut self.checks, self.now);
+            self.faults
+                .undo_due(&mut self.cluster, &mut self.checks, self.now);
             self.checks.calm = self.now + RECOVERY / 3 > until;
             if self.now + RECOVERY > until + LAST_CALLS {
                 self.calls.iter_mut().for_each(Calls::stop_callers);
@@ -244,9 +299,14 @@ impl SimulationRun {
             self.book.violate("the cluster recovers", "nobody leads");
         }
         for seat in &self.cluster.gateways {
-            let held = seat.probe().and_then(|probe| seat.machine.look(|| probe.is_held()));
+            let held = seat
+                .probe()
+                .and_then(|probe| seat.machine.look(|| probe.is_held()));
             if held != Some(true) {
-                self.book.violate("the cluster recovers", format!("{} has no lease", seat.machine.name));
+                self.book.violate(
+                    "the cluster recovers",
+                    format!("{} has no lease", seat.machine.name),
+                );
             }
         }
     }
@@ -268,13 +328,21 @@ impl SimulationRun {
                         None => false,
                     };
                     if !is_welcome {
-                        book.violate("the cluster serves", format!("a newcomer is not welcome at {gateway}"));
+                        book.violate(
+                            "the cluster serves",
+                            format!("a newcomer is not welcome at {gateway}"),
+                        );
                     }
                 }
                 for node in 0..reader.nodes() {
                     // The first read may use a stream that broke long ago, so one retry is allowed.
-                    if !reader.read(node, "newcomer-0").await && !reader.read(node, "newcomer-0").await {
-                        book.violate("the cluster serves", format!("node {} answers no read", node + 1));
+                    if !reader.read(node, "newcomer-0").await
+                        && !reader.read(node, "newcomer-0").await
+                    {
+                        book.violate(
+                            "the cluster serves",
+                            format!("node {} answers no read", node + 1),
+                        );
                     }
                 }
             })
@@ -285,7 +353,8 @@ impl SimulationRun {
             self.step();
         }
         if !asked.is_finished() && !self.is_over() {
-            self.book.violate("the cluster serves", format!("not within {SERVICE:?}"));
+            self.book
+                .violate("the cluster serves", format!("not within {SERVICE:?}"));
         }
         self.converge();
     }
@@ -300,7 +369,10 @@ impl SimulationRun {
         for seat in &self.cluster.nodes {
             let applied = seat.probe().map_or(0, |probe| probe.directory().revision());
             if applied < acknowledged && !self.is_over() {
-                let what = format!("{} is at {applied}; {acknowledged} was acknowledged", seat.machine.name);
+                let what = format!(
+                    "{} is at {applied}; {acknowledged} was acknowledged",
+                    seat.machine.name
+                );
                 self.book.violate("the cluster converges", what);
             }
         }
@@ -319,6 +391,10 @@ impl SimulationRun {
         for at in 0..self.cluster.nodes.len() {
             self.cluster.crash_node(at, self.now, false);
         }
-        Verdict { violation: self.book.violation(), book: self.book, time: self.now }
+        Verdict {
+            violation: self.book.violation(),
+            book: self.book,
+            time: self.now,
+        }
     }
 }

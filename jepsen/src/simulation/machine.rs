@@ -69,7 +69,14 @@ struct Process {
 impl Machine {
     pub(super) fn new(host: Host, name: String, rng: &mut Rng) -> Self {
         let (drift_ppm, wall_ahead_ms) = (rng.i64(-200..=200), rng.i64(-3_600_000..=3_600_000));
-        Self { host, name, process: None, drift_ppm, wall_ahead_ms, frozen: false }
+        Self {
+            host,
+            name,
+            process: None,
+            drift_ppm,
+            wall_ahead_ms,
+            frozen: false,
+        }
     }
 
     /// Time since boot on this machine at a moment of the simulation.
@@ -81,12 +88,21 @@ impl Machine {
 
     /// Starts a process, and calls `begin` with its runtime.
     pub(super) fn start<T>(&mut self, now: Duration, begin: impl FnOnce(&Runtime) -> T) -> T {
-        let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
-        let runtime = runtime.expect("a runtime without threads and sockets takes nothing from the system");
+        let runtime = Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build();
+        let runtime =
+            runtime.expect("a runtime without threads and sockets takes nothing from the system");
         let began = runtime.block_on(async { Instant::now() });
         self.frozen = false;
-        self.process = Some(Process { runtime, began, booted: self.clock(now) });
-        self.within(|process| begin(&process.runtime)).expect("it was just started")
+        self.process = Some(Process {
+            runtime,
+            began,
+            booted: self.clock(now),
+        });
+        self.within(|process| begin(&process.runtime))
+            .expect("it was just started")
     }
 
     /// Whether a process exists, frozen or not.
@@ -101,7 +117,12 @@ impl Machine {
     /// Calls `run` with the process, which the simulated system then treats as the running one.
     fn as_current<P: Borrow<Process>, T>(&self, process: P, run: impl FnOnce(P) -> T) -> T {
         let Process { began, booted, .. } = *process.borrow();
-        CURRENT.set(Some(CurrentProcess { host: self.host, began, booted, wall_ahead_ms: self.wall_ahead_ms }));
+        CURRENT.set(Some(CurrentProcess {
+            host: self.host,
+            began,
+            booted,
+            wall_ahead_ms: self.wall_ahead_ms,
+        }));
         let result = run(process);
         CURRENT.set(None);
         result

@@ -129,7 +129,12 @@ pub(super) struct State {
 
 impl Network {
     pub(super) fn new(seed: u64, machines: &[SocketAddr], weather: LinkDelays) -> Self {
-        let machine = |address: &SocketAddr| Machine { address: *address, life: 0, runs: false, powered: true };
+        let machine = |address: &SocketAddr| Machine {
+            address: *address,
+            life: 0,
+            runs: false,
+            powered: true,
+        };
         Self(Arc::new(Mutex::new(State {
             now: Duration::ZERO,
             rng: Rng::with_seed(seed),
@@ -149,7 +154,9 @@ impl Network {
     /// Locks the state. While the lock is held, nothing may be called or dropped that can run code
     /// of a process.
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().expect("nothing panics while it holds the network")
+        self.0
+            .lock()
+            .expect("nothing panics while it holds the network")
     }
 
     /// Delivers everything that is due at `now`.
@@ -179,8 +186,19 @@ impl Network {
         if state.listening.contains_key(&address) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
-        state.listening.insert(address, Listener { host, queue: VecDeque::new(), waker: None });
-        Ok(Acceptor { network: self.clone(), address, life: state.machines[host].life })
+        state.listening.insert(
+            address,
+            Listener {
+                host,
+                queue: VecDeque::new(),
+                waker: None,
+            },
+        );
+        Ok(Acceptor {
+            network: self.clone(),
+            address,
+            life: state.machines[host].life,
+        })
     }
 
     pub(super) fn connect(
@@ -192,7 +210,12 @@ impl Network {
         let (answer, answered) = oneshot::channel();
         let mut state = self.state();
         let at = state.now + state.delay() + state.delay();
-        state.attempts.push(Attempt { at, from, to, answer });
+        state.attempts.push(Attempt {
+            at,
+            from,
+            to,
+            answer,
+        });
         let network = self.clone();
         Ok(async move {
             match answered.await {
@@ -205,8 +228,14 @@ impl Network {
 
     pub(super) fn pipe(&self, end: End) -> Pipe {
         Pipe {
-            read: Box::new(Reader { network: self.clone(), end }),
-            write: Box::new(Writer { network: self.clone(), end }),
+            read: Box::new(Reader {
+                network: self.clone(),
+                end,
+            }),
+            write: Box::new(Writer {
+                network: self.clone(),
+                end,
+            }),
         }
     }
 
@@ -222,7 +251,9 @@ impl Network {
         let mut state = self.state();
         let machine = &mut state.machines[host];
         (machine.runs, machine.powered) = (false, powered);
-        state.listening.retain(|_, listening| listening.host != host);
+        state
+            .listening
+            .retain(|_, listening| listening.host != host);
         if powered {
             state.reset_where(|hosts| hosts.iter().any(|(of, _)| *of == host));
         }
@@ -268,7 +299,9 @@ impl State {
         let usual = least + (most - least).mul_f64(self.rng.f64());
         match self.weather.late_one_in {
             0 => usual,
-            one_in if self.rng.u32(0..one_in) == 0 => usual + self.weather.late_by.mul_f64(self.rng.f64()),
+            one_in if self.rng.u32(0..one_in) == 0 => {
+                usual + self.weather.late_by.mul_f64(self.rng.f64())
+            }
             _ => usual,
         }
     }
@@ -283,21 +316,30 @@ impl State {
 
     /// Direction that an end receives.
     pub(super) fn incoming(&mut self, (id, connector): End) -> Option<&mut Direction> {
-        self.connections.get_mut(&id).map(|connection| &mut connection.directions[usize::from(!connector)])
+        self.connections
+            .get_mut(&id)
+            .map(|connection| &mut connection.directions[usize::from(!connector)])
     }
 
     /// Direction that an end sends.
     pub(super) fn outgoing(&mut self, (id, connector): End) -> Option<&mut Direction> {
-        self.connections.get_mut(&id).map(|connection| &mut connection.directions[usize::from(connector)])
+        self.connections
+            .get_mut(&id)
+            .map(|connection| &mut connection.directions[usize::from(connector)])
     }
 
     /// Sends a part from an end.
     pub(super) fn send(&mut self, end: End, part: Part) {
         let delay = self.delay();
         let at = self.now + delay;
-        let Some(direction) = self.outgoing(end) else { return };
+        let Some(direction) = self.outgoing(end) else {
+            return;
+        };
         // Parts of a stream never overtake each other.
-        let at = direction.under_way.back().map_or(at, |(last, _)| at.max(*last));
+        let at = direction
+            .under_way
+            .back()
+            .map_or(at, |(last, _)| at.max(*last));
         if let Part::Bytes(bytes) = &part {
             direction.under_way_bytes += bytes.len();
         }
@@ -314,7 +356,9 @@ impl State {
     }
 
     pub(super) fn stop_reading(&mut self, end: End) {
-        let Some(direction) = self.incoming(end) else { return };
+        let Some(direction) = self.incoming(end) else {
+            return;
+        };
         direction.unread = true;
         let unread = !direction.arrived.is_empty();
         direction.arrived.clear();
@@ -324,15 +368,21 @@ impl State {
     }
 
     pub(super) fn stop_writing(&mut self, end: End) {
-        let Some(direction) = self.outgoing(end) else { return };
+        let Some(direction) = self.outgoing(end) else {
+            return;
+        };
         if !std::mem::replace(&mut direction.closed, true) {
             self.send(end, Part::Finish);
         }
     }
 
     fn reset_where(&mut self, is_meant: impl Fn(&[(Host, u64); 2]) -> bool) {
-        let meant: Vec<u64> =
-            self.connections.iter().filter(|(_, connection)| is_meant(&connection.hosts)).map(|(id, _)| *id).collect();
+        let meant: Vec<u64> = self
+            .connections
+            .iter()
+            .filter(|(_, connection)| is_meant(&connection.hosts))
+            .map(|(id, _)| *id)
+            .collect();
         for id in meant {
             self.send((id, true), Part::Reset);
             self.send((id, false), Part::Reset);
@@ -350,8 +400,14 @@ impl State {
 
     /// Removes a stream when both ends are closed and no data is in transit.
     fn forget_if_over(&mut self, id: u64) {
-        let over = |direction: &Direction| direction.unread && direction.closed && direction.under_way.is_empty();
-        if self.connections.get(&id).is_some_and(|connection| connection.directions.iter().all(over)) {
+        let over = |direction: &Direction| {
+            direction.unread && direction.closed && direction.under_way.is_empty()
+        };
+        if self
+            .connections
+            .get(&id)
+            .is_some_and(|connection| connection.directions.iter().all(over))
+        {
             self.connections.remove(&id);
         }
     }
@@ -359,21 +415,29 @@ impl State {
     /// Delivers the first part that an end has sent.
     fn deliver_one(&mut self, from: End) {
         let now = self.now;
-        let Some(connection) = self.connections.get(&from.0) else { return };
-        let (sender, (receiver, life)) =
-            (connection.hosts[usize::from(from.1)].0, connection.hosts[usize::from(!from.1)]);
+        let Some(connection) = self.connections.get(&from.0) else {
+            return;
+        };
+        let (sender, (receiver, life)) = (
+            connection.hosts[usize::from(from.1)].0,
+            connection.hosts[usize::from(!from.1)],
+        );
         let machine = self.machines[receiver].clone();
         let held_back = self.is_cut(sender, receiver) || !machine.powered;
         let again = now + Duration::from_millis(self.rng.u64(40..200));
         let direction = self.outgoing(from).expect("the connection is there");
         if held_back {
             // The part is sent again after a while.
-            let Some((at, _)) = direction.under_way.front_mut() else { return };
+            let Some((at, _)) = direction.under_way.front_mut() else {
+                return;
+            };
             *at = again;
             self.due.insert((again, from));
             return;
         }
-        let Some((_, part)) = direction.under_way.pop_front() else { return };
+        let Some((_, part)) = direction.under_way.pop_front() else {
+            return;
+        };
         if let Part::Bytes(bytes) = &part {
             direction.under_way_bytes -= bytes.len();
         }
@@ -383,7 +447,9 @@ impl State {
         let of_the_dead = machine.life != life || !machine.runs;
         match part {
             // The receiving process has ended or no longer reads, so the sender gets a reset.
-            Part::Bytes(_) if of_the_dead || direction.unread => self.send((from.0, !from.1), Part::Reset),
+            Part::Bytes(_) if of_the_dead || direction.unread => {
+                self.send((from.0, !from.1), Part::Reset)
+            }
             Part::Bytes(bytes) => direction.arrived.extend(bytes),
             Part::Finish => direction.finished = true,
             Part::Reset => {
@@ -412,12 +478,18 @@ impl State {
                 self.attempts.push(attempt);
                 continue;
             }
-            let host = self.machines.iter().position(|machine| machine.address.ip() == attempt.to.ip());
+            let host = self
+                .machines
+                .iter()
+                .position(|machine| machine.address.ip() == attempt.to.ip());
             let Some(host) = host else {
                 settled.push((attempt.answer, Err(io::ErrorKind::HostUnreachable.into())));
                 continue;
             };
-            if self.is_cut(attempt.from, host) || self.is_cut(host, attempt.from) || !self.machines[host].powered {
+            if self.is_cut(attempt.from, host)
+                || self.is_cut(host, attempt.from)
+                || !self.machines[host].powered
+            {
                 attempt.at = self.now + Duration::from_millis(self.rng.u64(100..400));
                 self.attempts.push(attempt);
                 continue;
@@ -438,7 +510,13 @@ impl State {
         self.next_port = self.next_port.checked_add(1).unwrap_or(20_000);
         let peer = SocketAddr::new(self.machines[from].address.ip(), self.next_port);
         let hosts = [(to, self.life(to)), (from, self.life(from))];
-        self.connections.insert(id, Connection { hosts, directions: Default::default() });
+        self.connections.insert(
+            id,
+            Connection {
+                hosts,
+                directions: Default::default(),
+            },
+        );
         let listening = self.listening.get_mut(&address).expect("somebody listens");
         listening.queue.push_back((QueuedPipe((id, false)), peer));
         self.woken.extend(listening.waker.take());
@@ -446,7 +524,11 @@ impl State {
     }
 
     /// Takes the next connection of a listener.
-    pub(super) fn accepted(&mut self, address: SocketAddr, waker: &Waker) -> Option<(End, SocketAddr)> {
+    pub(super) fn accepted(
+        &mut self,
+        address: SocketAddr,
+        waker: &Waker,
+    ) -> Option<(End, SocketAddr)> {
         let listening = self.listening.get_mut(&address)?;
         if let Some((QueuedPipe(end), from)) = listening.queue.pop_front() {
             return Some((end, from));
@@ -457,7 +539,10 @@ impl State {
 
     /// Closes a listener, unless a later process owns the address.
     pub(super) fn unbind(&mut self, address: SocketAddr, life: u64) {
-        let of = self.listening.get(&address).map(|listening| self.life(listening.host));
+        let of = self
+            .listening
+            .get(&address)
+            .map(|listening| self.life(listening.host));
         if of == Some(life)
             && let Some(listening) = self.listening.remove(&address)
         {

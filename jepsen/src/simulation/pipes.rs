@@ -51,7 +51,11 @@ pub(super) struct Reader {
 }
 
 impl AsyncRead for Reader {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let mut state = self.network.state();
         let Some(direction) = state.incoming(self.end) else {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
@@ -63,7 +67,11 @@ impl AsyncRead for Reader {
             to.put_slice(&front[..of_front]);
             to.put_slice(&back[..bytes - of_front]);
             direction.arrived.drain(..bytes);
-            let waker = if direction.is_full() { None } else { direction.writer.take() };
+            let waker = if direction.is_full() {
+                None
+            } else {
+                direction.writer.take()
+            };
             drop(state);
             if let Some(waker) = waker {
                 waker.wake();
@@ -101,7 +109,11 @@ pub(super) struct Writer {
 }
 
 impl AsyncWrite for Writer {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let mut state = self.network.state();
         let Some(direction) = state.outgoing(self.end) else {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));

@@ -39,11 +39,19 @@ impl Prober {
     async fn probe(&mut self, name: &str) -> Option<()> {
         let is_user = self.rng.bool();
         let (path, other) = match is_user {
-            true => (format!("/v1/users/{name}/push"), format!("user={name}&device=desk")),
-            false => (format!("/v1/topics/{name}/push"), format!("user={name}-b&topics={name}")),
+            true => (
+                format!("/v1/users/{name}/push"),
+                format!("user={name}&device=desk"),
+            ),
+            false => (
+                format!("/v1/topics/{name}/push"),
+                format!("user={name}-b&topics={name}"),
+            ),
         };
         let api = self.rng.choice(&self.apis)?.clone();
-        let _first = self.connect(&format!("user={name}&device=phone&topics={name}")).await?;
+        let _first = self
+            .connect(&format!("user={name}&device=phone&topics={name}"))
+            .await?;
         // After two pushes in a row, the process keeps its view young and reads for no single push.
         for _ in 0..self.rng.u8(0..3) {
             push(net::connect(&api).await.ok()?, &path).await?;
@@ -55,7 +63,10 @@ impl Prober {
             self.book.count("pushes after confirmations");
         }
         if passes_over(&answer, &welcome["connection"], &welcome["granted"]) {
-            self.book.violate("confirmed is reachable (I13)", format!("after {welcome}, {api}{path} answers {answer}"));
+            self.book.violate(
+                "confirmed is reachable (I13)",
+                format!("after {welcome}, {api}{path} answers {answer}"),
+            );
         }
         Some(())
     }

@@ -43,7 +43,10 @@ unsafe extern "C" {
 }
 
 /// Replacement of the system's function.
-#[expect(unsafe_code, reason = "it takes the place of the system's function, and so its form")]
+#[expect(
+    unsafe_code,
+    reason = "it takes the place of the system's function, and so its form"
+)]
 #[unsafe(no_mangle)]
 unsafe extern "C" fn getrandom(to: *mut c_void, bytes: usize, flags: c_uint) -> isize {
     if STATE.load(Ordering::SeqCst) == 0 {

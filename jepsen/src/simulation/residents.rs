@@ -30,13 +30,28 @@ impl Residents {
     pub(super) fn start(runtime: &Runtime, cluster: &Cluster, rng: &mut Rng) -> Self {
         let _on_its_clock = runtime.enter();
         let (recorder, stop) = (Recorder::default(), watch::Sender::new(false));
-        let senders: Vec<_> = senders(cluster).map(|sender| sender.name.clone()).zip(cluster.api_addresses()).collect();
+        let senders: Vec<_> = senders(cluster)
+            .map(|sender| sender.name.clone())
+            .zip(cluster.api_addresses())
+            .collect();
         for (at, server) in cluster.server_addresses().iter().enumerate() {
-            let resident = Resident::new(format!("resident-{}", at + 1), server, &senders, &recorder, rng.fork());
+            let resident = Resident::new(
+                format!("resident-{}", at + 1),
+                server,
+                &senders,
+                &recorder,
+                rng.fork(),
+            );
             runtime.spawn(resident.run(stop.subscribe()));
         }
         let were_running = vec![true; senders.len()];
-        Self { recorder, history: History::default(), stop, were_running, book: cluster.book.clone() }
+        Self {
+            recorder,
+            history: History::default(),
+            stop,
+            were_running,
+            book: cluster.book.clone(),
+        }
     }
 
     /// Ends the pushes. The residents go on waiting for notices.
@@ -48,12 +63,18 @@ impl Residents {
     pub(super) fn follow(&mut self, cluster: &Cluster, clients: &Machine) {
         for (sender, was_running) in senders(cluster).zip(&mut self.were_running) {
             if std::mem::replace(was_running, sender.runs()) && !sender.runs() {
-                clients.look(|| self.recorder.note(REACH, &json!({ "harmed": [sender.name] })));
+                clients.look(|| {
+                    self.recorder
+                        .note(REACH, &json!({ "harmed": [sender.name] }))
+                });
             }
         }
         for event in self.recorder.events_from(self.history.events.len()) {
             if let Some(user) = event.key.as_deref().filter(|_| !event.value.is_null()) {
-                self.book.note(format!("{user}: {} {:?} {}", event.f, event.kind, event.value));
+                self.book.note(format!(
+                    "{user}: {} {:?} {}",
+                    event.f, event.kind, event.value
+                ));
             }
             let is_proof = event.f == "lasted" && event.kind == Kind::Ok;
             self.history.events.push(event);
@@ -67,14 +88,20 @@ impl Residents {
     pub(super) fn end(&self) {
         let checked = self.judge();
         for what in FIGURES {
-            self.book.pages().counts.insert(what, checked.figures[what].as_u64().unwrap_or_default());
+            self.book
+                .pages()
+                .counts
+                .insert(what, checked.figures[what].as_u64().unwrap_or_default());
         }
     }
 
     fn judge(&self) -> CheckResult {
         let checked = check(&self.history);
         if let Some(anomaly) = checked.anomalies.first() {
-            self.book.violate(&format!("pushes to servers, {}", anomaly.name), &anomaly.what);
+            self.book.violate(
+                &format!("pushes to servers, {}", anomaly.name),
+                &anomaly.what,
+            );
         }
         checked
     }
@@ -82,5 +109,9 @@ impl Residents {
 
 /// Machines with an HTTP API, in the order of their addresses.
 fn senders(cluster: &Cluster) -> impl Iterator<Item = &Machine> {
-    cluster.nodes.iter().map(|seat| &seat.machine).chain(cluster.gateways.iter().map(|seat| &seat.machine))
+    cluster
+        .nodes
+        .iter()
+        .map(|seat| &seat.machine)
+        .chain(cluster.gateways.iter().map(|seat| &seat.machine))
 }

@@ -34,18 +34,34 @@ struct Position {
 
 impl Resumer {
     pub(super) fn new(user: String, book: Trace) -> Self {
-        Self { user, ledger: Arc::default(), book }
+        Self {
+            user,
+            ledger: Arc::default(),
+            book,
+        }
     }
 
     /// Connects, listens and loses the socket, forever.
     pub(super) async fn come_and_go(self, gateways: Vec<String>, mut rng: Rng) {
         let (mut position, mut half_open) = (Position::default(), None);
         loop {
-            let back = position.token.as_ref().map(|token| format!("&resume={token}&seq={}", position.seq));
-            let query = format!("user={}&device=phone{}", self.user, back.unwrap_or_default());
+            let back = position
+                .token
+                .as_ref()
+                .map(|token| format!("&resume={token}&seq={}", position.seq));
+            let query = format!(
+                "user={}&device=phone{}",
+                self.user,
+                back.unwrap_or_default()
+            );
             let mut socket = open(&gateways[rng.usize(..gateways.len())], &query).await;
             if let Some(socket) = &mut socket {
-                self.listen(socket, &mut position, Duration::from_millis(rng.u64(0..1500))).await;
+                self.listen(
+                    socket,
+                    &mut position,
+                    Duration::from_millis(rng.u64(0..1500)),
+                )
+                .await;
             }
             drop(half_open.take());
             // Sometimes the client returns before its old gateway notices the loss.
@@ -59,7 +75,9 @@ impl Resumer {
     async fn listen(&self, socket: &mut Socket, position: &mut Position, stay: Duration) {
         let mut until = Instant::now() + WELCOME;
         while let Ok(Some(Ok(message))) = timeout_at(until, socket.next()).await {
-            let Ok(frame) = serde_json::from_slice::<Value>(&message.into_data()) else { continue };
+            let Ok(frame) = serde_json::from_slice::<Value>(&message.into_data()) else {
+                continue;
+            };
             match frame["type"].as_str() {
                 Some("welcome") => {
                     until = Instant::now() + stay;
@@ -67,13 +85,21 @@ impl Resumer {
                 }
                 Some("rebound") => self.ledger().greeted(&frame),
                 Some("push") if frame["event"] != *self.user => {
-                    self.book.violate("a push reaches no other user (I8)", format!("{} gets {frame}", self.user));
+                    self.book.violate(
+                        "a push reaches no other user (I8)",
+                        format!("{} gets {frame}", self.user),
+                    );
                 }
                 Some("push") => {
                     position.seq = frame["seq"].as_u64().unwrap_or_default();
-                    self.book.note(format!("{} gets push {}", self.user, frame["data"]));
-                    if let Some((_, what)) = self.ledger().arrived(frame["data"].as_u64().unwrap_or_default()) {
-                        self.book.violate("no silent loss (I15)", format!("{}: {what}", self.user));
+                    self.book
+                        .note(format!("{} gets push {}", self.user, frame["data"]));
+                    if let Some((_, what)) = self
+                        .ledger()
+                        .arrived(frame["data"].as_u64().unwrap_or_default())
+                    {
+                        self.book
+                            .violate("no silent loss (I15)", format!("{}: {what}", self.user));
                     }
                 }
                 _ => {}
@@ -83,7 +109,10 @@ impl Resumer {
 
     fn welcomed(&self, frame: &Value, position: &mut Position) {
         let (id, resumed, missed) = (&frame["connection"], &frame["resumed"], &frame["missed"]);
-        self.book.note(format!("{} has {id}, resumed {resumed}, missed {missed}", self.user));
+        self.book.note(format!(
+            "{} has {id}, resumed {resumed}, missed {missed}",
+            self.user
+        ));
         self.ledger().greeted(frame);
         position.token = frame["resume"].as_str().map(str::to_owned);
         match *resumed == true {
@@ -104,8 +133,11 @@ impl Resumer {
             let api = &apis[rng.usize(..apis.len())];
             self.ledger().begin(n);
             let pushing = async { post(net::connect(api).await.ok()?, &path, &body).await };
-            let Ok(Some(answer)) = timeout(PATIENCE, pushing).await else { continue };
-            self.book.note(format!("{api}{path} answers {body} with {answer}"));
+            let Ok(Some(answer)) = timeout(PATIENCE, pushing).await else {
+                continue;
+            };
+            self.book
+                .note(format!("{api}{path} answers {body} with {answer}"));
             if self.ledger().answered(n, &answer) && answer["outcome"] != "delivered" {
                 self.book.count("pushes to disconnected clients");
             }
@@ -113,6 +145,8 @@ impl Resumer {
     }
 
     fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.ledger.lock().expect("nothing panics while it holds a ledger")
+        self.ledger
+            .lock()
+            .expect("nothing panics while it holds a ledger")
     }
 }

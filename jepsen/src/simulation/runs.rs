@@ -59,8 +59,12 @@ pub struct Arguments {
 }
 
 fn range(text: &str) -> Result<(u64, u64), String> {
-    let parsed = text.split_once("..").and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
-    parsed.filter(|(from, to)| from < to).ok_or_else(|| String::from("it is A..B, with A below B"))
+    let parsed = text
+        .split_once("..")
+        .and_then(|(from, to)| Some((from.parse().ok()?, to.parse().ok()?)));
+    parsed
+        .filter(|(from, to)| from < to)
+        .ok_or_else(|| String::from("it is A..B, with A below B"))
 }
 
 /// Runs the requested seeds. The exit code shows a violation.
@@ -73,9 +77,25 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let age = arguments.age.unwrap_or_else(|| Age::of_seed(seed));
-    let Arguments { faults, plant: planted, partial, strand_leader: strands_leader, servers, .. } = *arguments;
+    let Arguments {
+        faults,
+        plant: planted,
+        partial,
+        strand_leader: strands_leader,
+        servers,
+        ..
+    } = *arguments;
     let limits = Limits::draw(seed, arguments.limits, Tolerance::Visible);
-    let plan = Plan { seed, age, limits, faults, planted, partial, strands_leader, servers };
+    let plan = Plan {
+        seed,
+        age,
+        limits,
+        faults,
+        planted,
+        partial,
+        strands_leader,
+        servers,
+    };
     // A separate thread, because the main thread may have drawn random numbers already.
     let verdict = std::thread::scope(|scope| scope.spawn(|| course::run(&plan)).join());
     let Ok(verdict) = verdict else {
@@ -84,20 +104,33 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     };
     // CPU time, because other processes may use the processor, too.
     let used = clock_gettime(ClockId::ProcessCPUTime);
-    let took = Duration::new(used.tv_sec.unsigned_abs(), u32::try_from(used.tv_nsec).unwrap_or(0));
+    let took = Duration::new(
+        used.tv_sec.unsigned_abs(),
+        u32::try_from(used.tv_nsec).unwrap_or(0),
+    );
     let lines = verdict.book.lines();
     if arguments.trace {
         lines.iter().for_each(|line| println!("{line}"));
     } else if verdict.violation.is_some() {
-        lines[lines.len().saturating_sub(LAST_LINES)..].iter().for_each(|line| println!("{line}"));
+        lines[lines.len().saturating_sub(LAST_LINES)..]
+            .iter()
+            .for_each(|line| println!("{line}"));
     }
     let ratio = verdict.time.as_secs_f64() / took.as_secs_f64();
-    let counts: Vec<String> =
-        verdict.book.pages().counts.iter().map(|(what, count)| format!("{what} {count}")).collect();
+    let counts: Vec<String> = verdict
+        .book
+        .pages()
+        .counts
+        .iter()
+        .map(|(what, count)| format!("{what} {count}"))
+        .collect();
     println!("seed {seed}: {}", plan.limits);
     println!("seed {seed}: {}", counts.join(", "));
     if age != Age::New {
-        println!("seed {seed}: on both sides of {age}: {}", verdict.book.pages().crossed().join(", "));
+        println!(
+            "seed {seed}: on both sides of {age}: {}",
+            verdict.book.pages().crossed().join(", ")
+        );
     }
     println!(
         "seed {seed}: trace {} of {} lines; {:.1} s simulated in {:.1} s of one processor, {ratio:.1} times real time",
@@ -113,7 +146,10 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
         }
         Some(violation) => {
             println!("seed {seed}: VIOLATION of {violation}");
-            println!("reproduce with: cargo run -p jepsen -- simulate --seed {seed}{}", told(arguments));
+            println!(
+                "reproduce with: cargo run -p jepsen -- simulate --seed {seed}{}",
+                told(arguments)
+            );
             ExitCode::FAILURE
         }
     }
@@ -123,7 +159,12 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
 fn told(arguments: &Arguments) -> String {
     let mut told = String::new();
     if arguments.faults != Duration::from_secs(60) {
-        told += &format!(" --faults {}", humantime::format_duration(arguments.faults).to_string().replace(' ', ""));
+        told += &format!(
+            " --faults {}",
+            humantime::format_duration(arguments.faults)
+                .to_string()
+                .replace(' ', "")
+        );
     }
     if let Some(age) = arguments.age {
         told += &format!(" --age {age}");
@@ -147,7 +188,9 @@ fn told(arguments: &Arguments) -> String {
 }
 
 fn name_of(planted: PlantedBug) -> String {
-    planted.to_possible_value().map_or_else(String::new, |value| value.get_name().to_owned())
+    planted
+        .to_possible_value()
+        .map_or_else(String::new, |value| value.get_name().to_owned())
 }
 
 fn run_many(arguments: &Arguments) -> ExitCode {
@@ -201,20 +244,39 @@ fn run_many(arguments: &Arguments) -> ExitCode {
         simulated / used,
         began.elapsed().as_secs_f64()
     );
-    if bad.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if bad.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Simulated time and CPU time of a run in seconds, parsed from its output.
 fn times(text: &str) -> Option<(f64, f64)> {
-    let told = text.lines().find_map(|line| line.split_once(" lines; ").map(|(_, told)| told))?;
+    let told = text
+        .lines()
+        .find_map(|line| line.split_once(" lines; ").map(|(_, told)| told))?;
     let (simulated, rest) = told.split_once(" s simulated in ")?;
-    Some((simulated.parse().ok()?, rest.split_once(" s of")?.0.parse().ok()?))
+    Some((
+        simulated.parse().ok()?,
+        rest.split_once(" s of")?.0.parse().ok()?,
+    ))
 }
 
 fn begin(arguments: &Arguments, seed: u64) -> std::io::Result<std::process::Child> {
-    let faults = humantime::format_duration(arguments.faults).to_string().replace(' ', "");
+    let faults = humantime::format_duration(arguments.faults)
+        .to_string()
+        .replace(' ', "");
     Command::new(std::env::current_exe()?)
-        .args(["simulate", "--seed", &seed.to_string(), "--faults", &faults, "--plant", &name_of(arguments.plant)])
+        .args([
+            "simulate",
+            "--seed",
+            &seed.to_string(),
+            "--faults",
+            &faults,
+            "--plant",
+            &name_of(arguments.plant),
+        ])
         .args(arguments.partial.then_some("--partial"))
         .args(arguments.strand_leader.then_some("--strand-leader"))
         .args(arguments.age.map(|age| format!("--age={age}")))

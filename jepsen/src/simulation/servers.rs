@@ -25,7 +25,10 @@ pub(super) struct DeadServer {
 impl Cluster {
     /// Addresses of the servers for clients.
     pub(super) fn server_addresses(&self) -> Vec<String> {
-        self.servers.iter().map(|seat| address(seat.machine.host, CLIENTS).to_string()).collect()
+        self.servers
+            .iter()
+            .map(|seat| address(seat.machine.host, CLIENTS).to_string())
+            .collect()
     }
 
     /// Policy of a server. The servers continue the turns of the gateways.
@@ -36,7 +39,9 @@ impl Cluster {
     /// Index of the gateway that carries the session of a server.
     pub(super) fn carrier_of(&self, at: usize) -> Option<usize> {
         let carrier = self.servers[at].probe()?.carrier()?;
-        self.carrier_addresses().iter().position(|address| *address == carrier)
+        self.carrier_addresses()
+            .iter()
+            .position(|address| *address == carrier)
     }
 
     fn carrier_addresses(&self) -> Vec<String> {
@@ -44,7 +49,10 @@ impl Cluster {
     }
 
     pub(super) fn start_server(&mut self, at: usize, now: Duration) {
-        let (host, name) = (self.servers[at].machine.host, self.servers[at].machine.name.clone());
+        let (host, name) = (
+            self.servers[at].machine.host,
+            self.servers[at].machine.name.clone(),
+        );
         self.book.note(format!("{name} starts"));
         self.network.start(host);
         let (book, seed) = (self.book.clone(), self.rng.u64(..));
@@ -60,12 +68,15 @@ impl Cluster {
                     book.note(format!("{name} {details}"));
                     book.count(kind);
                 }
-                Report::BrokenPromise(promise, evidence) => book.violate(promise, format!("{name}: {evidence}")),
+                Report::BrokenPromise(promise, evidence) => {
+                    book.violate(promise, format!("{name}: {evidence}"))
+                }
             }),
         };
         self.servers[at].start(now, move |slot, _| async move {
             let listener = Listener::bind(&address(host, CLIENTS).to_string()).await;
-            let (server, running) = Server::new(settings, listener.map_err(|error| error.to_string())?);
+            let (server, running) =
+                Server::new(settings, listener.map_err(|error| error.to_string())?);
             *slot.lock().expect("nothing panics while it holds a probe") = Some(server);
             match running.await {}
         });
@@ -74,7 +85,9 @@ impl Cluster {
     pub(super) fn crash_server(&mut self, at: usize, now: Duration, powered: bool) {
         let seat = &self.servers[at];
         let remains = seat.probe().and_then(|server| {
-            let (served, lease_left) = seat.machine.look(|| (server.served(), server.lease_left()))?;
+            let (served, lease_left) = seat
+                .machine
+                .look(|| (server.served(), server.lease_left()))?;
             Some(DeadServer {
                 name: format!("dead {}", seat.machine.name),
                 epoch: server.epoch()?,
@@ -88,7 +101,15 @@ impl Cluster {
         });
         self.dead_servers.extend(remains);
         self.network.stop(seat.machine.host, powered);
-        self.book.note(format!("{} {}", seat.machine.name, if powered { "is killed" } else { "loses its power" }));
+        self.book.note(format!(
+            "{} {}",
+            seat.machine.name,
+            if powered {
+                "is killed"
+            } else {
+                "loses its power"
+            }
+        ));
         self.servers[at].forget();
     }
 }

@@ -59,21 +59,55 @@ impl StreamChecks {
     /// time of the latest fault among the nodes, or change of leader.
     pub(super) fn look(&mut self, cluster: &Cluster, disturbed: Duration, now: Duration) {
         self.follow(cluster, disturbed, now);
-        let is_live = |epoch: Epoch| cluster.book.pages().newest().is_some_and(|state| state.session(epoch).is_some());
-        for dead in cluster.dead_servers.iter().filter(|dead| is_live(dead.epoch)) {
-            let is_noticed = dead.carrier.is_some_and(|at| self.gateways[at].is_well(dead.since));
-            if is_noticed && self.directory.is_well(dead.since) && now > dead.since + KILLED_WITHIN {
-                let what = format!("s-{} lives {:?} after its server was killed", dead.epoch, now - dead.since);
+        let is_live = |epoch: Epoch| {
+            cluster
+                .book
+                .pages()
+                .newest()
+                .is_some_and(|state| state.session(epoch).is_some())
+        };
+        for dead in cluster
+            .dead_servers
+            .iter()
+            .filter(|dead| is_live(dead.epoch))
+        {
+            let is_noticed = dead
+                .carrier
+                .is_some_and(|at| self.gateways[at].is_well(dead.since));
+            if is_noticed && self.directory.is_well(dead.since) && now > dead.since + KILLED_WITHIN
+            {
+                let what = format!(
+                    "s-{} lives {:?} after its server was killed",
+                    dead.epoch,
+                    now - dead.since
+                );
                 cluster.book.violate("a killed server leaves early", what);
             }
         }
         // A request may wait at a gateway or on a link, and renew the lease after any change there.
-        let changed = self.gateways.iter().map(|gateway| gateway.changed).fold(self.directory.troubled, Duration::max);
-        let frozen = cluster.servers.iter().filter_map(|seat| Some((seat.probe()?.epoch()?, seat.silent_since?)));
-        for (epoch, since) in frozen.chain(cluster.dead_servers.iter().map(|dead| (dead.epoch, dead.since))) {
+        let changed = self
+            .gateways
+            .iter()
+            .map(|gateway| gateway.changed)
+            .fold(self.directory.troubled, Duration::max);
+        let frozen = cluster
+            .servers
+            .iter()
+            .filter_map(|seat| Some((seat.probe()?.epoch()?, seat.silent_since?)));
+        for (epoch, since) in frozen.chain(
+            cluster
+                .dead_servers
+                .iter()
+                .map(|dead| (dead.epoch, dead.since)),
+        ) {
             if now > since.max(changed) + GONE_WITHIN && is_live(epoch) {
-                let what = format!("s-{epoch} lives {:?} after its server fell silent", now - since);
-                cluster.book.violate("I4 what a silent server held is gone in time", what);
+                let what = format!(
+                    "s-{epoch} lives {:?} after its server fell silent",
+                    now - since
+                );
+                cluster
+                    .book
+                    .violate("I4 what a silent server held is gone in time", what);
             }
         }
     }
@@ -84,15 +118,32 @@ impl StreamChecks {
         let is_troubled = cluster.is_stormy
             || !cluster.unwell.is_empty()
             || cluster.leader().is_none()
-            || cluster.nodes.iter().any(|seat| !seat.machine.runs() || seat.machine.frozen)
+            || cluster
+                .nodes
+                .iter()
+                .any(|seat| !seat.machine.runs() || seat.machine.frozen)
             || cuts.iter().any(|(from, to)| *from < nodes && *to < nodes);
-        self.directory.troubled = if is_troubled { now } else { self.directory.troubled.max(disturbed) };
-        self.gateways.resize_with(cluster.gateways.len(), Health::default);
+        self.directory.troubled = if is_troubled {
+            now
+        } else {
+            self.directory.troubled.max(disturbed)
+        };
+        self.gateways
+            .resize_with(cluster.gateways.len(), Health::default);
         for (health, seat) in self.gateways.iter_mut().zip(&cluster.gateways) {
-            let is_held = seat.probe().and_then(|probe| seat.machine.look(|| probe.is_held())) == Some(true);
-            health.follow(&seat.machine, cut.contains(&seat.machine.host), is_held && !seat.is_stopping(), now);
+            let is_held = seat
+                .probe()
+                .and_then(|probe| seat.machine.look(|| probe.is_held()))
+                == Some(true);
+            health.follow(
+                &seat.machine,
+                cut.contains(&seat.machine.host),
+                is_held && !seat.is_stopping(),
+                now,
+            );
         }
-        self.servers.resize_with(cluster.servers.len(), Health::default);
+        self.servers
+            .resize_with(cluster.servers.len(), Health::default);
         for (health, seat) in self.servers.iter_mut().zip(&cluster.servers) {
             health.follow(&seat.machine, false, true, now);
         }
@@ -100,16 +151,34 @@ impl StreamChecks {
 
     /// Checks that the session of a sound server did not end for the trouble of one gateway.
     pub(super) fn look_at_ending(&self, cluster: &Cluster, ended: &EndedSession, now: Duration) {
-        let troubled = self.gateways.iter().filter(|gateway| !gateway.is_well(now)).count();
+        let troubled = self
+            .gateways
+            .iter()
+            .filter(|gateway| !gateway.is_well(now))
+            .count();
         let is_single = troubled <= 1 && self.directory.is_well(now);
         for (health, seat) in self.servers.iter().zip(&cluster.servers) {
-            let Some(server) = seat.probe().filter(|server| server.epoch() == Some(ended.epoch)) else { continue };
-            let what = format!("s-{} of {} ended as {:?}", ended.epoch, seat.machine.name, ended.reason);
-            let has_lease = !seat.machine.frozen && seat.machine.look(|| server.lease_left()) > Some(Duration::ZERO);
+            let Some(server) = seat
+                .probe()
+                .filter(|server| server.epoch() == Some(ended.epoch))
+            else {
+                continue;
+            };
+            let what = format!(
+                "s-{} of {} ended as {:?}",
+                ended.epoch, seat.machine.name, ended.reason
+            );
+            let has_lease = !seat.machine.frozen
+                && seat.machine.look(|| server.lease_left()) > Some(Duration::ZERO);
             if ended.reason == Reason::Expired && has_lease {
-                cluster.book.violate("I5 a server gives up first", format!("{what} while it had a lease"));
+                cluster.book.violate(
+                    "I5 a server gives up first",
+                    format!("{what} while it had a lease"),
+                );
             } else if is_single && health.is_well(now) {
-                cluster.book.violate("I3 the loss of a carrier ends no session", what);
+                cluster
+                    .book
+                    .violate("I3 the loss of a carrier ends no session", what);
             }
         }
     }

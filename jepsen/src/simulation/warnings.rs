@@ -15,7 +15,11 @@ use crate::check::processes::{LOST_ENTRIES, UNDECODABLE};
 
 /// Reads the warnings of this thread while the returned guard lives.
 pub(super) fn listen(book: Trace) -> DefaultGuard {
-    tracing::subscriber::set_default(tracing_subscriber::registry().with(LevelFilter::WARN).with(Warnings(book)))
+    tracing::subscriber::set_default(
+        tracing_subscriber::registry()
+            .with(LevelFilter::WARN)
+            .with(Warnings(book)),
+    )
 }
 
 struct Warnings(Trace);
@@ -26,10 +30,17 @@ impl<S: Subscriber> Layer<S> for Warnings {
         event.record(&mut |field: &Field, value: &dyn Debug| {
             write!(line, " {field}={value:?}").expect("writing to a string can't fail");
         });
-        for (sign, invariant) in [(UNDECODABLE, "every frame can be decoded"), (LOST_ENTRIES, "I10")] {
+        for (sign, invariant) in [
+            (UNDECODABLE, "every frame can be decoded"),
+            (LOST_ENTRIES, "I10"),
+        ] {
             if line.contains(sign) {
-                let name = current().and_then(|process| self.0.pages().names.get(process.host).cloned());
-                self.0.violate(invariant, format!("{} warns:{line}", name.as_deref().unwrap_or("a client")));
+                let name =
+                    current().and_then(|process| self.0.pages().names.get(process.host).cloned());
+                self.0.violate(
+                    invariant,
+                    format!("{} warns:{line}", name.as_deref().unwrap_or("a client")),
+                );
             }
         }
     }
@@ -46,6 +57,9 @@ mod tests {
         tracing::warn!("a disk is slow");
         assert_eq!(book.violation(), None);
         tracing::warn!(stream = "watch", "{UNDECODABLE}");
-        assert!(book.violation().is_some_and(|violation| violation.contains("stream=\"watch\"")));
+        assert!(
+            book.violation()
+                .is_some_and(|violation| violation.contains("stream=\"watch\""))
+        );
     }
 }

@@ -26,7 +26,9 @@ fn here() -> CurrentProcess {
 
 impl World for SimulatedSystem {
     fn bind(&self, address: &str) -> io::Result<Box<dyn Accept>> {
-        self.network.bind(here().host, address).map(|acceptor| Box::new(acceptor) as Box<dyn Accept>)
+        self.network
+            .bind(here().host, address)
+            .map(|acceptor| Box::new(acceptor) as Box<dyn Accept>)
     }
 
     fn connect(&self, address: &str) -> BoxFuture<'static, io::Result<Pipe>> {

@@ -21,22 +21,45 @@ use crate::snapshot::Head;
 ///
 /// # Errors
 /// When there is no member, a directory was used before, or a disk fails.
-pub async fn write_aged(members: &[Settings], term: u64, index: u64, frozen: &dyn FrozenState) -> io::Result<()> {
-    let first = members.first().ok_or_else(|| io::Error::other("a cluster has members"))?;
+pub async fn write_aged(
+    members: &[Settings],
+    term: u64,
+    index: u64,
+    frozen: &dyn FrozenState,
+) -> io::Result<()> {
+    let first = members
+        .first()
+        .ok_or_else(|| io::Error::other("a cluster has members"))?;
     let (mut directories, mut records) = (Vec::new(), BTreeMap::new());
     for member in members {
         let directory = super::open(member, Arc::default()).map_err(io::Error::other)?;
         if !directory.pristine {
-            return Err(io::Error::other(format!("{} was used before", member.data_dir.display())));
+            return Err(io::Error::other(format!(
+                "{} was used before",
+                member.data_dir.display()
+            )));
         }
-        let record = MemberRecord { addresses: member.advertise.clone(), nonce: directory.identity.nonce };
+        let record = MemberRecord {
+            addresses: member.advertise.clone(),
+            nonce: directory.identity.nonce,
+        };
         records.insert(member.id, record);
         directories.push(directory);
     }
-    let head = head(&first.cluster, LogId { leader_id: LeaderId::new(term, first.id), index }, records);
+    let head = head(
+        &first.cluster,
+        LogId {
+            leader_id: LeaderId::new(term, first.id),
+            index,
+        },
+        records,
+    );
     for mut directory in directories {
         directory.snapshots.write(head.clone(), frozen)?;
-        directory.store.save_vote(&Vote::new_committed(term, first.id)).await?;
+        directory
+            .store
+            .save_vote(&Vote::new_committed(term, first.id))
+            .await?;
         directory.closer.close().await;
     }
     Ok(())
@@ -46,7 +69,15 @@ fn head(cluster: &str, last: LogId, records: BTreeMap<NodeId, MemberRecord>) -> 
     let mut history = MemberHistory::default();
     history.note(records.iter());
     let voters: BTreeSet<NodeId> = records.keys().copied().collect();
-    let members = openraft::Membership::new(vec![voters], records).expect("the voters are the nodes");
-    let meta = SnapshotMeta { last_log_id: Some(last), last_membership: StoredMembership::new(Some(last), members) };
-    Head { cluster: cluster.to_owned(), meta, history }
+    let members =
+        openraft::Membership::new(vec![voters], records).expect("the voters are the nodes");
+    let meta = SnapshotMeta {
+        last_log_id: Some(last),
+        last_membership: StoredMembership::new(Some(last), members),
+    };
+    Head {
+        cluster: cluster.to_owned(),
+        meta,
+        history,
+    }
 }

@@ -20,7 +20,9 @@ pub enum StartError {
     )]
     Foreign(String),
     /// The data directory has a format that this release does not read.
-    #[error("{0}. Keep the directory, and start this node with the release that wrote it, or a later one")]
+    #[error(
+        "{0}. Keep the directory, and start this node with the release that wrote it, or a later one"
+    )]
     Format(String),
     /// The data directory was written with another log engine.
     #[error(

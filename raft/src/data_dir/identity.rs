@@ -38,9 +38,17 @@ pub(crate) enum IdentityError {
     #[error("{file} was written by another version: format {format}, this version reads {FORMAT}")]
     Format { file: PathBuf, format: u8 },
     #[error("{dir} belongs to {found}, not to {expected}")]
-    Foreign { dir: PathBuf, found: String, expected: String },
+    Foreign {
+        dir: PathBuf,
+        found: String,
+        expected: String,
+    },
     #[error("{dir} was written with the log engine {found}, not with {asked}")]
-    Engine { dir: PathBuf, found: LogEngine, asked: LogEngine },
+    Engine {
+        dir: PathBuf,
+        found: LogEngine,
+        asked: LogEngine,
+    },
 }
 
 impl Identity {
@@ -68,7 +76,10 @@ impl Identity {
 
     /// Decodes the contents of the identity file `file`.
     pub(crate) fn decode(file: &Path, bytes: &[u8]) -> Result<Identity, IdentityError> {
-        let damaged = |what| IdentityError::Damaged { file: file.to_owned(), what };
+        let damaged = |what| IdentityError::Damaged {
+            file: file.to_owned(),
+            what,
+        };
         if bytes.len() > BYTES_MAX || bytes.len() < MAGIC.len() + 1 + 4 {
             return Err(damaged("it has the wrong size"));
         }
@@ -78,8 +89,13 @@ impl Identity {
         }
         match covered.strip_prefix(MAGIC) {
             None => Err(damaged("it does not begin as an identity does")),
-            Some([FORMAT, body @ ..]) => postcard::from_bytes(body).map_err(|_| damaged("its fields can't be read")),
-            Some([format, ..]) => Err(IdentityError::Format { file: file.to_owned(), format: *format }),
+            Some([FORMAT, body @ ..]) => {
+                postcard::from_bytes(body).map_err(|_| damaged("its fields can't be read"))
+            }
+            Some([format, ..]) => Err(IdentityError::Format {
+                file: file.to_owned(),
+                format: *format,
+            }),
             Some([]) => Err(damaged("it has the wrong size")),
         }
     }
@@ -105,7 +121,10 @@ impl Identity {
             std::fs::rename(&aside, &path)?;
             File::open(dir)?.sync_all()
         };
-        write().map_err(|source| IdentityError::Io { path: path.clone(), source })
+        write().map_err(|source| IdentityError::Io {
+            path: path.clone(),
+            source,
+        })
     }
 
     /// Refuses a directory of another node, cluster or engine.
@@ -115,7 +134,11 @@ impl Identity {
             return Ok(());
         }
         if ours {
-            return Err(IdentityError::Engine { dir: dir.to_owned(), found: self.engine, asked: settings.engine });
+            return Err(IdentityError::Engine {
+                dir: dir.to_owned(),
+                found: self.engine,
+                asked: settings.engine,
+            });
         }
         let name = |id: NodeId, cluster: &str| format!("node {id} of cluster {cluster:?}");
         Err(IdentityError::Foreign {

@@ -43,9 +43,14 @@ pub(crate) struct OpenDirectory {
 /// The identity is written last. While it is missing, this node has promised nothing to anyone, and
 /// an interrupted creation is simply repeated. Once the identity is there, the log must be there
 /// too. A directory with a restored state begins with that state (see `seed`).
-pub(crate) fn open(settings: &Settings, counters: Arc<LogCounters>) -> Result<OpenDirectory, StartError> {
-    let (log_dir, snapshot_dir) =
-        (log::dir_in(&settings.data_dir, settings.engine), snapshot::dir_in(&settings.data_dir));
+pub(crate) fn open(
+    settings: &Settings,
+    counters: Arc<LogCounters>,
+) -> Result<OpenDirectory, StartError> {
+    let (log_dir, snapshot_dir) = (
+        log::dir_in(&settings.data_dir, settings.engine),
+        snapshot::dir_in(&settings.data_dir),
+    );
     make_dirs(&[&settings.data_dir])?;
     let lock = lock(&settings.data_dir)?;
     if settings.autopilot && removal_mark::exists(&settings.data_dir) {
@@ -66,17 +71,29 @@ pub(crate) fn open(settings: &Settings, counters: Arc<LogCounters>) -> Result<Op
             Identity::new(settings)
         }
     };
-    let space = Arc::new(Headroom::new(&settings.data_dir, settings.limits.disk_reserve_bytes));
+    let space = Arc::new(Headroom::new(
+        &settings.data_dir,
+        settings.limits.disk_reserve_bytes,
+    ));
     make_dirs(&[&log_dir, &snapshot_dir])?;
     let seed = Seed::find(&settings.data_dir)?;
     if create && let Some(seed) = &seed {
         seed.install(&snapshot_dir, &identity, settings, &space)?;
     }
-    let owner = Owner { id: identity.id, nonce: identity.nonce };
-    let snapshots = Snapshots::open(&snapshot_dir, space.clone()).map_err(|source| match source.kind() {
-        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => StartError::Damaged(source.to_string()),
-        _ => StartError::Io { path: snapshot_dir.clone(), source },
-    })?;
+    let owner = Owner {
+        id: identity.id,
+        nonce: identity.nonce,
+    };
+    let snapshots =
+        Snapshots::open(&snapshot_dir, space.clone()).map_err(|source| match source.kind() {
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => {
+                StartError::Damaged(source.to_string())
+            }
+            _ => StartError::Io {
+                path: snapshot_dir.clone(),
+                source,
+            },
+        })?;
     let opened = log::open(LogOptions {
         data_dir: &settings.data_dir,
         engine: settings.engine,
@@ -88,15 +105,29 @@ pub(crate) fn open(settings: &Settings, counters: Arc<LogCounters>) -> Result<Op
     })?;
     let pristine = opened.pristine && snapshots.current().is_none();
     let completed = match create {
-        true => write_identity(settings, &identity, opened.pristine && (pristine || seed.is_some())),
+        true => write_identity(
+            settings,
+            &identity,
+            opened.pristine && (pristine || seed.is_some()),
+        ),
         false => Ok(()),
     };
-    if let Err(e) = completed.and_then(|()| seed.map_or(Ok(()), |seed| seed.remove(snapshots.current().as_ref()))) {
+    if let Err(e) = completed
+        .and_then(|()| seed.map_or(Ok(()), |seed| seed.remove(snapshots.current().as_ref())))
+    {
         // Frees the directory before this function returns.
         opened.closer.close_blocking();
         return Err(e);
     }
-    Ok(OpenDirectory { lock, identity, pristine, store: opened.store, closer: opened.closer, snapshots, space })
+    Ok(OpenDirectory {
+        lock,
+        identity,
+        pristine,
+        store: opened.store,
+        closer: opened.closer,
+        snapshots,
+        space,
+    })
 }
 
 /// Id of the node that a data directory belongs to. `None` if a new node may begin there: the
@@ -109,7 +140,10 @@ pub fn stored_id(data_dir: &Path, autopilot: bool) -> Option<NodeId> {
 
 fn make_dirs(dirs: &[&PathBuf]) -> Result<(), StartError> {
     for dir in dirs {
-        std::fs::create_dir_all(dir).map_err(|source| StartError::Io { path: (*dir).clone(), source })?;
+        std::fs::create_dir_all(dir).map_err(|source| StartError::Io {
+            path: (*dir).clone(),
+            source,
+        })?;
     }
     Ok(())
 }
@@ -118,29 +152,50 @@ fn make_dirs(dirs: &[&PathBuf]) -> Result<(), StartError> {
 /// used, or its creation was interrupted; a creation is repeated with the engine that it began
 /// with.
 fn refuse_other_log(settings: &Settings) -> Result<(), StartError> {
-    for found in LogEngine::ALL.into_iter().filter(|engine| *engine != settings.engine) {
+    for found in LogEngine::ALL
+        .into_iter()
+        .filter(|engine| *engine != settings.engine)
+    {
         if log::dir_in(&settings.data_dir, found).exists() {
-            return Err(StartError::Engine { dir: settings.data_dir.clone(), found, asked: settings.engine });
+            return Err(StartError::Engine {
+                dir: settings.data_dir.clone(),
+                found,
+                asked: settings.engine,
+            });
         }
     }
     Ok(())
 }
 
 /// Completes a new data directory: writes its identity.
-fn write_identity(settings: &Settings, identity: &Identity, pristine: bool) -> Result<(), StartError> {
+fn write_identity(
+    settings: &Settings,
+    identity: &Identity,
+    pristine: bool,
+) -> Result<(), StartError> {
     if !pristine {
-        let found = format!("{} holds a log or a snapshot but no identity", settings.data_dir.display());
+        let found = format!(
+            "{} holds a log or a snapshot but no identity",
+            settings.data_dir.display()
+        );
         return Err(StartError::Damaged(found));
     }
     identity.store(&settings.data_dir)?;
     // The name of the directory itself must survive a power cut, too.
-    sync_dir(&settings.data_dir).map_err(|source| StartError::Io { path: settings.data_dir.clone(), source })
+    sync_dir(&settings.data_dir).map_err(|source| StartError::Io {
+        path: settings.data_dir.clone(),
+        source,
+    })
 }
 
 /// Locks the directory for this process before anything in it is read: recovery cuts off data that
 /// another process may just be writing.
 fn lock(data_dir: &Path) -> Result<File, StartError> {
-    let opened = File::options().create(true).truncate(false).write(true).open(data_dir.join("lock"));
+    let opened = File::options()
+        .create(true)
+        .truncate(false)
+        .write(true)
+        .open(data_dir.join("lock"));
     lock_file(data_dir, opened)
 }
 
@@ -154,11 +209,17 @@ pub(crate) fn lock_existing(data_dir: &Path) -> Result<Option<File>, StartError>
 }
 
 fn lock_file(data_dir: &Path, opened: io::Result<File>) -> Result<File, StartError> {
-    let fail = |source| StartError::Io { path: data_dir.join("lock"), source };
+    let fail = |source| StartError::Io {
+        path: data_dir.join("lock"),
+        source,
+    };
     let file = opened.map_err(fail)?;
     match file.try_lock() {
         Ok(()) => Ok(file),
-        Err(TryLockError::WouldBlock) => Err(StartError::InUse(format!("{} is locked", data_dir.display()))),
+        Err(TryLockError::WouldBlock) => Err(StartError::InUse(format!(
+            "{} is locked",
+            data_dir.display()
+        ))),
         Err(TryLockError::Error(source)) => Err(fail(source)),
     }
 }

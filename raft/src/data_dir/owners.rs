@@ -6,20 +6,32 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-const OTHERWISE: &str = "Look at the disk, the space on it and the rights of this path, then start this node again";
+const OTHERWISE: &str =
+    "Look at the disk, the space on it and the rights of this path, then start this node again";
 
 /// Remedy for an error at a path.
 pub(super) fn advice(path: &Path, error: &io::Error) -> String {
     let is_denied = error.kind() == io::ErrorKind::PermissionDenied;
-    is_denied.then(|| about_owner(path)).flatten().unwrap_or_else(|| OTHERWISE.to_owned())
+    is_denied
+        .then(|| about_owner(path))
+        .flatten()
+        .unwrap_or_else(|| OTHERWISE.to_owned())
 }
 
 fn about_owner(path: &Path) -> Option<String> {
     // A new pipe belongs to the user of its process.
-    let own = File::from(OwnedFd::from(io::pipe().ok()?.0)).metadata().ok()?.uid();
+    let own = File::from(OwnedFd::from(io::pipe().ok()?.0))
+        .metadata()
+        .ok()?
+        .uid();
     // The path itself may be missing, or hidden by its folder.
-    let (place, owner) = path.ancestors().find_map(|place| Some((place, fs::metadata(place).ok()?.uid())))?;
-    let data_dir = path.parent().filter(|_| path.ends_with("lock")).unwrap_or(Path::new("DATA_DIR"));
+    let (place, owner) = path
+        .ancestors()
+        .find_map(|place| Some((place, fs::metadata(place).ok()?.uid())))?;
+    let data_dir = path
+        .parent()
+        .filter(|_| path.ends_with("lock"))
+        .unwrap_or(Path::new("DATA_DIR"));
     let (place, data_dir, user) = (place.display(), data_dir.display(), user_name(own));
     (owner != own).then(|| {
         format!(
@@ -32,7 +44,13 @@ fn about_owner(path: &Path) -> Option<String> {
 
 /// Name of a local user, or else the number.
 fn user_name(id: u32) -> String {
-    let (users, id) = (fs::read_to_string("/etc/passwd").unwrap_or_default(), id.to_string());
-    let user = users.lines().find(|line| line.split(':').nth(2) == Some(&id));
-    user.and_then(|line| line.split(':').next()).map_or_else(|| id.clone(), str::to_owned)
+    let (users, id) = (
+        fs::read_to_string("/etc/passwd").unwrap_or_default(),
+        id.to_string(),
+    );
+    let user = users
+        .lines()
+        .find(|line| line.split(':').nth(2) == Some(&id));
+    user.and_then(|line| line.split(':').next())
+        .map_or_else(|| id.clone(), str::to_owned)
 }

@@ -33,12 +33,21 @@ pub(crate) fn write(dir: &Path) -> io::Result<()> {
 /// the removed node itself. The mark goes last, so an interrupted call is repeated. Blocks.
 pub(super) fn set_aside(settings: &Settings) -> Result<(), StartError> {
     let dir = &settings.data_dir;
-    if Identity::load(dir)?.is_some_and(|former| former.id == settings.id || former.cluster != settings.cluster) {
+    if Identity::load(dir)?
+        .is_some_and(|former| former.id == settings.id || former.cluster != settings.cluster)
+    {
         return Ok(());
     }
     let former = dir.join(FORMER_DIR);
-    let logs = LogEngine::ALL.into_iter().chain([settings.engine]).map(|engine| log::dir_in(dir, engine));
-    let parts = logs.chain([snapshot::dir_in(dir), dir.join(identity::NAME), dir.join(old_copy_mark::NAME)]);
+    let logs = LogEngine::ALL
+        .into_iter()
+        .chain([settings.engine])
+        .map(|engine| log::dir_in(dir, engine));
+    let parts = logs.chain([
+        snapshot::dir_in(dir),
+        dir.join(identity::NAME),
+        dir.join(old_copy_mark::NAME),
+    ]);
     let parts = parts.chain(settings.application_dirs.iter().map(|name| dir.join(name)));
     let move_all = || {
         fs::create_dir_all(&former)?;
@@ -53,7 +62,10 @@ pub(super) fn set_aside(settings: &Settings) -> Result<(), StartError> {
         fs::remove_file(dir.join(NAME))?;
         sync_dir(dir)
     };
-    move_all().map_err(|source| StartError::Io { path: former.clone(), source })?;
+    move_all().map_err(|source| StartError::Io {
+        path: former.clone(),
+        source,
+    })?;
     warn!(to = %former.display(), "the data of a removed node was set aside; this node joins as a new one");
     Ok(())
 }

@@ -46,14 +46,37 @@ const NAME: &str = "seed";
 ///
 /// # Errors
 /// `DirectoryNotEmpty`, or an error of the disk. Nothing is left behind but an empty directory.
-pub fn write_seed(dir: &Path, cluster: &str, cluster_id: u64, index: u64, frozen: &dyn FrozenState) -> io::Result<()> {
+pub fn write_seed(
+    dir: &Path,
+    cluster: &str,
+    cluster_id: u64,
+    index: u64,
+    frozen: &dyn FrozenState,
+) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
     if std::fs::read_dir(dir)?.next().is_some() {
-        return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, format!("{} is not empty", dir.display())));
+        return Err(io::Error::new(
+            io::ErrorKind::DirectoryNotEmpty,
+            format!("{} is not empty", dir.display()),
+        ));
     }
-    let meta = SnapshotMeta { last_log_id: Some(first(0, index)), last_membership: StoredMembership::default() };
-    let history = MemberHistory { cluster_id, directories: BTreeMap::new() };
-    store(dir, &Head { cluster: cluster.to_owned(), meta, history }, frozen)
+    let meta = SnapshotMeta {
+        last_log_id: Some(first(0, index)),
+        last_membership: StoredMembership::default(),
+    };
+    let history = MemberHistory {
+        cluster_id,
+        directories: BTreeMap::new(),
+    };
+    store(
+        dir,
+        &Head {
+            cluster: cluster.to_owned(),
+            meta,
+            history,
+        },
+        frozen,
+    )
 }
 
 /// Replaces the state of a seed with which no node has begun yet, and otherwise does nothing.
@@ -66,13 +89,21 @@ pub fn revise_seed<S: FrozenState>(
     machine: &dyn StateMachine,
     revised: impl FnOnce() -> S,
 ) -> Result<(), StartError> {
-    let Some(seed) = Seed::find(dir)? else { return Ok(()) };
+    let Some(seed) = Seed::find(dir)? else {
+        return Ok(());
+    };
     let _lock = super::lock(dir)?;
     if Identity::load(dir)?.is_some() {
         return Ok(());
     }
-    let stored = seed.file.restore(machine).and_then(|_| store(dir, &seed.file.head, &revised()));
-    stored.map_err(|source| StartError::Io { path: seed.path, source })
+    let stored = seed
+        .file
+        .restore(machine)
+        .and_then(|_| store(dir, &seed.file.head, &revised()));
+    stored.map_err(|source| StartError::Io {
+        path: seed.path,
+        source,
+    })
 }
 
 /// Writes the file of a seed atomically.
@@ -93,7 +124,10 @@ fn store(dir: &Path, head: &Head, frozen: &dyn FrozenState) -> io::Result<()> {
 /// first, as for the entry that founds a cluster. openraft then finds the same situation as after a
 /// founding.
 fn first(id: NodeId, index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(0, id), index }
+    LogId {
+        leader_id: LeaderId::new(0, id),
+        index,
+    }
 }
 
 /// A seed in a data directory.
@@ -112,7 +146,12 @@ impl Seed {
         let opened = snapshot::open_file(&path).and_then(|file| file.verify().map(|()| file));
         match opened {
             Ok(file) => Ok(Some(Seed { path, file })),
-            Err(source) if matches!(source.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof) => {
+            Err(source)
+                if matches!(
+                    source.kind(),
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+                ) =>
+            {
                 Err(StartError::Seed(format!(
                     "the seed {} can't be used: {source}. Restore it again into an empty directory",
                     path.display()
@@ -124,8 +163,12 @@ impl Seed {
 
     /// Checks that this node is the one to begin with the seed.
     fn check(&self, settings: &Settings) -> Result<(), StartError> {
-        let refuse =
-            |why: String| Err(StartError::Seed(format!("{} holds a restored state; {why}", self.path.display())));
+        let refuse = |why: String| {
+            Err(StartError::Seed(format!(
+                "{} holds a restored state; {why}",
+                self.path.display()
+            )))
+        };
         if self.file.head.cluster != settings.cluster {
             return refuse(format!(
                 "it is of cluster {:?}, and this node was told to belong to {:?}",
@@ -159,23 +202,46 @@ impl Seed {
         space: &Arc<Headroom>,
     ) -> Result<(), StartError> {
         self.check(settings)?;
-        let fail = |source| StartError::Io { path: snapshot_dir.to_owned(), source };
+        let fail = |source| StartError::Io {
+            path: snapshot_dir.to_owned(),
+            source,
+        };
         clear(snapshot_dir).map_err(fail)?;
         let snapshots = Snapshots::open(snapshot_dir, space.clone()).map_err(fail)?;
-        snapshots.write(self.head(identity, settings), &SeedState(&self.file)).map(|_| ()).map_err(fail)
+        snapshots
+            .write(self.head(identity, settings), &SeedState(&self.file))
+            .map(|_| ())
+            .map_err(fail)
     }
 
     /// Head of the first snapshot, with this node as the only voter.
     fn head(&self, identity: &Identity, settings: &Settings) -> Head {
-        let peer = settings.founders.get(&settings.id).unwrap_or(&settings.advertise).peer.clone();
-        let record =
-            MemberRecord { addresses: Addresses { peer, api: settings.advertise.api.clone() }, nonce: identity.nonce };
+        let peer = settings
+            .founders
+            .get(&settings.id)
+            .unwrap_or(&settings.advertise)
+            .peer
+            .clone();
+        let record = MemberRecord {
+            addresses: Addresses {
+                peer,
+                api: settings.advertise.api.clone(),
+            },
+            nonce: identity.nonce,
+        };
         let last = Some(first(identity.id, self.file.index()));
         let members = only_voter(identity.id, record);
         let mut history = self.file.head.history.clone();
         history.directories.insert(identity.id, identity.nonce);
-        let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, members) };
-        Head { cluster: identity.cluster.clone(), meta, history }
+        let meta = SnapshotMeta {
+            last_log_id: last,
+            last_membership: StoredMembership::new(last, members),
+        };
+        Head {
+            cluster: identity.cluster.clone(),
+            meta,
+            history,
+        }
     }
 
     /// Removes the seed from a directory that has an identity by now, if the node has grown from
@@ -191,12 +257,16 @@ impl Seed {
         }
         let dir = self.path.parent().unwrap_or(Path::new("."));
         let removed = std::fs::remove_file(&self.path).and_then(|()| sync_dir(dir));
-        removed.map_err(|source| StartError::Io { path: self.path.clone(), source })
+        removed.map_err(|source| StartError::Io {
+            path: self.path.clone(),
+            source,
+        })
     }
 }
 
 fn only_voter(id: NodeId, record: MemberRecord) -> openraft::Membership<NodeId, MemberRecord> {
-    let members = openraft::Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, record)]));
+    let members =
+        openraft::Membership::new(vec![BTreeSet::from([id])], BTreeMap::from([(id, record)]));
     members.expect("the one voter is among the nodes")
 }
 

@@ -15,7 +15,10 @@ pub(crate) fn of_disk(path: &Path, error: &io::Error) -> io::Error {
         }
         _ => "Look at the disk and at the kernel's log, then start this node again",
     };
-    let what = format!("{}: {error}. {advice}; it resumes from the contents of its files", path.display());
+    let what = format!(
+        "{}: {error}. {advice}; it resumes from the contents of its files",
+        path.display()
+    );
     io::Error::new(error.kind(), what)
 }
 

@@ -24,7 +24,13 @@ pub(crate) struct DiskPressure {
 impl DiskPressure {
     pub(crate) fn new(id: NodeId, own: Arc<Headroom>) -> DiskPressure {
         let (others, majority) = (Mutex::default(), Mutex::default());
-        DiskPressure { id, own, others, majority, last_leader_contact: Mutex::new(Instant::now()) }
+        DiskPressure {
+            id,
+            own,
+            others,
+            majority,
+            last_leader_contact: Mutex::new(Instant::now()),
+        }
     }
 
     /// Shortage of this member, which the leader receives with every answer.
@@ -34,7 +40,10 @@ impl DiskPressure {
 
     /// Records whether another member is short of space.
     pub(crate) fn record(&self, member: NodeId, shortage: Option<Space>) {
-        let mut others = self.others.lock().expect("nothing panics while it holds this");
+        let mut others = self
+            .others
+            .lock()
+            .expect("nothing panics while it holds this");
         match shortage {
             Some(space) => drop(others.insert(member, space)),
             None => drop(others.remove(&member)),
@@ -43,12 +52,18 @@ impl DiskPressure {
 
     /// Records a heartbeat of a leader.
     pub(crate) fn record_leader_contact(&self) {
-        *self.last_leader_contact.lock().expect("nothing panics while it holds this") = Instant::now();
+        *self
+            .last_leader_contact
+            .lock()
+            .expect("nothing panics while it holds this") = Instant::now();
     }
 
     /// Time since the last heartbeat of a leader, or since the start.
     pub(crate) fn leader_silence(&self) -> Duration {
-        self.last_leader_contact.lock().expect("nothing panics while it holds this").elapsed()
+        self.last_leader_contact
+            .lock()
+            .expect("nothing panics while it holds this")
+            .elapsed()
     }
 
     /// Space left on a member, if it is short of space.
@@ -56,27 +71,46 @@ impl DiskPressure {
         if member == self.id {
             return self.own_shortage();
         }
-        self.others.lock().expect("nothing panics while it holds this").get(&member).cloned()
+        self.others
+            .lock()
+            .expect("nothing panics while it holds this")
+            .get(&member)
+            .cloned()
     }
 
     /// Member because of which a leader refuses ordinary proposals: itself, or a voter without
     /// space when the voters with space are no majority.
     pub(crate) fn refuses(&self) -> Option<(NodeId, Space)> {
-        let majority = || self.majority.lock().expect("nothing panics while it holds this").clone();
-        self.own_shortage().map(|space| (self.id, space)).or_else(majority)
+        let majority = || {
+            self.majority
+                .lock()
+                .expect("nothing panics while it holds this")
+                .clone()
+        };
+        self.own_shortage()
+            .map(|space| (self.id, space))
+            .or_else(majority)
     }
 
     /// This member, if it lacks the space even for entries that end or free something.
     pub(crate) fn exhausted(&self) -> Option<(NodeId, Space)> {
-        self.own.is_exhausted().then(|| (self.id, self.own.last_checked()))
+        self.own
+            .is_exhausted()
+            .then(|| (self.id, self.own.last_checked()))
     }
 
     /// Checks whether so many voters are short of space that the others are no majority. Only a
     /// leader passes voters.
     pub(crate) fn check_majority(&self, voters: &[NodeId]) {
-        let short: Vec<_> = voters.iter().filter_map(|id| Some((*id, self.shortage_of(*id)?))).collect();
+        let short: Vec<_> = voters
+            .iter()
+            .filter_map(|id| Some((*id, self.shortage_of(*id)?)))
+            .collect();
         let lacks = (voters.len() - short.len()) * 2 <= voters.len();
         let first = short.into_iter().next().filter(|_| lacks);
-        *self.majority.lock().expect("nothing panics while it holds this") = first;
+        *self
+            .majority
+            .lock()
+            .expect("nothing panics while it holds this") = first;
     }
 }

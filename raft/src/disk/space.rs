@@ -100,14 +100,20 @@ impl Headroom {
                 info!(%dir, free, reserve, "there is space again: new writes are accepted");
             }
         }
-        self.free.send_if_modified(|known| std::mem::replace(known, free) != free);
+        self.free
+            .send_if_modified(|known| std::mem::replace(known, free) != free);
         free
     }
 
     /// Free space, as last checked.
     pub(crate) fn last_checked(&self) -> Space {
         let free = *self.free.borrow();
-        Space { dir: self.dir.clone(), free, reserve: self.reserve, short: self.is_short() }
+        Space {
+            dir: self.dir.clone(),
+            free,
+            reserve: self.reserve,
+            short: self.is_short(),
+        }
     }
 
     pub(crate) fn is_short(&self) -> bool {
@@ -128,7 +134,10 @@ impl Headroom {
     pub(crate) async fn wait_for_room(&self, bytes: u64) -> bool {
         let mut free = self.free.subscribe();
         let enough = bytes.saturating_add(self.reserve / ESSENTIAL_PART);
-        free.wait_for(|free| *free >= enough || self.is_closed()).await.is_ok() && !self.is_closed()
+        free.wait_for(|free| *free >= enough || self.is_closed())
+            .await
+            .is_ok()
+            && !self.is_closed()
     }
 
     /// Bytes of entries that the log may write now.
@@ -144,21 +153,34 @@ impl Headroom {
             return room;
         }
         warn!(dir = %self.dir.display(), bytes, "the log waits for space; free some there");
-        let mut closed = self.closed.lock().expect("nothing panics while it holds this");
+        let mut closed = self
+            .closed
+            .lock()
+            .expect("nothing panics while it holds this");
         while !*closed && room < bytes {
-            closed = self.changed.wait_timeout(closed, CHECK_INTERVAL).expect("nothing panics while it holds this").0;
+            closed = self
+                .changed
+                .wait_timeout(closed, CHECK_INTERVAL)
+                .expect("nothing panics while it holds this")
+                .0;
             room = self.log_room();
         }
         room
     }
 
     fn is_closed(&self) -> bool {
-        *self.closed.lock().expect("nothing panics while it holds this")
+        *self
+            .closed
+            .lock()
+            .expect("nothing panics while it holds this")
     }
 
     /// Ends all waits for space.
     pub(crate) fn close(&self) {
-        *self.closed.lock().expect("nothing panics while it holds this") = true;
+        *self
+            .closed
+            .lock()
+            .expect("nothing panics while it holds this") = true;
         self.changed.notify_all();
         self.free.send_modify(|_| ());
     }
@@ -184,7 +206,10 @@ impl<W> SpaceCheckedWriter<'_, W> {
 impl<W: Write> Write for SpaceCheckedWriter<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if !self.headroom.has_room_for(bytes.len() as u64) {
-            return Err(io::Error::new(io::ErrorKind::StorageFull, "it would use up the space that is kept free"));
+            return Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                "it would use up the space that is kept free",
+            ));
         }
         self.to.write(bytes)
     }

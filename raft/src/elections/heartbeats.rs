@@ -53,9 +53,21 @@ pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBoo
             sleep_until(due).await;
             continue;
         }
-        let alone = server.borrow_watched().membership_config.voter_ids().count() == 1;
-        let answered = data.borrow_watched().last_quorum_acked.map(|sent| openraft::Instant::elapsed(&*sent));
-        let ago = if alone { Duration::ZERO } else { answered.unwrap_or(Duration::MAX) };
+        let alone = server
+            .borrow_watched()
+            .membership_config
+            .voter_ids()
+            .count()
+            == 1;
+        let answered = data
+            .borrow_watched()
+            .last_quorum_acked
+            .map(|sent| openraft::Instant::elapsed(&*sent));
+        let ago = if alone {
+            Duration::ZERO
+        } else {
+            answered.unwrap_or(Duration::MAX)
+        };
         let now = Instant::now();
         missed_since = (ago >= timers.lease).then(|| missed_since.unwrap_or(now));
         let pause = missed_since.is_some_and(|since| pauses(since.elapsed(), timers));
@@ -67,7 +79,12 @@ pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBoo
             }
         }
         let check = timers.heartbeat / CHECKS_PER_HEARTBEAT;
-        sleep_until(if ago <= timers.heartbeat + check { due } else { due.min(now + check) }).await;
+        sleep_until(if ago <= timers.heartbeat + check {
+            due
+        } else {
+            due.min(now + check)
+        })
+        .await;
     }
 }
 
@@ -77,7 +94,10 @@ mod tests {
 
     #[test]
     fn a_leader_without_a_majority_rests_after_a_while_and_tries_again() {
-        let timers = Timers::new(Duration::from_millis(100), (Duration::from_millis(300), Duration::from_millis(600)));
+        let timers = Timers::new(
+            Duration::from_millis(100),
+            (Duration::from_millis(300), Duration::from_millis(600)),
+        );
         let pauses = |missed| pauses(Duration::from_millis(missed), &timers);
         assert!(!pauses(0) && !pauses(599), "whoever stood still goes on");
         assert!(pauses(601) && pauses(2199), "others have time to elect one");

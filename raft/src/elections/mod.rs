@@ -125,13 +125,24 @@ impl Elections {
 
     /// Changes the trust in this member, unless it is lost. Returns the trust before.
     pub(crate) fn set_trust(&self, new: Trust) -> Trust {
-        let mut trust = self.trust.lock().expect("nothing panics while it holds the trust");
-        if *trust == Trust::Lost { Trust::Lost } else { std::mem::replace(&mut *trust, new) }
+        let mut trust = self
+            .trust
+            .lock()
+            .expect("nothing panics while it holds the trust");
+        if *trust == Trust::Lost {
+            Trust::Lost
+        } else {
+            std::mem::replace(&mut *trust, new)
+        }
     }
 
     /// Whether this member has the clearance that every candidacy needs.
     pub(crate) fn is_cleared(&self) -> bool {
-        *self.trust.lock().expect("nothing panics while it holds the trust") == Trust::Cleared
+        *self
+            .trust
+            .lock()
+            .expect("nothing panics while it holds the trust")
+            == Trust::Cleared
     }
 
     /// Whether this member sends no heartbeats for now, although it leads.
@@ -141,7 +152,9 @@ impl Elections {
 
     /// Whether this member has voted for a later leader than the one of `vote`.
     pub(crate) fn is_superseded(&self, vote: Vote) -> bool {
-        self.log.vote().is_some_and(|own| own.leader_id > vote.leader_id)
+        self.log
+            .vote()
+            .is_some_and(|own| own.leader_id > vote.leader_id)
     }
 
     fn delays(&self, times: u32) -> Duration {
@@ -165,7 +178,9 @@ impl Elections {
     }
 
     fn pre_votes(&self) -> MutexGuard<'_, PreVotes> {
-        self.pre_votes.lock().expect("nothing panics while it holds this")
+        self.pre_votes
+            .lock()
+            .expect("nothing panics while it holds this")
     }
 
     /// Reviews openraft's answer to the pre-vote of another member: may refuse what openraft
@@ -181,8 +196,12 @@ impl Elections {
         }
         let recent = |at: Instant| at.elapsed() < self.delays(DELAYS_PER_CANDIDACY);
         let mut pre_votes = self.pre_votes();
-        let voted_otherwise = self.candidate_in_progress().is_some_and(|candidate| candidate != from);
-        let granted_otherwise = pre_votes.granted.is_some_and(|(to, at)| to != from && recent(at));
+        let voted_otherwise = self
+            .candidate_in_progress()
+            .is_some_and(|candidate| candidate != from);
+        let granted_otherwise = pre_votes
+            .granted
+            .is_some_and(|(to, at)| to != from && recent(at));
         let comes_first = (request.last_log_id, from) < (answer.last_log_id, self.id);
         let stands_itself = comes_first && pre_votes.asked.is_some_and(recent);
         answer.vote_granted = !(voted_otherwise || granted_otherwise || stands_itself);
@@ -194,17 +213,26 @@ impl Elections {
     /// Whether this member granted a pre-vote after it had asked for some itself.
     pub(crate) fn gave_way(&self) -> bool {
         let pre_votes = self.pre_votes();
-        pre_votes.granted.is_some_and(|(_, at)| Some(at) > pre_votes.asked)
+        pre_votes
+            .granted
+            .is_some_and(|(_, at)| Some(at) > pre_votes.asked)
     }
 
     /// Time that this member still leaves to the candidate that it granted a pre-vote.
     fn deference_left(&self) -> Duration {
         let granted = self.pre_votes().granted;
-        granted.map_or(Duration::ZERO, |(_, at)| self.delays(DELAYS_PER_CANDIDACY).saturating_sub(at.elapsed()))
+        granted.map_or(Duration::ZERO, |(_, at)| {
+            self.delays(DELAYS_PER_CANDIDACY)
+                .saturating_sub(at.elapsed())
+        })
     }
 
     fn draw_timeouts(&self, vote: Vote) -> ElectionTimeouts {
-        ElectionTimeouts { vote, silence: between(self.timers.silence), pause: between(self.timers.pause()) }
+        ElectionTimeouts {
+            vote,
+            silence: between(self.timers.silence),
+            pause: between(self.timers.pause()),
+        }
     }
 }
 
@@ -213,7 +241,11 @@ fn between((least, most): (Duration, Duration)) -> Duration {
     let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
     let (election_timeout_min, least_above) = (micros(least), micros(least).saturating_add(1));
     let election_timeout_max = micros(most).max(least_above);
-    let range = Config { election_timeout_min, election_timeout_max, ..Config::default() };
+    let range = Config {
+        election_timeout_min,
+        election_timeout_max,
+        ..Config::default()
+    };
     Duration::from_micros(range.new_rand_election_timeout::<Runtime>())
 }
 
@@ -221,22 +253,39 @@ fn between((least, most): (Duration, Duration)) -> Duration {
 fn voters(raft: &OpenRaft, id: NodeId) -> (bool, bool) {
     let metrics = raft.server_metrics();
     let metrics = metrics.borrow_watched();
-    let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
-    let votes = effective.voter_ids().chain(committed.voter_ids()).any(|voter| voter == id);
+    let (effective, committed) = (
+        &metrics.membership_config,
+        &metrics.committed_membership_config,
+    );
+    let votes = effective
+        .voter_ids()
+        .chain(committed.voter_ids())
+        .any(|voter| voter == id);
     (votes, effective.voter_ids().eq([id]))
 }
 
 /// Starts the tasks that decide when this member asks for votes, and that control its heartbeats as
 /// a leader. `removed` says whether this member was removed from the group.
-pub(crate) fn start(raft: &OpenRaft, elections: &Arc<Elections>, removed: watch::Receiver<bool>, tasks: &Tasks) {
+pub(crate) fn start(
+    raft: &OpenRaft,
+    elections: &Arc<Elections>,
+    removed: watch::Receiver<bool>,
+    tasks: &Tasks,
+) {
     let (candidate, state) = (raft.clone(), elections.clone());
     tasks.spawn(async move { stand_for_election(&candidate, &state, &removed).await });
     let (leader, state) = (raft.clone(), elections.clone());
-    tasks.spawn(async move { heartbeats::control(&leader, &state.timers, &state.heartbeats_paused).await });
+    tasks.spawn(async move {
+        heartbeats::control(&leader, &state.timers, &state.heartbeats_paused).await
+    });
 }
 
 /// Asks for votes whenever it is time. Returns when openraft has ended.
-async fn stand_for_election(raft: &OpenRaft, elections: &Elections, removed: &watch::Receiver<bool>) {
+async fn stand_for_election(
+    raft: &OpenRaft,
+    elections: &Elections,
+    removed: &watch::Receiver<bool>,
+) {
     let mut since_start = None;
     let mut timeouts: Option<ElectionTimeouts> = None;
     let mut changes = raft.server_metrics();
@@ -247,8 +296,10 @@ async fn stand_for_election(raft: &OpenRaft, elections: &Elections, removed: &wa
             }
             sleep(elections.timers.heartbeat).await;
         }
-        let may =
-            elections.may_stand.load(Relaxed) && elections.is_cleared() && !elections.is_held() && !*removed.borrow();
+        let may = elections.may_stand.load(Relaxed)
+            && elections.is_cleared()
+            && !elections.is_held()
+            && !*removed.borrow();
         let (votes, alone) = voters(raft, elections.id);
         if !may || !votes {
             sleep(elections.timers.heartbeat).await;
@@ -257,24 +308,35 @@ async fn stand_for_election(raft: &OpenRaft, elections: &Elections, removed: &wa
         // openraft does not answer while it writes a vote, and that is no time to ask for votes
         // either.
         let state = raft.with_raft_state(|state| (*state.vote_ref(), state.vote_last_modified()));
-        let Ok((vote, last)) = state.await else { return };
+        let Ok((vote, last)) = state.await else {
+            return;
+        };
         let silence = last.map_or(Duration::MAX, |last| openraft::Instant::elapsed(&last));
-        let changed = elections.log.last_vote().map(|(_, changed)| changed.elapsed());
+        let changed = elections
+            .log
+            .last_vote()
+            .map(|(_, changed)| changed.elapsed());
         // A committed vote that was stored before the start is no sign of a living leader.
-        let heard = vote.committed && (changed.is_some() || last != *since_start.get_or_insert(last));
+        let heard =
+            vote.committed && (changed.is_some() || last != *since_start.get_or_insert(last));
         let drawn = match &mut timeouts {
             Some(drawn) if drawn.vote == vote => drawn,
             other => other.insert(elections.draw_timeouts(vote)),
         };
         // No message has come since the vote changed, so its election may be in progress.
-        let election =
-            if changed.is_some_and(|changed| changed <= silence) { elections.duration() } else { Duration::ZERO };
+        let election = if changed.is_some_and(|changed| changed <= silence) {
+            elections.duration()
+        } else {
+            Duration::ZERO
+        };
         let awaited = match () {
             () if alone => Duration::ZERO,
             () if heard => drawn.silence + election,
             () => drawn.pause + election,
         };
-        let left = awaited.saturating_sub(silence).max(elections.deference_left());
+        let left = awaited
+            .saturating_sub(silence)
+            .max(elections.deference_left());
         if !left.is_zero() {
             // The vote may change meanwhile, and with it the time to wait.
             sleep(left.min(elections.timers.lease)).await;

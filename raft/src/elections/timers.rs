@@ -21,7 +21,11 @@ impl Timers {
     pub(crate) fn new(heartbeat: Duration, (shortest, longest): (Duration, Duration)) -> Timers {
         let lease = (longest / 2).min(shortest);
         let silence = (shortest.max(lease + heartbeat * 3 / 2), longest);
-        Timers { heartbeat, lease, silence }
+        Timers {
+            heartbeat,
+            lease,
+            silence,
+        }
     }
 
     /// Shortest and longest pause before the next attempt while there is no leader.

@@ -26,7 +26,11 @@ const FRAMES: [&str; 14] = [
 ];
 
 fn golden(name: &str) -> Vec<u8> {
-    fixture::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("{name}.hex")))
+    fixture::read(
+        &Path::new(env!("CARGO_MANIFEST_DIR"))
+            .join("tests/golden")
+            .join(format!("{name}.hex")),
+    )
 }
 
 /// Kinds whose fixtures lack the number that precedes each message.
@@ -40,9 +44,13 @@ fn frames() -> Vec<Vec<u8>> {
     for (kind, name) in (0u8..).zip(FRAMES) {
         let messages = golden(name);
         let number: &[u8] = if NUMBERED.contains(&kind) { &[7] } else { &[] };
-        let rests = [0, 1, messages.len() / 3, messages.len() / 2].map(|from| [number, &messages[from..]].concat());
+        let rests = [0, 1, messages.len() / 3, messages.len() / 2]
+            .map(|from| [number, &messages[from..]].concat());
         let starts = (1..messages.len()).map(|to| [number, &messages[..to]].concat());
-        for frame in rests.into_iter().chain(starts.filter(|frame| is_message(kind, frame)).take(1)) {
+        for frame in rests
+            .into_iter()
+            .chain(starts.filter(|frame| is_message(kind, frame)).take(1))
+        {
             let length = u32::try_from(frame.len()).unwrap().to_le_bytes();
             seeds.push([&[kind], &length[..], &frame].concat());
         }
@@ -56,7 +64,9 @@ fn records() -> Vec<Vec<u8>> {
     let parts = golden("log-records-1");
     let (owner, rest) = parts.split_at(16);
     let (vote, entries) = rest.split_at(17);
-    let record = |kind: u8, body: &[u8]| [&[kind, u8::try_from(body.len().min(255)).unwrap()], body].concat();
+    let record = |kind: u8, body: &[u8]| {
+        [&[kind, u8::try_from(body.len().min(255)).unwrap()], body].concat()
+    };
     let id = &entries[..24];
     let blank = &entries[..33];
     let normal = &entries[33..33 + 33 + "what is replicated".len()];
@@ -78,7 +88,13 @@ fn records() -> Vec<Vec<u8>> {
 
 /// Varied bytes, from which a structure with varied contents is drawn.
 fn drawn(rows: usize) -> Vec<Vec<u8>> {
-    (0..rows).map(|row| (0..96 + 32 * row).map(|n| ((n * n + 7 * n * row + row) % 251) as u8).collect()).collect()
+    (0..rows)
+        .map(|row| {
+            (0..96 + 32 * row)
+                .map(|n| ((n * n + 7 * n * row + row) % 251) as u8)
+                .collect()
+        })
+        .collect()
 }
 
 fn seeds(target: &str) -> Vec<Vec<u8>> {
@@ -90,7 +106,12 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
         "member_files" => {
             let identity = golden("identity-2");
             let slot = crate::log::fuzz::slot(3, 4711);
-            vec![golden("identity-1"), identity[..identity.len() - 4].to_vec(), identity, slot]
+            vec![
+                golden("identity-1"),
+                identity[..identity.len() - 4].to_vec(),
+                identity,
+                slot,
+            ]
         }
         other => panic!("{other} has no seeds"),
     }

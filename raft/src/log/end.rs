@@ -35,7 +35,12 @@ impl DurableEnd {
     /// Creates the file atomically: it is there as a whole, or not at all.
     pub(super) fn create(dir: &Path, end: u64) -> io::Result<DurableEnd> {
         let aside = dir.join("end-mark.tmp");
-        let file = File::options().create(true).truncate(true).read(true).write(true).open(&aside)?;
+        let file = File::options()
+            .create(true)
+            .truncate(true)
+            .read(true)
+            .write(true)
+            .open(&aside)?;
         file.try_lock()?;
         file.set_len(2 * BLOCK_BYTES)?;
         let mut mark = DurableEnd { file, times: 0 };
@@ -50,12 +55,23 @@ impl DurableEnd {
     /// Opens and locks the file. Also returns how far the log was durable.
     pub(super) fn open(dir: &Path) -> Result<(DurableEnd, u64), RecoveryError> {
         let path = &path_in(dir);
-        let fail = |source| RecoveryError::Io { path: path.clone(), source };
-        let damaged = |what: &str| RecoveryError::Damaged { file: path.clone(), offset: None, what: what.to_owned() };
-        let file = File::options().read(true).write(true).open(path).map_err(|e| match e.kind() {
-            io::ErrorKind::NotFound => damaged("it is gone"),
-            _ => fail(e),
-        })?;
+        let fail = |source| RecoveryError::Io {
+            path: path.clone(),
+            source,
+        };
+        let damaged = |what: &str| RecoveryError::Damaged {
+            file: path.clone(),
+            offset: None,
+            what: what.to_owned(),
+        };
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .open(path)
+            .map_err(|e| match e.kind() {
+                io::ErrorKind::NotFound => damaged("it is gone"),
+                _ => fail(e),
+            })?;
         file.try_lock().map_err(|e| match e {
             TryLockError::WouldBlock => fail(io::ErrorKind::WouldBlock.into()),
             TryLockError::Error(e) => fail(e),
@@ -76,7 +92,8 @@ impl DurableEnd {
     /// Records that the log is durable up to `end`.
     pub(super) fn reached(&mut self, end: u64) -> io::Result<()> {
         self.times += 1;
-        self.file.write_all_at(&slot(self.times, end), (self.times % 2) * BLOCK_BYTES)
+        self.file
+            .write_all_at(&slot(self.times, end), (self.times % 2) * BLOCK_BYTES)
     }
 }
 
@@ -92,7 +109,13 @@ pub(super) fn slot(times: u64, end: u64) -> [u8; SLOT_BYTES] {
 
 /// Number of writes of the mark, and end of the log; `None` if the slot is not valid.
 pub(super) fn read(bytes: &[u8; SLOT_BYTES]) -> Option<(u64, u64)> {
-    let word = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("a slice of eight bytes"));
+    let word = |at: usize| {
+        u64::from_be_bytes(
+            bytes[at..at + 8]
+                .try_into()
+                .expect("a slice of eight bytes"),
+        )
+    };
     let (times, end) = (word(4), word(12));
     (slot(times, end) == *bytes).then_some((times, end))
 }

@@ -97,7 +97,11 @@ pub(super) trait Engine: Send {
 pub(crate) enum RecoveryError {
     /// The log is damaged.
     #[error("{file} is damaged{}: {what}", at(*.offset))]
-    Damaged { file: PathBuf, offset: Option<u64>, what: String },
+    Damaged {
+        file: PathBuf,
+        offset: Option<u64>,
+        what: String,
+    },
     /// The system refused to read or write.
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },

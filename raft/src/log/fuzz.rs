@@ -27,9 +27,17 @@ fn read(bytes: &[u8]) -> Result<(usize, Entries), RecoveryError> {
 
 /// Checks that arbitrary bytes are refused, or cut to a part that then always reads the same.
 pub(crate) fn records(data: &[u8]) {
-    let Some((summed, data)) = data.split_first() else { return };
-    let bytes = if summed % 2 == 1 { with_checksums(data) } else { data.to_vec() };
-    let Ok((intact, entries)) = read(&bytes) else { return };
+    let Some((summed, data)) = data.split_first() else {
+        return;
+    };
+    let bytes = if summed % 2 == 1 {
+        with_checksums(data)
+    } else {
+        data.to_vec()
+    };
+    let Ok((intact, entries)) = read(&bytes) else {
+        return;
+    };
     let again = read(&bytes[..intact]).expect("what was kept is in order");
     assert_eq!(again, (intact, entries), "what was kept is kept");
 }
@@ -92,37 +100,69 @@ struct LogFile {
 
 impl LogFile {
     fn of(writes: &[Write]) -> LogFile {
-        let mut expected = LogFile { bytes: Vec::new(), after: vec![(0, Entries::new())] };
+        let mut expected = LogFile {
+            bytes: Vec::new(),
+            after: vec![(0, Entries::new())],
+        };
         for write in writes {
-            let mut entries = expected.after.last().expect("there is a beginning").1.clone();
+            let mut entries = expected
+                .after
+                .last()
+                .expect("there is a beginning")
+                .1
+                .clone();
             let next = entries.back().map_or(0, |(last, _)| last.index + 1);
-            let id = |back: u8| DiskLogId::from(&log_id(7, next.saturating_sub(u64::from(back) + 1)));
+            let id =
+                |back: u8| DiskLogId::from(&log_id(7, next.saturating_sub(u64::from(back) + 1)));
             let action = match write {
                 Write::Vote { term, committed } => {
-                    let vote = Vote { leader_id: log_id((*term).into(), 0).leader_id, committed: *committed };
+                    let vote = Vote {
+                        leader_id: log_id((*term).into(), 0).leader_id,
+                        committed: *committed,
+                    };
                     RaftLogAction::SaveVote(DiskVote::from(&vote))
                 }
-                Write::Append { term, bytes } => append((*term).into(), next, bytes.clone(), &mut entries),
-                Write::Fill { byte, count } => append(7, next, vec![*byte; usize::from(*count) % 2048], &mut entries),
+                Write::Append { term, bytes } => {
+                    append((*term).into(), next, bytes.clone(), &mut entries)
+                }
+                Write::Fill { byte, count } => append(
+                    7,
+                    next,
+                    vec![*byte; usize::from(*count) % 2048],
+                    &mut entries,
+                ),
                 Write::Truncate { back } => {
                     let keep = next.saturating_sub(u64::from(*back));
                     entries.retain(|(id, _)| id.index < keep);
-                    RaftLogAction::TruncateAfter(keep.checked_sub(1).map(|last| DiskLogId::from(&log_id(7, last))))
+                    RaftLogAction::TruncateAfter(
+                        keep.checked_sub(1)
+                            .map(|last| DiskLogId::from(&log_id(7, last))),
+                    )
                 }
                 Write::Commit { back } => RaftLogAction::Commit(id(*back)),
                 Write::Purge { back } => RaftLogAction::PurgeUpto(id(*back)),
             };
             let record = RaftLogRecord::<RaftLogTypes>::Action(action);
-            record.encode(&mut expected.bytes).expect("memory takes all bytes");
+            record
+                .encode(&mut expected.bytes)
+                .expect("memory takes all bytes");
             expected.after.push((expected.bytes.len(), entries));
         }
         expected
     }
 }
 
-fn append(term: u64, index: u64, bytes: Vec<u8>, entries: &mut Entries) -> RaftLogAction<RaftLogTypes> {
+fn append(
+    term: u64,
+    index: u64,
+    bytes: Vec<u8>,
+    entries: &mut Entries,
+) -> RaftLogAction<RaftLogTypes> {
     let log_id = log_id(term, index);
-    let payload = DiskPayload::of(&Entry { log_id, payload: EntryPayload::Normal(Data(bytes.into())) });
+    let payload = DiskPayload::of(&Entry {
+        log_id,
+        payload: EntryPayload::Normal(Data(bytes.into())),
+    });
     let id = DiskLogId::from(&log_id);
     entries.push_back((id, payload.clone()));
     RaftLogAction::Append(id, payload)
@@ -132,29 +172,53 @@ fn append(term: u64, index: u64, bytes: Vec<u8>, entries: &mut Entries) -> RaftL
 /// that was cut must always be readable. A file with a changed byte must be refused, unless the
 /// byte is in the last record and a sector of that record reads as zeros.
 pub(crate) fn recovery(data: &[u8]) {
-    let Ok(DamagedRecords { writes, damage }) = DamagedRecords::arbitrary_take_rest(Unstructured::new(data)) else {
+    let Ok(DamagedRecords { writes, damage }) =
+        DamagedRecords::arbitrary_take_rest(Unstructured::new(data))
+    else {
         return;
     };
     let LogFile { bytes, after } = LogFile::of(&writes);
     let mut damaged = bytes.clone();
     damage.apply(&mut damaged);
-    let same = bytes.iter().zip(&damaged).take_while(|(was, is)| was == is).count();
-    let undamaged = after.iter().rposition(|(end, _)| *end <= same).expect("nothing comes before the beginning");
+    let same = bytes
+        .iter()
+        .zip(&damaged)
+        .take_while(|(was, is)| was == is)
+        .count();
+    let undamaged = after
+        .iter()
+        .rposition(|(end, _)| *end <= same)
+        .expect("nothing comes before the beginning");
     let (end, entries) = &after[undamaged];
     let found = read(&damaged);
     if damaged.len() == bytes.len() && same == bytes.len() || matches!(damage, Damage::Cut(_)) {
         let found = found.expect("what is whole, or cut, is read");
-        assert_eq!(found, (*end, entries.clone()), "what was written is found: {damage:?}");
+        assert_eq!(
+            found,
+            (*end, entries.clone()),
+            "what was written is found: {damage:?}"
+        );
         return;
     }
     match found {
         Ok(found) => {
-            assert_eq!(found, (*end, entries.clone()), "what was written is found: {damage:?}");
+            assert_eq!(
+                found,
+                (*end, entries.clone()),
+                "what was written is found: {damage:?}"
+            );
             let torn = undamaged + 2 == after.len() && has_empty_sector(&damaged, *end);
-            assert!(torn || !matches!(damage, Damage::Flip(..)), "a changed byte was passed over: {damage:?}");
+            assert!(
+                torn || !matches!(damage, Damage::Flip(..)),
+                "a changed byte was passed over: {damage:?}"
+            );
         }
         Err(RecoveryError::Damaged { offset, .. }) => {
-            assert_eq!(offset, Some(*end as u64), "the damage is told where it begins: {damage:?}");
+            assert_eq!(
+                offset,
+                Some(*end as u64),
+                "the damage is told where it begins: {damage:?}"
+            );
         }
         Err(other) => panic!("nothing but bytes is read: {other}"),
     }
@@ -174,13 +238,25 @@ fn has_empty_sector(bytes: &[u8], record: usize) -> bool {
 
 /// Checks that a slot of the end mark reads back as written, or not at all.
 pub(crate) fn end_mark(data: &[u8]) {
-    let Some(bytes) = data.first_chunk() else { return };
+    let Some(bytes) = data.first_chunk() else {
+        return;
+    };
     if let Some((times, end)) = end::read(bytes) {
         assert_eq!(end::slot(times, end), *bytes, "a slot reads back as itself");
     }
-    let word = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("a slice of eight bytes"));
+    let word = |at: usize| {
+        u64::from_be_bytes(
+            bytes[at..at + 8]
+                .try_into()
+                .expect("a slice of eight bytes"),
+        )
+    };
     let (times, end) = (word(0), word(8));
-    assert_eq!(end::read(&end::slot(times, end)), Some((times, end)), "what was written is read");
+    assert_eq!(
+        end::read(&end::slot(times, end)),
+        Some((times, end)),
+        "what was written is read"
+    );
 }
 
 /// A slot of the end mark.

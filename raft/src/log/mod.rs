@@ -123,10 +123,24 @@ pub(crate) struct LogOptions<'a> {
 
 /// Opens the log of a data directory.
 pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> {
-    let LogOptions { data_dir, engine, owner, create, limits, .. } = options;
+    let LogOptions {
+        data_dir,
+        engine,
+        owner,
+        create,
+        limits,
+        ..
+    } = options;
     let dir = &dir_in(data_dir, engine);
-    let fail = |source| RecoveryError::Io { path: dir.clone(), source };
-    let damaged = |what: String| RecoveryError::Damaged { file: dir.clone(), offset: None, what };
+    let fail = |source| RecoveryError::Io {
+        path: dir.clone(),
+        source,
+    };
+    let damaged = |what: String| RecoveryError::Damaged {
+        file: dir.clone(),
+        offset: None,
+        what,
+    };
     // The end mark is created last. If it is missing while a log is created, nothing was promised
     // yet.
     let anew = create && !end::path_in(dir).try_exists().map_err(fail)?;
@@ -151,8 +165,17 @@ pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> 
             clear(dir)?;
             return open(options);
         }
-        Some(found) => return Err(damaged(format!("the log belongs to node {} with another identity", found.id))),
-        None => return Err(damaged("the log does not say whom it belongs to".to_owned())),
+        Some(found) => {
+            return Err(damaged(format!(
+                "the log belongs to node {} with another identity",
+                found.id
+            )));
+        }
+        None => {
+            return Err(damaged(
+                "the log does not say whom it belongs to".to_owned(),
+            ));
+        }
     }
     let window = load(log.as_ref(), limits.log_cache_bytes).map_err(damaged)?;
     options.counters.on_disk(log.on_disk_bytes());
@@ -168,8 +191,15 @@ pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> 
     });
     let (to, closed) = oneshot::channel();
     writer::spawn(shared.clone(), queue, mark, to).map_err(fail)?;
-    let closer = LogCloser { operations: operations.clone(), closed };
-    Ok(OpenedLog { store: LogStore { shared, operations }, closer, pristine: found.is_pristine() })
+    let closer = LogCloser {
+        operations: operations.clone(),
+        closed,
+    };
+    Ok(OpenedLog {
+        store: LogStore { shared, operations },
+        closer,
+        pristine: found.is_pristine(),
+    })
 }
 
 /// Opens the log of an engine in `dir`. Its files must exist and reach at least as far as they were
@@ -182,8 +212,12 @@ fn open_engine(
     counters: &LogCounters,
 ) -> Result<Box<dyn Engine>, RecoveryError> {
     Ok(match engine {
-        LogEngine::RaftLog => Box::new(raft_log_engine::RaftLogEngine::open(dir, durable, limits, counters)?),
-        LogEngine::Sled => Box::new(sled_engine::SledEngine::open(dir, durable, limits, counters)?),
+        LogEngine::RaftLog => Box::new(raft_log_engine::RaftLogEngine::open(
+            dir, durable, limits, counters,
+        )?),
+        LogEngine::Sled => Box::new(sled_engine::SledEngine::open(
+            dir, durable, limits, counters,
+        )?),
         #[cfg(feature = "simulation")]
         LogEngine::Memory => Box::new(memory::MemoryEngine::open(dir, durable)?),
     })
@@ -191,26 +225,46 @@ fn open_engine(
 
 /// Removes the leftovers of an interrupted creation.
 fn clear(dir: &Path) -> Result<(), RecoveryError> {
-    let fail = |source| RecoveryError::Io { path: dir.to_owned(), source };
+    let fail = |source| RecoveryError::Io {
+        path: dir.to_owned(),
+        source,
+    };
     let bytes = bytes_below(dir).map_err(fail)?;
     if bytes > CREATION_BYTES_MAX {
-        let what = format!("it holds {bytes} bytes of a log, but neither an identity nor the mark of its end");
-        return Err(RecoveryError::Damaged { file: dir.to_owned(), offset: None, what });
+        let what = format!(
+            "it holds {bytes} bytes of a log, but neither an identity nor the mark of its end"
+        );
+        return Err(RecoveryError::Damaged {
+            file: dir.to_owned(),
+            offset: None,
+            what,
+        });
     }
-    std::fs::remove_dir_all(dir).and_then(|()| std::fs::create_dir(dir)).map_err(fail)
+    std::fs::remove_dir_all(dir)
+        .and_then(|()| std::fs::create_dir(dir))
+        .map_err(fail)
 }
 
 fn bytes_below(dir: &Path) -> io::Result<u64> {
     let mut bytes = 0;
     for found in std::fs::read_dir(dir)? {
         let (path, found) = found.and_then(|found| Ok((found.path(), found.metadata()?)))?;
-        bytes += if found.is_dir() { bytes_below(&path)? } else { found.len() };
+        bytes += if found.is_dir() {
+            bytes_below(&path)?
+        } else {
+            found.len()
+        };
     }
     Ok(bytes)
 }
 
 /// Completes a new log: writes its owner and then its end mark, each durable before the next.
-fn create_in(data_dir: &Path, dir: &Path, log: &mut dyn Engine, owner: Owner) -> io::Result<DurableEnd> {
+fn create_in(
+    data_dir: &Path,
+    dir: &Path,
+    log: &mut dyn Engine,
+    owner: Owner,
+) -> io::Result<DurableEnd> {
     log.write(Record::Owner(owner))?;
     log.flush(true)?()?;
     let mark = DurableEnd::create(dir, log.end())?;
@@ -232,7 +286,10 @@ fn load(log: &dyn Engine, cache_bytes: usize) -> Result<Window, String> {
     for item in log.read(0..u64::MAX) {
         let (id, payload) = item.map_err(|e| e.to_string())?;
         if id.index != next {
-            return Err(format!("entry {next} is missing; the one after the gap is {}", id.index));
+            return Err(format!(
+                "entry {next} is missing; the one after the gap is {}",
+                id.index
+            ));
         }
         let entry = payload.entry(LogId::from(&id)).map_err(|e| e.to_string())?;
         window.push(entry);
@@ -241,10 +298,16 @@ fn load(log: &dyn Engine, cache_bytes: usize) -> Result<Window, String> {
     }
     let last = log_state.last.as_ref().map(LogId::from);
     if window.last != last {
-        return Err(format!("the entries end at {:?}, but the log's own mark is {last:?}", window.last));
+        return Err(format!(
+            "the entries end at {:?}, but the log's own mark is {last:?}",
+            window.last
+        ));
     }
     if window.committed > last {
-        return Err(format!("entries up to {last:?} are there, but {:?} was committed", window.committed));
+        return Err(format!(
+            "entries up to {last:?} are there, but {:?} was committed",
+            window.committed
+        ));
     }
     Ok(window)
 }
@@ -298,7 +361,9 @@ impl LogReader {
         let mut entries = read.await.map_err(io::Error::other)??;
         // Entries may have been purged meanwhile, which removes them at the start. A gap is never
         // passed on.
-        let joins = entries.last().is_none_or(|last| last.log_id.index + 1 == part.on_disk.end);
+        let joins = entries
+            .last()
+            .is_none_or(|last| last.log_id.index + 1 == part.on_disk.end);
         if joins && (bytes_max == usize::MAX || entries.is_empty()) {
             entries.extend(part.entries);
         }
@@ -322,11 +387,23 @@ impl RaftLogReader<TypeConfig> for LogReader {
     /// it has closed, which would send the later entries as if they began at `start`.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
         let entries = self.read(start..end, self.shared.read_bytes_max).await?;
-        Ok(if entries.first().is_some_and(|first| first.log_id.index == start) { entries } else { Vec::new() })
+        Ok(
+            if entries
+                .first()
+                .is_some_and(|first| first.log_id.index == start)
+            {
+                entries
+            } else {
+                Vec::new()
+            },
+        )
     }
 
     /// Reads in steps, so that a long range is never in memory as a whole.
-    async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
+    async fn entries_stream<RB>(
+        &mut self,
+        range: RB,
+    ) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
@@ -336,7 +413,10 @@ impl RaftLogReader<TypeConfig> for LogReader {
             let reader = reader.clone();
             async move {
                 if step.len() == 0 && !range.is_empty() {
-                    match reader.read(range.clone(), reader.shared.read_bytes_max).await {
+                    match reader
+                        .read(range.clone(), reader.shared.read_bytes_max)
+                        .await
+                    {
                         Ok(entries) => step = entries.into_iter(),
                         Err(e) => return Some((Err(e), (0..0, Vec::new().into_iter()))),
                     }
@@ -351,19 +431,27 @@ impl RaftLogReader<TypeConfig> for LogReader {
 
 impl LogStore {
     pub(crate) fn reader(&self) -> LogReader {
-        LogReader { shared: self.shared.clone() }
+        LogReader {
+            shared: self.shared.clone(),
+        }
     }
 
     fn submit(&self, operation: Operation) -> io::Result<()> {
         self.shared.write_commit_mark();
-        self.operations.send(operation).map_err(|_| io::Error::other("the log is closed"))
+        self.operations
+            .send(operation)
+            .map_err(|_| io::Error::other("the log is closed"))
     }
 
     /// Hands over an operation and waits until it is durable.
-    async fn complete(&self, operation: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Operation) -> io::Result<()> {
+    async fn complete(
+        &self,
+        operation: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Operation,
+    ) -> io::Result<()> {
         let (to, done) = oneshot::channel();
         self.submit(operation(to))?;
-        done.await.map_err(|_| io::Error::other("the log's thread ended"))?
+        done.await
+            .map_err(|_| io::Error::other("the log's thread ended"))?
     }
 }
 
@@ -372,7 +460,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let window = self.shared.window();
-        Ok(LogState { last_purged_log_id: window.purged, last_log_id: window.last })
+        Ok(LogState {
+            last_purged_log_id: window.purged,
+            last_log_id: window.last,
+        })
     }
 
     async fn get_log_reader(&mut self) -> LogReader {
@@ -387,8 +478,13 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.complete(|to| Operation::Vote(vote.into(), to)).await
     }
 
-    async fn save_committed(&mut self, committed: Option<alias::LogIdOf<TypeConfig>>) -> io::Result<()> {
-        let Some(committed) = committed else { return Ok(()) };
+    async fn save_committed(
+        &mut self,
+        committed: Option<alias::LogIdOf<TypeConfig>>,
+    ) -> io::Result<()> {
+        let Some(committed) = committed else {
+            return Ok(());
+        };
         // A node that starts without a leader must know the members that it has applied.
         if self.shared.window().commit(committed) {
             self.shared.write_commit_mark();
@@ -407,7 +503,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let bytes = entries.iter().map(cost).sum();
-        let records = entries.iter().map(|entry| ((&entry.log_id).into(), DiskPayload::of(entry))).collect();
+        let records = entries
+            .iter()
+            .map(|entry| ((&entry.log_id).into(), DiskPayload::of(entry)))
+            .collect();
         let committed = {
             let mut window = self.shared.window();
             for entry in entries {
@@ -415,7 +514,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             }
             window.unwritten_mark.take()
         };
-        self.submit(Operation::Append(Entries { committed, records, bytes }, callback))
+        self.submit(Operation::Append(
+            Entries {
+                committed,
+                records,
+                bytes,
+            },
+            callback,
+        ))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
@@ -426,7 +532,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // Truncations are rare, and this one must be durable at once: an installed snapshot may
         // follow, which is another file. If the snapshot survived a power cut and the truncation
         // did not, they would contradict each other.
-        self.complete(|to| Operation::TruncateAfter(last.as_ref().map(Into::into), to)).await
+        self.complete(|to| Operation::TruncateAfter(last.as_ref().map(Into::into), to))
+            .await
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {

@@ -13,7 +13,9 @@ use raft_log::api::raft_log_writer::RaftLogWriter;
 use raft_log::codeq::Span;
 use raft_log::{RaftLog, Segment};
 
-use super::engine::{AfterFlush, Engine, Entries, FlushCompletion, FlushRest, LogState, Record, RecoveryError};
+use super::engine::{
+    AfterFlush, Engine, Entries, FlushCompletion, FlushRest, LogState, Record, RecoveryError,
+};
 use super::record::{DiskLogId, DiskPayload, FlushCallback, RaftLogTypes};
 use super::recovery;
 use crate::counters::LogCounters;
@@ -57,7 +59,10 @@ impl RecentEntries {
     }
 
     fn file_is_full(&mut self) {
-        self.full_below = self.entries.back().map_or(self.full_below, |(last, _)| last.index + 1);
+        self.full_below = self
+            .entries
+            .back()
+            .map_or(self.full_below, |(last, _)| last.index + 1);
     }
 
     fn flush(&mut self) {
@@ -73,16 +78,30 @@ impl RaftLogEngine {
         limits: &Limits,
         counters: &LogCounters,
     ) -> Result<RaftLogEngine, RecoveryError> {
-        let fail = |source| RecoveryError::Io { path: dir.to_owned(), source };
-        let damaged = |what: String| RecoveryError::Damaged { file: dir.to_owned(), offset: None, what };
+        let fail = |source| RecoveryError::Io {
+            path: dir.to_owned(),
+            source,
+        };
+        let damaged = |what: String| RecoveryError::Damaged {
+            file: dir.to_owned(),
+            offset: None,
+            what,
+        };
         let found = recovery::prepare(dir, durable)?;
         counters.cut(found.cut);
         let log = open(dir, limits.log_chunk_bytes).map_err(|e| match e.kind() {
             io::ErrorKind::WouldBlock => fail(e),
             _ => damaged(e.to_string()),
         })?;
-        let newest = RecentEntries { entries: found.newest, ..RecentEntries::default() };
-        Ok(RaftLogEngine { log, end: found.end, newest })
+        let newest = RecentEntries {
+            entries: found.newest,
+            ..RecentEntries::default()
+        };
+        Ok(RaftLogEngine {
+            log,
+            end: found.end,
+            newest,
+        })
     }
 }
 
@@ -100,7 +119,10 @@ impl Engine for RaftLogEngine {
 
     fn write(&mut self, record: Record) -> io::Result<()> {
         match record {
-            Record::Owner(owner) => self.log.save_user_data(Some(owner)).map(|written| self.wrote(&written)),
+            Record::Owner(owner) => self
+                .log
+                .save_user_data(Some(owner))
+                .map(|written| self.wrote(&written)),
             Record::Vote(vote) => self.log.save_vote(vote).map(|written| self.wrote(&written)),
             Record::Append(entries) => entries.into_iter().try_for_each(|(id, payload)| {
                 let written = self.log.append([(id, payload.clone())])?;
@@ -120,7 +142,12 @@ impl Engine for RaftLogEngine {
     fn flush(&mut self, sync: bool) -> io::Result<FlushCompletion> {
         let (to, flushed) = sync_channel(1);
         self.flush_then(sync, Box::new(move |outcome| drop(to.send(outcome))))();
-        Ok(Box::new(move || flushed.recv().expect("every flush has an outcome").map(drop)))
+        Ok(Box::new(move || {
+            flushed
+                .recv()
+                .expect("every flush has an outcome")
+                .map(drop)
+        }))
     }
 
     /// Purged files are removed only after a sync, so that no restart finds a gap.
@@ -129,20 +156,42 @@ impl Engine for RaftLogEngine {
         let sync = sync && !super::tests::power_cut::without_sync();
         self.newest.flush();
         // This fails only if the thread has ended, which this callback or the next one reports.
-        if let Err(error) = self.log.flush(sync, Some(FlushCallback { then: Some(then), end: self.end })) {
+        if let Err(error) = self.log.flush(
+            sync,
+            Some(FlushCallback {
+                then: Some(then),
+                end: self.end,
+            }),
+        ) {
             tracing::error!(%error, "the log's flush thread has ended");
         }
         Box::new(|| ())
     }
 
     fn read(&self, range: Range<u64>) -> Entries<'_> {
-        let purged = self.log.log_state().purged().map_or(0, |purged| purged.index + 1);
+        let purged = self
+            .log
+            .log_state()
+            .purged()
+            .map_or(0, |purged| purged.index + 1);
         let start = range.start.max(purged);
         let end = range.end.max(start);
         // The entries in memory are the end of the log, without a gap.
-        let in_memory = self.newest.entries.front().map_or(end, |(first, _)| first.index).clamp(start, end);
-        let newest = self.newest.entries.range(self.newest.position(in_memory)..self.newest.position(end));
-        Box::new(self.log.read(start, in_memory).chain(newest.cloned().map(Ok)))
+        let in_memory = self
+            .newest
+            .entries
+            .front()
+            .map_or(end, |(first, _)| first.index)
+            .clamp(start, end);
+        let newest = self
+            .newest
+            .entries
+            .range(self.newest.position(in_memory)..self.newest.position(end));
+        Box::new(
+            self.log
+                .read(start, in_memory)
+                .chain(newest.cloned().map(Ok)),
+        )
     }
 
     fn end(&self) -> u64 {
@@ -167,7 +216,9 @@ impl RaftLogEngine {
 
 /// Opens the engine on prepared files.
 fn open(dir: &Path, chunk_bytes: usize) -> io::Result<RaftLog<RaftLogTypes>> {
-    let dir = dir.to_str().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path is not UTF-8"))?;
+    let dir = dir
+        .to_str()
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path is not UTF-8"))?;
     let mut config = raft_log::Config::new(dir);
     config.wal.chunk_max_size = Some(chunk_bytes);
     // The writer gathers records, and flushes them together.

@@ -82,13 +82,20 @@ pub(crate) struct DiskLogId {
 
 impl From<&LogId> for DiskLogId {
     fn from(id: &LogId) -> DiskLogId {
-        DiskLogId { term: id.leader_id.term, node: id.leader_id.node_id, index: id.index }
+        DiskLogId {
+            term: id.leader_id.term,
+            node: id.leader_id.node_id,
+            index: id.index,
+        }
     }
 }
 
 impl From<&DiskLogId> for LogId {
     fn from(id: &DiskLogId) -> LogId {
-        LogId { leader_id: LeaderId::new(id.term, id.node), index: id.index }
+        LogId {
+            leader_id: LeaderId::new(id.term, id.node),
+            index: id.index,
+        }
     }
 }
 
@@ -108,7 +115,11 @@ impl Decode for DiskLogId {
             from.read_exact(&mut bytes)?;
             Ok(u64::from_be_bytes(bytes))
         };
-        Ok(DiskLogId { term: word()?, node: word()?, index: word()? })
+        Ok(DiskLogId {
+            term: word()?,
+            node: word()?,
+            index: word()?,
+        })
     }
 }
 
@@ -122,13 +133,20 @@ pub(crate) struct DiskVote {
 
 impl From<&Vote> for DiskVote {
     fn from(vote: &Vote) -> DiskVote {
-        DiskVote { term: vote.leader_id.term, node: vote.leader_id.node_id, committed: vote.committed }
+        DiskVote {
+            term: vote.leader_id.term,
+            node: vote.leader_id.node_id,
+            committed: vote.committed,
+        }
     }
 }
 
 impl From<&DiskVote> for Vote {
     fn from(vote: &DiskVote) -> Vote {
-        Vote { leader_id: LeaderId::new(vote.term, vote.node), committed: vote.committed }
+        Vote {
+            leader_id: LeaderId::new(vote.term, vote.node),
+            committed: vote.committed,
+        }
     }
 }
 
@@ -145,8 +163,18 @@ impl Decode for DiskVote {
     fn decode<R: io::Read>(mut from: R) -> io::Result<DiskVote> {
         let mut bytes = [0; VOTE_BYTES];
         from.read_exact(&mut bytes)?;
-        let word = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("a slice of eight bytes"));
-        Ok(DiskVote { term: word(0), node: word(8), committed: bytes[16] != 0 })
+        let word = |at: usize| {
+            u64::from_be_bytes(
+                bytes[at..at + 8]
+                    .try_into()
+                    .expect("a slice of eight bytes"),
+            )
+        };
+        Ok(DiskVote {
+            term: word(0),
+            node: word(8),
+            committed: bytes[16] != 0,
+        })
     }
 }
 
@@ -171,8 +199,17 @@ impl Decode for Owner {
     fn decode<R: io::Read>(mut from: R) -> io::Result<Owner> {
         let mut bytes = [0; 16];
         from.read_exact(&mut bytes)?;
-        let word = |at: usize| u64::from_be_bytes(bytes[at..at + 8].try_into().expect("a slice of eight bytes"));
-        Ok(Owner { id: word(0), nonce: word(8) })
+        let word = |at: usize| {
+            u64::from_be_bytes(
+                bytes[at..at + 8]
+                    .try_into()
+                    .expect("a slice of eight bytes"),
+            )
+        };
+        Ok(Owner {
+            id: word(0),
+            nonce: word(8),
+        })
     }
 }
 
@@ -186,11 +223,21 @@ pub(crate) struct DiskPayload {
 impl DiskPayload {
     pub(crate) fn of(entry: &Entry) -> DiskPayload {
         match &entry.payload {
-            EntryPayload::Blank => DiskPayload { kind: BLANK, data: Bytes::new() },
-            EntryPayload::Normal(data) => DiskPayload { kind: NORMAL, data: data.0.clone() },
+            EntryPayload::Blank => DiskPayload {
+                kind: BLANK,
+                data: Bytes::new(),
+            },
+            EntryPayload::Normal(data) => DiskPayload {
+                kind: NORMAL,
+                data: data.0.clone(),
+            },
             EntryPayload::Membership(members) => {
-                let data = postcard::to_allocvec(&members.to_layout()).expect("a membership is plain data");
-                DiskPayload { kind: MEMBERSHIP, data: data.into() }
+                let data = postcard::to_allocvec(&members.to_layout())
+                    .expect("a membership is plain data");
+                DiskPayload {
+                    kind: MEMBERSHIP,
+                    data: data.into(),
+                }
             }
         }
     }
@@ -206,10 +253,17 @@ impl DiskPayload {
             BLANK => EntryPayload::Blank,
             NORMAL => EntryPayload::Normal(Data(self.data.clone())),
             MEMBERSHIP => {
-                let members = layout::deserialize(&mut postcard::Deserializer::from_bytes(&self.data));
-                EntryPayload::Membership(members.map_err(|e| damaged(format!("membership of entry {log_id}: {e}")))?)
+                let members =
+                    layout::deserialize(&mut postcard::Deserializer::from_bytes(&self.data));
+                EntryPayload::Membership(
+                    members.map_err(|e| damaged(format!("membership of entry {log_id}: {e}")))?,
+                )
             }
-            other => return Err(damaged(format!("entry {log_id} has the unknown kind {other}"))),
+            other => {
+                return Err(damaged(format!(
+                    "entry {log_id} has the unknown kind {other}"
+                )));
+            }
         };
         Ok(Entry { log_id, payload })
     }
@@ -232,7 +286,12 @@ impl Encode for DiskPayload {
         let length = u32::try_from(self.data.len())
             .ok()
             .filter(|length| *length <= ENTRY_BYTES_MAX)
-            .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "an entry is too long for the log"))?;
+            .ok_or_else(|| {
+                io::Error::new(
+                    io::ErrorKind::InvalidInput,
+                    "an entry is too long for the log",
+                )
+            })?;
         let mut head = [0; HEAD_BYTES];
         head[0] = self.kind;
         head[1..5].copy_from_slice(&length.to_be_bytes());
@@ -248,9 +307,13 @@ impl Decode for DiskPayload {
     fn decode<R: io::Read>(mut from: R) -> io::Result<DiskPayload> {
         let mut head = [0; HEAD_BYTES];
         from.read_exact(&mut head)?;
-        let length = length_in_head(&head).ok_or_else(|| damaged("the head of an entry is damaged".to_owned()))?;
+        let length = length_in_head(&head)
+            .ok_or_else(|| damaged("the head of an entry is damaged".to_owned()))?;
         let mut data = vec![0; length as usize];
         from.read_exact(&mut data)?;
-        Ok(DiskPayload { kind: head[0], data: data.into() })
+        Ok(DiskPayload {
+            kind: head[0],
+            data: data.into(),
+        })
     }
 }

@@ -30,7 +30,9 @@ use raft_log::{RaftLogAction, RaftLogRecord};
 use tracing::warn;
 
 use super::engine::RecoveryError;
-use super::record::{DiskLogId, DiskPayload, HEAD_BYTES, LOG_ID_BYTES, RaftLogTypes, VOTE_BYTES, length_in_head};
+use super::record::{
+    DiskLogId, DiskPayload, HEAD_BYTES, LOG_ID_BYTES, RaftLogTypes, VOTE_BYTES, length_in_head,
+};
 
 const TYPE_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = 8;
@@ -51,12 +53,18 @@ pub(super) struct RecoveredLog {
 /// Prepares the files of `dir` for `raft-log`. They must reach at least as far as they were
 /// `durable`. No file is removed before all are found in order.
 pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, RecoveryError> {
-    let in_dir = |source| RecoveryError::Io { path: dir.to_owned(), source };
+    let in_dir = |source| RecoveryError::Io {
+        path: dir.to_owned(),
+        source,
+    };
     let mut files = chunks(dir).map_err(in_dir)?;
     let mut unbegun = Vec::new();
     let mut found = RecoveredLog::default();
     while let Some(file) = files.last() {
-        let in_file = |source| RecoveryError::Io { path: file.clone(), source };
+        let in_file = |source| RecoveryError::Io {
+            path: file.clone(),
+            source,
+        };
         let bytes = std::fs::read(file).map_err(in_file)?;
         let intact = readable(file, &bytes, &mut found.newest)?;
         found.cut += (bytes.len() - intact) as u64;
@@ -69,29 +77,47 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
         let end = start(file).unwrap_or_default() + intact as u64;
         found.end = end;
         if Some(end) < durable {
-            let what = format!("the log ends here, {} bytes before what was durable", durable.unwrap_or(end) - end);
-            return Err(RecoveryError::Damaged { file: file.clone(), offset: Some(intact as u64), what });
+            let what = format!(
+                "the log ends here, {} bytes before what was durable",
+                durable.unwrap_or(end) - end
+            );
+            return Err(RecoveryError::Damaged {
+                file: file.clone(),
+                offset: Some(intact as u64),
+                what,
+            });
         }
         if intact < bytes.len() {
             warn!(file = %file.display(), offset = intact, bytes = bytes.len() - intact, "cut a torn write off the log");
         }
         let open = OpenOptions::new().write(true).open(file).map_err(in_file)?;
-        open.set_len(intact as u64).and_then(|()| open.sync_all()).map_err(in_file)?;
+        open.set_len(intact as u64)
+            .and_then(|()| open.sync_all())
+            .map_err(in_file)?;
         break;
     }
     joined(&files)?;
     if files.is_empty() && durable.is_some() {
         let what = "the log files of this node are gone".to_owned();
-        return Err(RecoveryError::Damaged { file: dir.to_owned(), offset: None, what });
+        return Err(RecoveryError::Damaged {
+            file: dir.to_owned(),
+            offset: None,
+            what,
+        });
     }
     for file in unbegun {
         std::fs::remove_file(&file).map_err(|source| RecoveryError::Io { path: file, source })?;
     }
     if let [.., older, _newest] = files.as_slice() {
         let synced = File::open(older).and_then(|file| file.sync_all());
-        synced.map_err(|source| RecoveryError::Io { path: older.clone(), source })?;
+        synced.map_err(|source| RecoveryError::Io {
+            path: older.clone(),
+            source,
+        })?;
     }
-    File::open(dir).and_then(|dir| dir.sync_all()).map_err(in_dir)?;
+    File::open(dir)
+        .and_then(|dir| dir.sync_all())
+        .map_err(in_dir)?;
     Ok(found)
 }
 
@@ -99,10 +125,20 @@ pub(super) fn prepare(dir: &Path, durable: Option<u64>) -> Result<RecoveredLog, 
 fn joined(files: &[PathBuf]) -> Result<(), RecoveryError> {
     for pair in files.windows(2) {
         let [file, next] = pair else { continue };
-        let length = file.metadata().map_err(|source| RecoveryError::Io { path: file.clone(), source })?.len();
+        let length = file
+            .metadata()
+            .map_err(|source| RecoveryError::Io {
+                path: file.clone(),
+                source,
+            })?
+            .len();
         if start(file).map(|start| start + length) != start(next) || length == 0 {
             let what = format!("it ends there, but the next file is {}", next.display());
-            return Err(RecoveryError::Damaged { file: file.clone(), offset: Some(length), what });
+            return Err(RecoveryError::Damaged {
+                file: file.clone(),
+                offset: Some(length),
+                what,
+            });
         }
     }
     Ok(())
@@ -144,7 +180,8 @@ pub(super) fn readable(
                         entries.push_back((id, payload));
                     }
                     RaftLogRecord::Action(RaftLogAction::TruncateAfter(keep)) => {
-                        let remains = |id: &DiskLogId| keep.is_some_and(|keep| id.index <= keep.index);
+                        let remains =
+                            |id: &DiskLogId| keep.is_some_and(|keep| id.index <= keep.index);
                         entries.truncate(entries.partition_point(|(id, _)| remains(id)));
                     }
                     _ => {}
@@ -154,7 +191,11 @@ pub(super) fn readable(
                 None => return Ok(at),
                 Some(why) => {
                     let what = format!("{what}; {why}");
-                    return Err(RecoveryError::Damaged { file: file.to_owned(), offset: Some(at as u64), what });
+                    return Err(RecoveryError::Damaged {
+                        file: file.to_owned(),
+                        offset: Some(at as u64),
+                        what,
+                    });
                 }
             },
         }
@@ -216,12 +257,14 @@ fn extent(rest: &[u8]) -> Extent {
         0 => fixed(VOTE_BYTES),
         1 => match body.get(LOG_ID_BYTES..LOG_ID_BYTES + HEAD_BYTES) {
             None => Extent::CutShort,
-            Some(head) => match length_in_head(head.try_into().expect("the range has the size of a head")) {
-                Some(length) => {
-                    Extent::Entry(TYPE_BYTES + LOG_ID_BYTES + HEAD_BYTES + length as usize + CHECKSUM_BYTES)
+            Some(head) => {
+                match length_in_head(head.try_into().expect("the range has the size of a head")) {
+                    Some(length) => Extent::Entry(
+                        TYPE_BYTES + LOG_ID_BYTES + HEAD_BYTES + length as usize + CHECKSUM_BYTES,
+                    ),
+                    None => Extent::Unknown,
                 }
-                None => Extent::Unknown,
-            },
+            }
         },
         2 | 4 => fixed(LOG_ID_BYTES),
         3 => match body.first() {
@@ -276,10 +319,15 @@ mod tests {
 
     fn record(index: u64, bytes: usize) -> Vec<u8> {
         let log_id = log_id(7, index);
-        let entry = Entry { log_id, payload: EntryPayload::Normal(Data(vec![b'x'; bytes].into())) };
+        let entry = Entry {
+            log_id,
+            payload: EntryPayload::Normal(Data(vec![b'x'; bytes].into())),
+        };
         let mut record = Vec::new();
         let action = RaftLogAction::Append(DiskLogId::from(&log_id), DiskPayload::of(&entry));
-        RaftLogRecord::<RaftLogTypes>::Action(action).encode(&mut record).unwrap();
+        RaftLogRecord::<RaftLogTypes>::Action(action)
+            .encode(&mut record)
+            .unwrap();
         record
     }
 
@@ -292,7 +340,9 @@ mod tests {
             bytes.extend(record(1, 600));
             bytes[begins + 300] ^= 1;
             let found = readable(Path::new("log"), &bytes, &mut VecDeque::new());
-            let Err(RecoveryError::Damaged { offset, .. }) = found else { panic!("begins at {begins}: {found:?}") };
+            let Err(RecoveryError::Damaged { offset, .. }) = found else {
+                panic!("begins at {begins}: {found:?}")
+            };
             assert_eq!(offset, Some(begins as u64));
         }
     }
@@ -301,9 +351,14 @@ mod tests {
     fn an_index_beyond_all_entries_is_read() {
         let mut bytes = record(3, 10);
         let action = RaftLogAction::TruncateAfter(Some(DiskLogId::from(&log_id(7, u64::MAX))));
-        RaftLogRecord::<RaftLogTypes>::Action(action).encode(&mut bytes).unwrap();
+        RaftLogRecord::<RaftLogTypes>::Action(action)
+            .encode(&mut bytes)
+            .unwrap();
         let mut entries = VecDeque::new();
-        assert_eq!(readable(Path::new("log"), &bytes, &mut entries).unwrap(), bytes.len());
+        assert_eq!(
+            readable(Path::new("log"), &bytes, &mut entries).unwrap(),
+            bytes.len()
+        );
         assert_eq!(entries.len(), 1);
     }
 }

@@ -30,23 +30,36 @@ pub(super) struct SharedLog {
 
 impl SharedLog {
     pub(super) fn window(&self) -> MutexGuard<'_, Window> {
-        self.window.lock().expect("nothing panics while it holds the window")
+        self.window
+            .lock()
+            .expect("nothing panics while it holds the window")
     }
 
     /// Hands the commit mark to the writer, unless it has the latest one. The lock keeps the mark
     /// ahead of later operations.
     pub(super) fn write_commit_mark(&self) {
         let mut window = self.window();
-        if let Some((mark, operations)) = window.unwritten_mark.take().zip(self.operations.upgrade()) {
+        if let Some((mark, operations)) =
+            window.unwritten_mark.take().zip(self.operations.upgrade())
+        {
             // A closed log needs no mark.
             let _ = operations.send(Operation::Committed(mark));
         }
     }
 
     /// Reads entries that left the window.
-    pub(super) fn read_engine(&self, range: Range<u64>, bytes_max: usize) -> io::Result<Vec<Entry>> {
-        let engine = self.engine.lock().expect("the engine's lock is never poisoned");
-        let log = engine.as_ref().ok_or_else(|| io::Error::other("the log is closed"))?;
+    pub(super) fn read_engine(
+        &self,
+        range: Range<u64>,
+        bytes_max: usize,
+    ) -> io::Result<Vec<Entry>> {
+        let engine = self
+            .engine
+            .lock()
+            .expect("the engine's lock is never poisoned");
+        let log = engine
+            .as_ref()
+            .ok_or_else(|| io::Error::other("the log is closed"))?;
         let mut entries = Vec::new();
         let mut bytes = 0;
         for item in log.read(range) {

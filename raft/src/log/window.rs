@@ -70,7 +70,11 @@ impl Window {
         if self.entries.is_empty() {
             self.first = entry.log_id.index;
         }
-        debug_assert_eq!(self.first + self.entries.len() as u64, entry.log_id.index, "entries have no gap");
+        debug_assert_eq!(
+            self.first + self.entries.len() as u64,
+            entry.log_id.index,
+            "entries have no gap"
+        );
         self.bytes += cost(&entry);
         self.last = Some(entry.log_id);
         if matches!(entry.payload, EntryPayload::Membership(_)) {
@@ -91,7 +95,9 @@ impl Window {
     pub(super) fn written_below(&mut self, next: u64) {
         self.written = self.written.max(next);
         while self.bytes > self.bytes_max && self.first < self.written {
-            let Some(entry) = self.entries.pop_front() else { break };
+            let Some(entry) = self.entries.pop_front() else {
+                break;
+            };
             self.bytes -= cost(&entry);
             self.first += 1;
         }
@@ -106,7 +112,11 @@ impl Window {
     /// Removes the entries after `keep`.
     pub(super) fn truncate_after(&mut self, keep: Option<LogId>) {
         let next = Window::next_after(keep.as_ref()).max(Window::next_after(self.purged.as_ref()));
-        while self.entries.back().is_some_and(|entry| entry.log_id.index >= next) {
+        while self
+            .entries
+            .back()
+            .is_some_and(|entry| entry.log_id.index >= next)
+        {
             let entry = self.entries.pop_back().expect("it was there a moment ago");
             self.bytes -= cost(&entry);
         }
@@ -125,7 +135,11 @@ impl Window {
             return;
         }
         self.purged = Some(upto);
-        while self.entries.front().is_some_and(|entry| entry.log_id.index <= upto.index) {
+        while self
+            .entries
+            .front()
+            .is_some_and(|entry| entry.log_id.index <= upto.index)
+        {
             let entry = self.entries.pop_front().expect("it was there a moment ago");
             self.bytes -= cost(&entry);
             self.first += 1;
@@ -143,7 +157,10 @@ impl Window {
         let start = range.start.max(Window::next_after(self.purged.as_ref()));
         let end = range.end.min(Window::next_after(self.last.as_ref()));
         if start >= end {
-            return Part { on_disk: 0..0, entries: Vec::new() };
+            return Part {
+                on_disk: 0..0,
+                entries: Vec::new(),
+            };
         }
         let on_disk = start..end.min(self.first).max(start);
         let from = (start.max(self.first) - self.first) as usize;
@@ -154,7 +171,12 @@ impl Window {
             bytes += cost(entry);
             first || bytes <= bytes_max
         };
-        let entries = self.entries.range(from.min(to)..to).take_while(fits).cloned().collect();
+        let entries = self
+            .entries
+            .range(from.min(to)..to)
+            .take_while(fits)
+            .cloned()
+            .collect();
         Part { on_disk, entries }
     }
 }

@@ -82,8 +82,17 @@ pub(super) fn spawn(
     closed: oneshot::Sender<()>,
 ) -> io::Result<()> {
     let flushes = sync_channel(1);
-    flushes.0.send((durable, Ok(()))).expect("the receiver is here");
-    let writer = Writer { shared: shared.clone(), queue, flushes, failure: None, written: 0 };
+    flushes
+        .0
+        .send((durable, Ok(())))
+        .expect("the receiver is here");
+    let writer = Writer {
+        shared: shared.clone(),
+        queue,
+        flushes,
+        failure: None,
+        written: 0,
+    };
     #[cfg(feature = "simulation")]
     if crate::blocking::is_simulated() {
         tokio::spawn(async move {
@@ -92,15 +101,21 @@ pub(super) fn spawn(
         });
         return Ok(());
     }
-    std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || {
-        writer.run();
-        close(&shared, closed);
-    })?;
+    std::thread::Builder::new()
+        .name("raft-log".to_owned())
+        .spawn(move || {
+            writer.run();
+            close(&shared, closed);
+        })?;
     Ok(())
 }
 
 fn close(shared: &SharedLog, closed: oneshot::Sender<()>) {
-    let engine = shared.engine.lock().expect("the engine's lock is never poisoned").take();
+    let engine = shared
+        .engine
+        .lock()
+        .expect("the engine's lock is never poisoned")
+        .take();
     if shared.counters.failure().is_some() {
         // Closing would repeat the failed sync, so the process ends without it.
         let _left = ManuallyDrop::new(engine);
@@ -163,8 +178,13 @@ impl BatchFlush {
     fn record(&mut self, end: u64) -> io::Result<()> {
         if self.batch.must_sync {
             self.durable.reached(end)?;
-            self.shared.counters.flush.measured(self.waited_since.elapsed());
-            self.shared.counters.synced(self.at.elapsed(), self.batch.entries, self.on_disk);
+            self.shared
+                .counters
+                .flush
+                .measured(self.waited_since.elapsed());
+            self.shared
+                .counters
+                .synced(self.at.elapsed(), self.batch.entries, self.on_disk);
         }
         self.shared.window().written_below(self.written);
         Ok(())
@@ -224,8 +244,17 @@ impl Writer {
 
     /// Takes one step of tidying, unless the log has failed. Returns whether there is more to do.
     fn tidy(&mut self) -> bool {
-        let mut engine = self.shared.engine.lock().expect("the engine's lock is never poisoned");
-        let Some(log) = engine.as_mut().filter(|_| self.shared.counters.failure().is_none()) else { return false };
+        let mut engine = self
+            .shared
+            .engine
+            .lock()
+            .expect("the engine's lock is never poisoned");
+        let Some(log) = engine
+            .as_mut()
+            .filter(|_| self.shared.counters.failure().is_none())
+        else {
+            return false;
+        };
         log.tidy().unwrap_or_else(|error| {
             fail(&self.shared, &error);
             self.failure = Some(error);
@@ -238,7 +267,11 @@ impl Writer {
         if let Some(error) = &self.failure {
             return Err(copy(error));
         }
-        let (durable, outcome) = self.flushes.1.recv().expect("the writer has a sender itself");
+        let (durable, outcome) = self
+            .flushes
+            .1
+            .recv()
+            .expect("the writer has a sender itself");
         self.failure = outcome.as_ref().err().map(copy);
         outcome.map(|()| durable)
     }
@@ -256,8 +289,13 @@ impl Writer {
             Operation::Append(entries, _) => shared.space.wait_for_log_room(entries.bytes as u64),
             _ => shared.space.log_room(),
         };
-        let mut engine = shared.engine.lock().expect("the engine's lock is never poisoned");
-        let log = engine.as_mut().expect("the engine is closed after the writer has ended");
+        let mut engine = shared
+            .engine
+            .lock()
+            .expect("the engine's lock is never poisoned");
+        let log = engine
+            .as_mut()
+            .expect("the engine is closed after the writer has ended");
         let (mut batch, mut next, mut failed) = (Batch::default(), Some(first), Ok(()));
         while let Some(operation) = next {
             // After an error the rest of the batch is only collected, so that everyone gets an
@@ -265,13 +303,27 @@ impl Writer {
             let written = self.write_one(log.as_mut(), operation, &mut batch);
             failed = failed.and(written);
             let bytes_max = (BATCH_BYTES_MAX as u64).min(room);
-            let full = batch.operations >= BATCH_OPERATIONS_MAX || batch.bytes as u64 >= bytes_max || batch.close;
-            next = if full { None } else { self.queue.try_recv().ok() };
+            let full = batch.operations >= BATCH_OPERATIONS_MAX
+                || batch.bytes as u64 >= bytes_max
+                || batch.close;
+            next = if full {
+                None
+            } else {
+                self.queue.try_recv().ok()
+            };
         }
         let (must_sync, goes_on, ended) = (batch.must_sync, !batch.close, self.flushes.0.clone());
         let (at, waited_since) = (Instant::now(), tokio::time::Instant::now());
         let (on_disk, written) = (log.on_disk_bytes(), self.written);
-        let flush = BatchFlush { shared: shared.clone(), batch, durable, on_disk, written, at, waited_since };
+        let flush = BatchFlush {
+            shared: shared.clone(),
+            batch,
+            durable,
+            on_disk,
+            written,
+            at,
+            waited_since,
+        };
         // The writer waits for this flush before it ends.
         let settle = move |flushed| drop(ended.send(flush.settle(flushed)));
         match failed {
@@ -280,7 +332,12 @@ impl Writer {
         }
     }
 
-    fn write_one(&mut self, log: &mut dyn Engine, operation: Operation, batch: &mut Batch) -> io::Result<()> {
+    fn write_one(
+        &mut self,
+        log: &mut dyn Engine,
+        operation: Operation,
+        batch: &mut Batch,
+    ) -> io::Result<()> {
         batch.operations += 1;
         match operation {
             Operation::Vote(vote, to) => {
@@ -288,7 +345,14 @@ impl Writer {
                 batch.must_sync = true;
                 log.write(Record::Vote(vote))?;
             }
-            Operation::Append(Entries { committed, records, bytes }, callback) => {
+            Operation::Append(
+                Entries {
+                    committed,
+                    records,
+                    bytes,
+                },
+                callback,
+            ) => {
                 batch.waiting.push(FlushWaiter::Append(callback));
                 batch.must_sync = true;
                 batch.bytes += bytes;
@@ -330,7 +394,9 @@ impl Writer {
 fn refuse(operation: Operation, error: &io::Error) -> bool {
     let failed = Err(copy(error));
     match operation {
-        Operation::Vote(_, to) | Operation::TruncateAfter(_, to) => FlushWaiter::Caller(to).answer(&failed),
+        Operation::Vote(_, to) | Operation::TruncateAfter(_, to) => {
+            FlushWaiter::Caller(to).answer(&failed)
+        }
         Operation::Append(_, callback) => FlushWaiter::Append(callback).answer(&failed),
         Operation::Close => return false,
         #[cfg(test)]
@@ -365,7 +431,9 @@ fn truncate_after(log: &mut dyn Engine, keep: Option<DiskLogId>) -> io::Result<(
 /// over from a leader that never got a majority, and go too.
 fn purge(log: &mut dyn Engine, upto: DiskLogId) -> io::Result<()> {
     let log_state = log.log_state();
-    let leftover = log_state.last.is_some_and(|last| last.index <= upto.index && last > upto);
+    let leftover = log_state
+        .last
+        .is_some_and(|last| last.index <= upto.index && last > upto);
     if leftover {
         truncate_after(log, log_state.committed.max(log_state.purged))?;
     }

@@ -55,9 +55,9 @@ impl From<ChangeError> for Admission {
             ChangeError::NoQuorum | ChangeError::NoMajority { .. } => pending(
                 "no majority of the voters answers; start them, or mend the way to them. Use force-new-cluster only if their data is lost",
             ),
-            ChangeError::NobodyThere { address, why, .. } => {
-                pending(format_args!("the leader can't reach it at {address} ({why}); a new name may not resolve yet"))
-            }
+            ChangeError::NobodyThere { address, why, .. } => pending(format_args!(
+                "the leader can't reach it at {address} ({why}); a new name may not resolve yet"
+            )),
             ChangeError::Busy => pending("it changes other members first"),
             other => pending(other),
         }
@@ -65,20 +65,33 @@ impl From<ChangeError> for Admission {
 }
 
 fn pending(why: impl std::fmt::Display) -> Admission {
-    Admission::Pending(format!("the leader has not given this node its place yet: {why}"))
+    Admission::Pending(format!(
+        "the leader has not given this node its place yet: {why}"
+    ))
 }
 
 impl Admissions {
     pub(super) fn new(members: Arc<Members>, autopilot: bool) -> Admissions {
-        Admissions { members, autopilot, candidates: Mutex::default() }
+        Admissions {
+            members,
+            autopilot,
+            candidates: Mutex::default(),
+        }
     }
 
     /// Takes the next step for a node, as the leader.
     pub(super) async fn decide(&self, id: NodeId, nonce: u64, node: &Announcement) -> Admission {
-        self.next_step(id, nonce, node).await.unwrap_or_else(|obstacle| obstacle)
+        self.next_step(id, nonce, node)
+            .await
+            .unwrap_or_else(|obstacle| obstacle)
     }
 
-    async fn next_step(&self, id: NodeId, nonce: u64, node: &Announcement) -> Result<Admission, Admission> {
+    async fn next_step(
+        &self,
+        id: NodeId,
+        nonce: u64,
+        node: &Announcement,
+    ) -> Result<Admission, Admission> {
         let (group, history) = (self.members.membership(), self.members.progress.history());
         if history.cluster_id == 0 {
             return Err(pending("the cluster is being founded"));
@@ -92,14 +105,21 @@ impl Admissions {
                 self.update_addresses(id, record, node).await?;
                 self.offer_vote(id, &group, node).await
             }
-            (None, Some(known)) if *known == nonce && self.members.progress.was_removed(id) => Ok(Admission::Removed),
+            (None, Some(known)) if *known == nonce && self.members.progress.was_removed(id) => {
+                Ok(Admission::Removed)
+            }
             (None, None) => self.add(id, &group, node).await,
             _ => Err(ChangeError::IdUsed(id).into()),
         }
     }
 
     /// Adds a newcomer, after the removal of the former member at its address.
-    async fn add(&self, id: NodeId, group: &StoredMembership, node: &Announcement) -> Result<Admission, Admission> {
+    async fn add(
+        &self,
+        id: NodeId,
+        group: &StoredMembership,
+        node: &Announcement,
+    ) -> Result<Admission, Admission> {
         let peer = &node.addresses.peer;
         if let Some(former) = member_at(group, peer) {
             if !self.autopilot {
@@ -123,43 +143,79 @@ impl Admissions {
     ) -> Result<Admission, Admission> {
         let voters: BTreeSet<NodeId> = group.voter_ids().collect();
         if voters.contains(&id) || !node.is_listed {
-            return if self.members.is_settled(id) { Ok(Admission::Settled) } else { Err(ChangeError::Busy.into()) };
+            return if self.members.is_settled(id) {
+                Ok(Admission::Settled)
+            } else {
+                Err(ChangeError::Busy.into())
+            };
         }
         if !self.autopilot {
             return Ok(Admission::Spare);
         }
-        let is_learner = |other: &NodeId| group.get_node(other).is_some() && !voters.contains(other);
-        let mut steady: Vec<NodeId> = self.steady_candidates(id).into_iter().filter(is_learner).collect();
+        let is_learner =
+            |other: &NodeId| group.get_node(other).is_some() && !voters.contains(other);
+        let mut steady: Vec<NodeId> = self
+            .steady_candidates(id)
+            .into_iter()
+            .filter(is_learner)
+            .collect();
         if !steady.contains(&id) {
-            return Err(pending("it is a learner, and gets a vote when it keeps up and has disk space"));
+            return Err(pending(
+                "it is a learner, and gets a vote when it keeps up and has disk space",
+            ));
         }
         let wanted = 1 + voters.len() % 2;
         if steady.len() < wanted {
             return Ok(Admission::Spare);
         }
         steady.sort_by_key(|other| *other != id);
-        self.members.promote_together(steady[..wanted].iter().copied().collect(), &voters).await?;
+        self.members
+            .promote_together(steady[..wanted].iter().copied().collect(), &voters)
+            .await?;
         Ok(Admission::Settled)
     }
 
     /// Notes the application of a learner. Returns all candidates that have kept up long enough.
     fn steady_candidates(&self, applicant: NodeId) -> Vec<NodeId> {
         let now = Instant::now();
-        let mut candidates = self.candidates.lock().expect("nothing panics while it holds the candidates");
+        let mut candidates = self
+            .candidates
+            .lock()
+            .expect("nothing panics while it holds the candidates");
         candidates.retain(|_, candidate| candidate.asked.elapsed() < CANDIDATE_FOR);
-        candidates.entry(applicant).or_insert(Candidate { since: now, asked: now }).asked = now;
+        candidates
+            .entry(applicant)
+            .or_insert(Candidate {
+                since: now,
+                asked: now,
+            })
+            .asked = now;
         candidates.retain(|id, _| self.members.keeps_up(*id));
-        candidates.iter().filter(|(_, candidate)| candidate.since.elapsed() >= STEADY_FOR).map(|(id, _)| *id).collect()
+        candidates
+            .iter()
+            .filter(|(_, candidate)| candidate.since.elapsed() >= STEADY_FOR)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// Whether a learner has lately applied for a vote.
     pub(super) fn is_candidate(&self, id: NodeId) -> bool {
-        let candidates = self.candidates.lock().expect("nothing panics while it holds the candidates");
-        candidates.get(&id).is_some_and(|candidate| candidate.asked.elapsed() < CANDIDATE_FOR)
+        let candidates = self
+            .candidates
+            .lock()
+            .expect("nothing panics while it holds the candidates");
+        candidates
+            .get(&id)
+            .is_some_and(|candidate| candidate.asked.elapsed() < CANDIDATE_FOR)
     }
 
     /// Records the announced addresses of a member, if they are new.
-    async fn update_addresses(&self, id: NodeId, record: &MemberRecord, node: &Announcement) -> Result<(), Admission> {
+    async fn update_addresses(
+        &self,
+        id: NodeId,
+        record: &MemberRecord,
+        node: &Announcement,
+    ) -> Result<(), Admission> {
         if record.addresses == node.addresses {
             return Ok(());
         }
@@ -169,14 +225,19 @@ impl Admissions {
         } else if node.process != local.process {
             return Err(Admission::Twin(local.advertise.peer.clone()));
         }
-        let moved = MemberRecord { addresses: node.addresses.clone(), nonce: record.nonce };
+        let moved = MemberRecord {
+            addresses: node.addresses.clone(),
+            nonce: record.nonce,
+        };
         Ok(self.members.set_record(id, moved).await.map(drop)?)
     }
 
     /// Lets a member that does not lead reach one that has moved, so that they can elect a leader.
     pub(super) async fn note_move(&self, id: NodeId, nonce: u64, node: &Announcement) {
         let group = self.members.membership();
-        let has_moved = |record: &&MemberRecord| record.nonce == nonce && record.addresses.peer != node.addresses.peer;
+        let has_moved = |record: &&MemberRecord| {
+            record.nonce == nonce && record.addresses.peer != node.addresses.peer
+        };
         if let Some(record) = group.get_node(&id).filter(has_moved) {
             // Only the leader tells the node of an obstacle.
             let _ = self.verify_move(id, record, node).await;
@@ -185,7 +246,12 @@ impl Admissions {
 
     /// Checks that the announcing process is the member, and no copy. Connections go to its
     /// announced address from then on.
-    async fn verify_move(&self, id: NodeId, record: &MemberRecord, node: &Announcement) -> Result<(), Admission> {
+    async fn verify_move(
+        &self,
+        id: NodeId,
+        record: &MemberRecord,
+        node: &Announcement,
+    ) -> Result<(), Admission> {
         let (old, new) = (&record.addresses.peer, &node.addresses.peer);
         let process_at = async |address: &str| match self.members.identify(id, address).await? {
             JoinAnswer::Stored { nonce, process, .. } if nonce == record.nonce => Ok(Some(process)),
@@ -201,7 +267,10 @@ impl Admissions {
             return Err(pending(format_args!("another node answers at {new}")));
         }
         let book = &self.members.local.addresses;
-        if at_old.is_none() && book.of(id).as_ref() != Some(new) && self.members.matched(id) > node.last_log {
+        if at_old.is_none()
+            && book.of(id).as_ref() != Some(new)
+            && self.members.matched(id) > node.last_log
+        {
             return Err(pending(format_args!(
                 "its data directory lacks entries that node {id} has acknowledged at {old}, so it is an old copy; empty it"
             )));
@@ -213,5 +282,8 @@ impl Admissions {
 
 /// Member with this peer address. Host names have no letter case.
 fn member_at(group: &StoredMembership, peer: &str) -> Option<NodeId> {
-    group.nodes().find(|(_, record)| record.addresses.peer.eq_ignore_ascii_case(peer)).map(|(id, _)| *id)
+    group
+        .nodes()
+        .find(|(_, record)| record.addresses.peer.eq_ignore_ascii_case(peer))
+        .map(|(id, _)| *id)
 }

@@ -57,13 +57,21 @@ pub(crate) struct Bootstrap {
 
 impl Bootstrap {
     /// `founders` is empty for a member that joins.
-    pub(crate) fn new(local: Arc<LocalMember>, founders: BTreeMap<NodeId, Addresses>, pristine: bool) -> Bootstrap {
+    pub(crate) fn new(
+        local: Arc<LocalMember>,
+        founders: BTreeMap<NodeId, Addresses>,
+        pristine: bool,
+    ) -> Bootstrap {
         let standing = match (pristine, founders.is_empty()) {
             (false, _) => Standing::Member,
             (true, false) => Standing::Founding,
             (true, true) => Standing::Joining,
         };
-        Bootstrap { local, founders, standing: watch::Sender::new(standing) }
+        Bootstrap {
+            local,
+            founders,
+            standing: watch::Sender::new(standing),
+        }
     }
 
     pub(crate) fn standing(&self) -> Standing {
@@ -78,27 +86,35 @@ impl Bootstrap {
     /// the discovery of an old copy.
     pub(crate) fn set_standing(&self, standing: Standing) {
         let before = self.standing.borrow().clone();
-        let stays_old_copy = matches!(before, Standing::OldCopy(_)) && standing != Standing::Removed;
+        let stays_old_copy =
+            matches!(before, Standing::OldCopy(_)) && standing != Standing::Removed;
         if before == standing || before == Standing::Removed || stays_old_copy {
             return;
         }
         match &standing {
             Standing::ShutOut(why) | Standing::OldCopy(why) => {
-                error!(id = self.local.id, why, "this node is excluded from the cluster");
+                error!(
+                    id = self.local.id,
+                    why, "this node is excluded from the cluster"
+                );
             }
             Standing::Removed => error!(
                 id = self.local.id,
                 "this node was removed from the cluster and takes no part any more; stop it, and start it with an empty \
                  directory, --join and a new id, or with --nodes, if it is to come back"
             ),
-            other => info!(id = self.local.id, standing = ?other, "the standing of this node has changed"),
+            other => {
+                info!(id = self.local.id, standing = ?other, "the standing of this node has changed")
+            }
         }
         self.standing.send_replace(standing);
     }
 
     /// Founders with their addresses; none for a member that joins.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = (NodeId, Addresses)> {
-        self.founders.iter().map(|(id, addresses)| (*id, addresses.clone()))
+        self.founders
+            .iter()
+            .map(|(id, addresses)| (*id, addresses.clone()))
     }
 
     fn founder_ids(&self) -> BTreeSet<NodeId> {
@@ -115,7 +131,10 @@ impl Bootstrap {
         if !raft.is_initialized().await.map_err(io::Error::other)? {
             let founders = self.founder_ids();
             return Ok(if founders == request.founders {
-                FoundingAnswer::Empty { nonce: self.local.nonce, addresses: self.local.advertise.clone() }
+                FoundingAnswer::Empty {
+                    nonce: self.local.nonce,
+                    addresses: self.local.advertise.clone(),
+                }
             } else {
                 FoundingAnswer::OtherFounders { founders }
             });
@@ -126,14 +145,25 @@ impl Bootstrap {
             return Ok(FoundingAnswer::Underway);
         }
         let record = metrics.membership_config.get_node(&hello.from);
-        Ok(FoundingAnswer::Founded { is_member: record.is_some_and(|record| record.nonce == hello.from_nonce) })
+        Ok(FoundingAnswer::Founded {
+            is_member: record.is_some_and(|record| record.nonce == hello.from_nonce),
+        })
     }
 
     /// Introduces this member to a leader that was told to add it, or to any other node that asks.
-    pub(crate) async fn introduce(&self, raft: &OpenRaft, cluster_id: u64) -> io::Result<JoinAnswer> {
+    pub(crate) async fn introduce(
+        &self,
+        raft: &OpenRaft,
+        cluster_id: u64,
+    ) -> io::Result<JoinAnswer> {
         let (nonce, addresses) = (self.local.nonce, self.local.advertise.clone());
         Ok(if raft.is_initialized().await.map_err(io::Error::other)? {
-            JoinAnswer::Stored { nonce, process: self.local.process, cluster_id, addresses }
+            JoinAnswer::Stored {
+                nonce,
+                process: self.local.process,
+                cluster_id,
+                addresses,
+            }
         } else if self.founders.is_empty() {
             JoinAnswer::Waiting { nonce, addresses }
         } else {
@@ -172,9 +202,14 @@ impl Bootstrap {
         }
     }
 
-    async fn query_founders(&self, links: &LinkPool) -> BTreeMap<NodeId, Result<FoundingAnswer, Refusal>> {
+    async fn query_founders(
+        &self,
+        links: &LinkPool,
+    ) -> BTreeMap<NodeId, Result<FoundingAnswer, Refusal>> {
         let others = self.founders.iter().filter(|(id, _)| **id != self.local.id);
-        let request = &FoundingMessage { founders: self.founder_ids() };
+        let request = &FoundingMessage {
+            founders: self.founder_ids(),
+        };
         let answers = others.map(|(id, addresses)| {
             let to = Destination::node(*id, &addresses.peer);
             async move {
@@ -192,13 +227,19 @@ impl Bootstrap {
         join_all(answers).await.into_iter().flatten().collect()
     }
 
-    async fn act_on(&self, raft: &OpenRaft, answers: &BTreeMap<NodeId, Result<FoundingAnswer, Refusal>>) {
+    async fn act_on(
+        &self,
+        raft: &OpenRaft,
+        answers: &BTreeMap<NodeId, Result<FoundingAnswer, Refusal>>,
+    ) {
         for (id, answer) in answers {
             let answer = match answer {
                 Ok(answer) => answer,
                 // A busy founder takes the next connection.
                 Err(Refusal::Busy) => continue,
-                Err(refusal) => return self.set_standing(Standing::ShutOut(self.mismatch(*id, refusal))),
+                Err(refusal) => {
+                    return self.set_standing(Standing::ShutOut(self.mismatch(*id, refusal)));
+                }
             };
             match answer {
                 FoundingAnswer::Founded { is_member: false } => {
@@ -227,7 +268,10 @@ impl Bootstrap {
 
     /// Explains why this founder and another one do not fit together, and what to do.
     fn mismatch(&self, id: NodeId, refusal: &Refusal) -> String {
-        let address = self.founders.get(&id).map_or("", |addresses| &addresses.peer);
+        let address = self
+            .founders
+            .get(&id)
+            .map_or("", |addresses| &addresses.peer);
         match refusal {
             Refusal::Cluster { theirs, ours } => format!(
                 "the node at {address} belongs to cluster {ours:?}, this one to {theirs:?}; give all initial members the same \
@@ -258,7 +302,10 @@ impl Bootstrap {
             };
             // The settings have the peer addresses of all founders. Each founder tells its own
             // address for clients.
-            let addresses = Addresses { peer: addresses.peer.clone(), api: reported.api.clone() };
+            let addresses = Addresses {
+                peer: addresses.peer.clone(),
+                api: reported.api.clone(),
+            };
             Some((*id, MemberRecord { addresses, nonce }))
         };
         self.founders.iter().map(record).collect()
@@ -266,7 +313,11 @@ impl Bootstrap {
 }
 
 /// Writes the first entry of a cluster, on its founder `id`.
-pub(super) async fn initialize(raft: &OpenRaft, id: NodeId, records: BTreeMap<NodeId, MemberRecord>) {
+pub(super) async fn initialize(
+    raft: &OpenRaft,
+    id: NodeId,
+    records: BTreeMap<NodeId, MemberRecord>,
+) {
     match raft.initialize(records).await {
         Ok(()) => info!(id, "founded the cluster"),
         // The replica has stored something in the meantime, so it is initialized already.

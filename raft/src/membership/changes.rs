@@ -110,7 +110,15 @@ impl Members {
         leadership: watch::Receiver<Option<Leadership>>,
         tasks: Tasks,
     ) -> Arc<Members> {
-        Arc::new(Members { raft, local, links, progress, leadership, tasks, changing: Mutex::new(()) })
+        Arc::new(Members {
+            raft,
+            local,
+            links,
+            progress,
+            leadership,
+            tasks,
+            changing: Mutex::new(()),
+        })
     }
 
     /// See [`Raft::add_learner`](crate::Raft::add_learner).
@@ -121,35 +129,66 @@ impl Members {
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
         if let Some(record) = basis.members.get_node(&id) {
-            return self.confirm_member(id, peer, record).await.map(|()| basis.index());
+            return self
+                .confirm_member(id, peer, record)
+                .await
+                .map(|()| basis.index());
         }
         let known = self.progress.history().directories.get(&id).copied();
         let record = match self.identify(id, peer).await? {
-            JoinAnswer::Waiting { nonce, addresses } if known.is_none_or(|known| known == nonce) => {
-                MemberRecord { addresses: Addresses { peer: peer.to_owned(), ..addresses }, nonce }
+            JoinAnswer::Waiting { nonce, addresses }
+                if known.is_none_or(|known| known == nonce) =>
+            {
+                MemberRecord {
+                    addresses: Addresses {
+                        peer: peer.to_owned(),
+                        ..addresses
+                    },
+                    nonce,
+                }
             }
-            JoinAnswer::Stored { nonce, .. } if known == Some(nonce) => return Err(ChangeError::Removed(id)),
+            JoinAnswer::Stored { nonce, .. } if known == Some(nonce) => {
+                return Err(ChangeError::Removed(id));
+            }
             _ if known.is_some() => return Err(ChangeError::IdUsed(id)),
             JoinAnswer::Waiting { .. } => return Err(ChangeError::IdUsed(id)),
             JoinAnswer::Founder => {
                 let why = "it was started with --peers, to found a cluster of its own; start it with --join";
-                return Err(ChangeError::WrongNewcomer { id, address: peer.to_owned(), why: why.to_owned() });
+                return Err(ChangeError::WrongNewcomer {
+                    id,
+                    address: peer.to_owned(),
+                    why: why.to_owned(),
+                });
             }
             JoinAnswer::Stored { cluster_id, .. } => {
                 let why = format!(
                     "its data directory is not empty, it holds the state of cluster {cluster_id:016x}; start it with an \
                      empty one"
                 );
-                return Err(ChangeError::WrongNewcomer { id, address: peer.to_owned(), why });
+                return Err(ChangeError::WrongNewcomer {
+                    id,
+                    address: peer.to_owned(),
+                    why,
+                });
             }
         };
         info!(id, addresses = %record.addresses, "adding a node as a learner");
-        self.change(&basis, Change::AddNodes(BTreeMap::from([(id, record)])), true).await
+        self.change(
+            &basis,
+            Change::AddNodes(BTreeMap::from([(id, record)])),
+            true,
+        )
+        .await
     }
 
     /// See [`Raft::promote`](crate::Raft::promote).
     pub(crate) async fn promote(&self, id: NodeId) -> Result<u64, ChangeError> {
-        if let Some(SettledMember { record, votes: true, index }) = self.settled(id) {
+        if let Some(SettledMember {
+            record,
+            votes: true,
+            index,
+        }) = self.settled(id)
+        {
             return self.confirm_voter(id, &record).await.map(|()| index);
         }
         let _guard = self.lock()?;
@@ -162,7 +201,8 @@ impl Members {
         self.await_fitness(id, record).await?;
         self.check_majority(&voters).await?;
         info!(id, "promoting a learner to a voter");
-        self.change(&basis, Change::AddVoterIds(BTreeSet::from([id])), true).await
+        self.change(&basis, Change::AddVoterIds(BTreeSet::from([id])), true)
+            .await
     }
 
     /// Promotes learners in one change, if the voters are still `before`.
@@ -186,7 +226,11 @@ impl Members {
 
     /// Records new addresses of a member. Every hello names the member's id and nonce, so a wrong
     /// address can't make another node count for it.
-    pub(super) async fn set_record(&self, id: NodeId, record: MemberRecord) -> Result<u64, ChangeError> {
+    pub(super) async fn set_record(
+        &self,
+        id: NodeId,
+        record: MemberRecord,
+    ) -> Result<u64, ChangeError> {
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
         let before = self.member(&basis, id)?;
@@ -194,7 +238,12 @@ impl Members {
             return Ok(basis.index());
         }
         info!(id, from = %before.addresses, to = %record.addresses, "recording the new addresses of a member");
-        self.change(&basis, Change::SetNodes(BTreeMap::from([(id, record)])), true).await
+        self.change(
+            &basis,
+            Change::SetNodes(BTreeMap::from([(id, record)])),
+            true,
+        )
+        .await
     }
 
     /// See [`Raft::remove`](crate::Raft::remove).
@@ -227,7 +276,12 @@ impl Members {
     }
 
     /// Removes the silent member `former`, at whose address the empty node `id` answers.
-    pub(super) async fn remove_former(&self, former: NodeId, id: NodeId, peer: &str) -> Result<u64, ChangeError> {
+    pub(super) async fn remove_former(
+        &self,
+        former: NodeId,
+        id: NodeId,
+        peer: &str,
+    ) -> Result<u64, ChangeError> {
         let began = Instant::now();
         // Without a majority this lasts, and must not keep others from the lock.
         let mut voters = self.basis()?.voters();
@@ -241,12 +295,23 @@ impl Members {
         // The last check before the change: the former member may have got its disk back meanwhile.
         let is_empty = matches!(self.identify(id, peer).await?, JoinAnswer::Waiting { .. });
         if !is_empty || self.follows(former, began) {
-            let why =
-                if is_empty { format!("node {former} has this address, too") } else { "it is not empty".to_owned() };
-            return Err(ChangeError::WrongNewcomer { id, address: peer.to_owned(), why });
+            let why = if is_empty {
+                format!("node {former} has this address, too")
+            } else {
+                "it is not empty".to_owned()
+            };
+            return Err(ChangeError::WrongNewcomer {
+                id,
+                address: peer.to_owned(),
+                why,
+            });
         }
         let ids = BTreeSet::from([former]);
-        let change = if voters.remove(&former) { Change::RemoveVoters(ids) } else { Change::RemoveNodes(ids) };
+        let change = if voters.remove(&former) {
+            Change::RemoveVoters(ids)
+        } else {
+            Change::RemoveNodes(ids)
+        };
         self.change(&basis, change, false).await
     }
 
@@ -280,11 +345,18 @@ impl Members {
     /// As [`hand_over`](Self::hand_over), but only to a voter that has disk space. Returns whether
     /// there was one.
     pub(crate) async fn hand_over_to_space(&self) -> bool {
-        let next = self.basis().ok().and_then(|basis| self.best_successor(&basis));
-        let Some(next) = next.filter(|next| self.local.disk_pressure.shortage_of(*next).is_none()) else {
+        let next = self
+            .basis()
+            .ok()
+            .and_then(|basis| self.best_successor(&basis));
+        let Some(next) = next.filter(|next| self.local.disk_pressure.shortage_of(*next).is_none())
+        else {
             return false;
         };
-        warn!(to = next, "this node is short of space on its disk and hands leadership over");
+        warn!(
+            to = next,
+            "this node is short of space on its disk and hands leadership over"
+        );
         // The leadership signal shows the outcome.
         let _ = self.transfer(next).await;
         true
@@ -296,15 +368,25 @@ impl Members {
 
     fn not_leader(&self) -> ChangeError {
         let leader = leader_of(&self.raft).filter(|(id, _)| *id != self.local.id);
-        ChangeError::NotLeader { leader: leader.map(|(id, record)| (id, record.addresses)) }
+        ChangeError::NotLeader {
+            leader: leader.map(|(id, record)| (id, record.addresses)),
+        }
     }
 
     fn basis(&self) -> Result<ChangeBasis, ChangeError> {
-        let leadership = self.leadership.borrow().clone().ok_or_else(|| self.not_leader())?;
+        let leadership = self
+            .leadership
+            .borrow()
+            .clone()
+            .ok_or_else(|| self.not_leader())?;
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let committed = metrics.committed_membership_config == metrics.membership_config;
-        Ok(ChangeBasis { leadership, members: metrics.membership_config.clone(), committed })
+        Ok(ChangeBasis {
+            leadership,
+            members: metrics.membership_config.clone(),
+            committed,
+        })
     }
 
     /// Basis for a change: a membership that is not half-way to another one.
@@ -318,19 +400,34 @@ impl Members {
         }
         self.complete(&basis).await?;
         let basis = self.basis()?;
-        if basis.is_joint() { Err(ChangeError::Busy) } else { Ok(basis) }
+        if basis.is_joint() {
+            Err(ChangeError::Busy)
+        } else {
+            Ok(basis)
+        }
     }
 
     /// Completes a change of which only the first half was made. As in the first half, removed
     /// voters do not stay as learners.
     async fn complete(&self, basis: &ChangeBasis) -> Result<u64, ChangeError> {
         warn!(voters = ?basis.members.get_joint_config(), "completing a change of the voters that was left half-done");
-        self.change(basis, Change::AddVoterIds(BTreeSet::new()), false).await
+        self.change(basis, Change::AddVoterIds(BTreeSet::new()), false)
+            .await
     }
 
-    fn member<'a>(&self, basis: &'a ChangeBasis, id: NodeId) -> Result<&'a MemberRecord, ChangeError> {
+    fn member<'a>(
+        &self,
+        basis: &'a ChangeBasis,
+        id: NodeId,
+    ) -> Result<&'a MemberRecord, ChangeError> {
         let was_member = self.progress.history().directories.contains_key(&id);
-        let missing = || if was_member { ChangeError::Removed(id) } else { ChangeError::NoMember(id) };
+        let missing = || {
+            if was_member {
+                ChangeError::Removed(id)
+            } else {
+                ChangeError::NoMember(id)
+            }
+        };
         basis.members.get_node(&id).ok_or_else(missing)
     }
 
@@ -340,12 +437,26 @@ impl Members {
         self.leadership.borrow().as_ref()?;
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
-        let record = effective.get_node(&id).and(committed.get_node(&id))?.clone();
-        let mut sets = effective.get_joint_config().iter().chain(committed.get_joint_config());
+        let (effective, committed) = (
+            &metrics.membership_config,
+            &metrics.committed_membership_config,
+        );
+        let record = effective
+            .get_node(&id)
+            .and(committed.get_node(&id))?
+            .clone();
+        let mut sets = effective
+            .get_joint_config()
+            .iter()
+            .chain(committed.get_joint_config());
         let votes = sets.next()?.contains(&id);
         let index = committed.log_id().index().unwrap_or(0);
-        sets.all(|voters| voters.contains(&id) == votes).then_some(SettledMember { record, votes, index })
+        sets.all(|voters| voters.contains(&id) == votes)
+            .then_some(SettledMember {
+                record,
+                votes,
+                index,
+            })
     }
 
     /// Whether this member leads, and no change in progress concerns the member with this id.
@@ -355,15 +466,31 @@ impl Members {
 
     /// Latest membership in the log.
     pub(super) fn membership(&self) -> Arc<StoredMembership> {
-        self.raft.server_metrics().borrow_watched().membership_config.clone()
+        self.raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone()
     }
 
     /// Checks a request to add a node that is a member already.
-    async fn confirm_member(&self, id: NodeId, peer: &str, record: &MemberRecord) -> Result<(), ChangeError> {
+    async fn confirm_member(
+        &self,
+        id: NodeId,
+        peer: &str,
+        record: &MemberRecord,
+    ) -> Result<(), ChangeError> {
         if record.addresses.peer != peer {
-            return Err(ChangeError::Elsewhere { id, address: record.addresses.peer.clone() });
+            return Err(ChangeError::Elsewhere {
+                id,
+                address: record.addresses.peer.clone(),
+            });
         }
-        if self.has_directory(id, record).await? { Ok(()) } else { Err(ChangeError::IdUsed(id)) }
+        if self.has_directory(id, record).await? {
+            Ok(())
+        } else {
+            Err(ChangeError::IdUsed(id))
+        }
     }
 
     /// Checks a request to promote a member that votes already.
@@ -381,9 +508,18 @@ impl Members {
             return Ok(true);
         }
         // The node compares the nonce in the hello with its own.
-        match Link::open(&self.local, &Destination::member(id, record), Purpose::Heartbeat).await {
+        match Link::open(
+            &self.local,
+            &Destination::member(id, record),
+            Purpose::Heartbeat,
+        )
+        .await
+        {
             Ok(_) => Ok(true),
-            Err(LinkError::Refused { refusal: Refusal::OtherDirectory(_), .. }) => Ok(false),
+            Err(LinkError::Refused {
+                refusal: Refusal::OtherDirectory(_),
+                ..
+            }) => Ok(false),
             Err(e) => Err(unanswered(id, &record.addresses.peer, e)),
         }
     }
@@ -396,7 +532,12 @@ impl Members {
     }
 
     /// Proposes a change, and waits until it is complete and this member acts on it.
-    async fn change(&self, basis: &ChangeBasis, change: Change, retain: bool) -> Result<u64, ChangeError> {
+    async fn change(
+        &self,
+        basis: &ChangeBasis,
+        change: Change,
+        retain: bool,
+    ) -> Result<u64, ChangeError> {
         let deadline = Deadline::after(self.local.limits.change_within);
         let proposed = self.propose(basis, change, retain);
         let Ok(proposed) = deadline.limit(proposed).await else {
@@ -404,20 +545,40 @@ impl Members {
         };
         if let Err(e) = proposed {
             // The error may concern the second entry, while the first was appended.
-            let appended = self.raft.server_metrics().borrow_watched().membership_config != basis.members;
+            let appended = self
+                .raft
+                .server_metrics()
+                .borrow_watched()
+                .membership_config
+                != basis.members;
             if !appended {
                 return Err(self.change_error(e));
             }
         }
-        deadline.limit(self.await_completion(basis)).await.unwrap_or(Err(ChangeError::Unknown))
+        deadline
+            .limit(self.await_completion(basis))
+            .await
+            .unwrap_or(Err(ChangeError::Unknown))
     }
 
-    async fn propose(&self, basis: &ChangeBasis, change: Change, retain: bool) -> Result<(), RaftWriteError> {
+    async fn propose(
+        &self,
+        basis: &ChangeBasis,
+        change: Change,
+        retain: bool,
+    ) -> Result<(), RaftWriteError> {
         let conditions = [
-            Precondition::CommittedLeaderId { committed_leader_id: basis.leadership.leader },
-            Precondition::LastMembershipLogId { last_membership_log_id: *basis.members.log_id() },
+            Precondition::CommittedLeaderId {
+                committed_leader_id: basis.leadership.leader,
+            },
+            Precondition::LastMembershipLogId {
+                last_membership_log_id: *basis.members.log_id(),
+            },
         ];
-        self.raft.change_membership_if(change, retain, conditions).await.map(drop)
+        self.raft
+            .change_membership_if(change, retain, conditions)
+            .await
+            .map(drop)
     }
 
     /// Waits, while this member leads, until the membership after `before` is complete. Repeats the
@@ -433,7 +594,9 @@ impl Members {
             }
             if now.is_half_done() {
                 // The membership shows the outcome.
-                let _ = self.propose(&now, Change::AddVoterIds(BTreeSet::new()), false).await;
+                let _ = self
+                    .propose(&now, Change::AddVoterIds(BTreeSet::new()), false)
+                    .await;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -446,7 +609,11 @@ impl Members {
             RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => ChangeError::Unknown,
             RaftError::APIError(ClientWriteError::ForwardToLeader(to)) => match to.reason {
                 ForwardReason::LeaseExpired => ChangeError::NoQuorum,
-                _ => ChangeError::NotLeader { leader: to.leader_id.zip(to.leader_node.map(|record| record.addresses)) },
+                _ => ChangeError::NotLeader {
+                    leader: to
+                        .leader_id
+                        .zip(to.leader_node.map(|record| record.addresses)),
+                },
             },
             // Another change came first, from another leader or with an unknown outcome.
             RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => ChangeError::Busy,
@@ -463,13 +630,19 @@ impl Members {
     fn follows(&self, id: NodeId, since: Instant) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&id).copied().flatten());
-        id == self.local.id || heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) <= since.elapsed())
+        let heard = metrics
+            .heartbeat
+            .as_ref()
+            .and_then(|heard| heard.get(&id).copied().flatten());
+        id == self.local.id
+            || heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) <= since.elapsed())
     }
 
     /// Whether the member has heard this leader lately enough to count as present.
     pub(super) fn follows_lately(&self, id: NodeId) -> bool {
-        Instant::now().checked_sub(self.silence_max()).is_some_and(|lately| self.follows(id, lately))
+        Instant::now()
+            .checked_sub(self.silence_max())
+            .is_some_and(|lately| self.follows(id, lately))
     }
 
     /// Silence after which a member counts as absent.
@@ -480,19 +653,31 @@ impl Members {
     /// Index of the last entry that the member has acknowledged to this leader.
     pub(super) fn matched(&self, id: NodeId) -> Option<u64> {
         let metrics = self.raft.metrics();
-        metrics.borrow_watched().replication.as_ref().and_then(|matched| matched.get(&id).cloned().flatten().index())
+        metrics
+            .borrow_watched()
+            .replication
+            .as_ref()
+            .and_then(|matched| matched.get(&id).cloned().flatten().index())
     }
 
     /// Number of entries that the member lacks, as far as this leader knows.
     fn lag(&self, id: NodeId) -> u64 {
-        let last = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
+        let last = self
+            .raft
+            .metrics()
+            .borrow_watched()
+            .last_log_index
+            .unwrap_or(0);
         last.saturating_sub(self.matched(id).unwrap_or(0))
     }
 
     /// Whether the member follows, has nearly all entries, and has space for more.
     pub(super) fn keeps_up(&self, id: NodeId) -> bool {
-        let has_caught_up = self.matched(id).is_some() && self.lag(id) <= self.local.limits.promote_lag_max;
-        self.follows_lately(id) && has_caught_up && self.local.disk_pressure.shortage_of(id).is_none()
+        let has_caught_up =
+            self.matched(id).is_some() && self.lag(id) <= self.local.limits.promote_lag_max;
+        self.follows_lately(id)
+            && has_caught_up
+            && self.local.disk_pressure.shortage_of(id).is_none()
     }
 
     /// Waits until a member is fit to vote or to lead. A member with another data directory never
@@ -518,7 +703,11 @@ impl Members {
             }
             if deadline.has_passed() {
                 let behind = ChangeError::Behind { id, lag, lag_max };
-                return Err(if follows { behind } else { ChangeError::Silent(id) });
+                return Err(if follows {
+                    behind
+                } else {
+                    ChangeError::Silent(id)
+                });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -536,7 +725,11 @@ impl Members {
                 return Ok(());
             }
             if deadline.has_passed() {
-                return Err(ChangeError::NoMajority { voters: voters.len(), answering, needed });
+                return Err(ChangeError::NoMajority {
+                    voters: voters.len(),
+                    answering,
+                    needed,
+                });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -546,18 +739,39 @@ impl Members {
     /// lacks the fewest entries.
     fn best_successor(&self, basis: &ChangeBasis) -> Option<NodeId> {
         let lately = Instant::now().checked_sub(self.silence_max())?;
-        let others = basis.voters().into_iter().filter(|id| *id != self.local.id && self.follows(*id, lately));
-        others.min_by_key(|id| (self.local.disk_pressure.shortage_of(*id).is_some(), self.lag(*id)))
+        let others = basis
+            .voters()
+            .into_iter()
+            .filter(|id| *id != self.local.id && self.follows(*id, lately));
+        others.min_by_key(|id| {
+            (
+                self.local.disk_pressure.shortage_of(*id).is_some(),
+                self.lag(*id),
+            )
+        })
     }
 
     /// Asks a voter to take over, and waits until it has. openraft refuses proposals from the start
     /// of a transfer, so a task completes the transfer even if the caller stops waiting.
     async fn transfer(&self, to: NodeId) -> Result<(), ChangeError> {
         info!(to, "handing leadership over");
-        let term = self.raft.server_metrics().borrow_watched().vote.leader_id.term;
-        self.raft.trigger().transfer_leader(to).await.map_err(|_| ChangeError::Stopped)?;
+        let term = self
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .vote
+            .leader_id
+            .term;
+        self.raft
+            .trigger()
+            .transfer_leader(to)
+            .await
+            .map_err(|_| ChangeError::Stopped)?;
         let successor = transfer::await_successor(self.raft.clone(), self.local.clone(), term, to);
-        self.tasks.spawn_to_end(successor).await.unwrap_or(Err(ChangeError::Stopped))
+        self.tasks
+            .spawn_to_end(successor)
+            .await
+            .unwrap_or(Err(ChangeError::Stopped))
     }
 
     /// Completes a half-done change whenever this member leads. Returns when the replica ends.
@@ -589,12 +803,20 @@ impl Members {
 fn unanswered(id: NodeId, peer: &str, error: LinkError) -> ChangeError {
     let address = peer.to_owned();
     match error {
-        LinkError::Unreachable { source, .. } => ChangeError::NobodyThere { id, address, why: source.to_string() },
+        LinkError::Unreachable { source, .. } => ChangeError::NobodyThere {
+            id,
+            address,
+            why: source.to_string(),
+        },
         LinkError::Refused { refusal, .. } => {
             let why = match refusal {
-                Refusal::WrongNode { here, .. } => format!("node {here} answers there; is it the right address?"),
+                Refusal::WrongNode { here, .. } => {
+                    format!("node {here} answers there; is it the right address?")
+                }
                 Refusal::Cluster { theirs, ours } => {
-                    format!("it belongs to cluster {ours:?}, not to {theirs:?}; start it with --cluster {theirs}")
+                    format!(
+                        "it belongs to cluster {ours:?}, not to {theirs:?}; start it with --cluster {theirs}"
+                    )
                 }
                 other => other.to_string(),
             };

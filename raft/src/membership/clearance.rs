@@ -48,9 +48,17 @@ impl Clearance {
         reads: Reads,
         settings: &Settings,
     ) -> Clearance {
-        let Members { raft, local, progress, .. } = &*members;
+        let Members {
+            raft,
+            local,
+            progress,
+            ..
+        } = &*members;
         // A replica that has ended has no members, and no elections.
-        let group = raft.with_raft_state(|state| state.membership_state.effective().clone()).await.unwrap_or_default();
+        let group = raft
+            .with_raft_state(|state| state.membership_state.effective().clone())
+            .await
+            .unwrap_or_default();
         local.note_logged_membership(group.log_id().index());
         let mut others = listed_others(settings, &group, &progress.history());
         let votes = group.voter_ids().any(|id| id == local.id);
@@ -58,12 +66,22 @@ impl Clearance {
         if !votes || local.elections.is_held() || names_the_voters(&others, &group, settings) {
             others.clear();
         }
-        let obstacle = (!others.is_empty()).then(|| waits_for(&format!("it asks {}", others.join(", "))));
+        let obstacle =
+            (!others.is_empty()).then(|| waits_for(&format!("it asks {}", others.join(", "))));
         if obstacle.is_some() {
-            info!(?others, "the list of nodes differs from the voters, so this node asks the others before it votes");
+            info!(
+                ?others,
+                "the list of nodes differs from the voters, so this node asks the others before it votes"
+            );
             local.elections.set_trust(Trust::Pending);
         }
-        Clearance { members, detector, reads, others, obstacle: Mutex::new(obstacle) }
+        Clearance {
+            members,
+            detector,
+            reads,
+            others,
+            obstacle: Mutex::new(obstacle),
+        }
     }
 
     /// Answers that this node waits for, with the remedy; `None` if it does not wait.
@@ -81,8 +99,10 @@ impl Clearance {
             return false;
         }
         // A node that is merely late may be needed for the majority of the later voters.
-        let is_later = |other: &MembershipVersion| own.logged_at < other.logged_at || own.lacks(other);
-        local.elections.is_cleared() || (candidate.is_none_or(is_later) && !self.detector.has_found())
+        let is_later =
+            |other: &MembershipVersion| own.logged_at < other.logged_at || own.lacks(other);
+        local.elections.is_cleared()
+            || (candidate.is_none_or(is_later) && !self.detector.has_found())
     }
 
     /// Waits for the clearance, and grants it.
@@ -112,14 +132,32 @@ impl Clearance {
     async fn ask_others(&self) {
         let mut pause = FIRST_PAUSE;
         while !self.detector.has_found() {
-            let findings = join_all(self.others.iter().map(|address| probe(&self.members, &self.detector, address)));
-            let findings: Vec<_> = self.others.iter().map(String::as_str).zip(findings.await).collect();
+            let findings = join_all(
+                self.others
+                    .iter()
+                    .map(|address| probe(&self.members, &self.detector, address)),
+            );
+            let findings: Vec<_> = self
+                .others
+                .iter()
+                .map(String::as_str)
+                .zip(findings.await)
+                .collect();
             let (group, history) = (self.members.membership(), self.members.progress.history());
             let known = KnownMembers {
-                addresses: group.nodes().map(|(_, record)| record.addresses.peer.as_str()).collect(),
-                removed: history.directories.keys().filter(|id| group.get_node(id).is_none()).count(),
+                addresses: group
+                    .nodes()
+                    .map(|(_, record)| record.addresses.peer.as_str())
+                    .collect(),
+                removed: history
+                    .directories
+                    .keys()
+                    .filter(|id| group.get_node(id).is_none())
+                    .count(),
             };
-            let Some(obstacles) = obstacles(&findings, &known) else { return };
+            let Some(obstacles) = obstacles(&findings, &known) else {
+                return;
+            };
             *self.lock() = Some(waits_for(&obstacles));
             sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
@@ -127,26 +165,55 @@ impl Clearance {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<String>> {
-        self.obstacle.lock().expect("nothing panics while it holds the obstacle")
+        self.obstacle
+            .lock()
+            .expect("nothing panics while it holds the obstacle")
     }
 }
 
 /// Peer addresses of the other nodes in the settings. Founders count only if they outnumber the
 /// voters, and not after a restore: their list is never updated, and a restore ignores it.
-fn listed_others(settings: &Settings, group: &StoredMembership, history: &MemberHistory) -> Vec<String> {
+fn listed_others(
+    settings: &Settings,
+    group: &StoredMembership,
+    history: &MemberHistory,
+) -> Vec<String> {
     if !settings.nodes.is_empty() {
-        return settings.nodes.iter().filter(|address| **address != settings.advertise.peer).cloned().collect();
+        return settings
+            .nodes
+            .iter()
+            .filter(|address| **address != settings.advertise.peer)
+            .cloned()
+            .collect();
     }
     let was_removed = |id| history.directories.contains_key(id) && group.get_node(id).is_none();
-    let others = settings.founders.iter().filter(|(id, _)| **id != settings.id && !was_removed(*id));
-    let others: Vec<String> = others.map(|(_, addresses)| addresses.peer.clone()).collect();
-    if others.len() >= group.voter_ids().count() && !history.is_restored() { others } else { Vec::new() }
+    let others = settings
+        .founders
+        .iter()
+        .filter(|(id, _)| **id != settings.id && !was_removed(*id));
+    let others: Vec<String> = others
+        .map(|(_, addresses)| addresses.peer.clone())
+        .collect();
+    if others.len() >= group.voter_ids().count() && !history.is_restored() {
+        others
+    } else {
+        Vec::new()
+    }
 }
 
 fn names_the_voters(others: &[String], group: &StoredMembership, settings: &Settings) -> bool {
-    let voters = group.voter_ids().filter(|id| *id != settings.id).filter_map(|id| group.get_node(&id));
-    let voters: BTreeSet<String> = voters.map(|record| record.addresses.peer.to_ascii_lowercase()).collect();
-    voters == others.iter().map(|address| address.to_ascii_lowercase()).collect()
+    let voters = group
+        .voter_ids()
+        .filter(|id| *id != settings.id)
+        .filter_map(|id| group.get_node(&id));
+    let voters: BTreeSet<String> = voters
+        .map(|record| record.addresses.peer.to_ascii_lowercase())
+        .collect();
+    voters
+        == others
+            .iter()
+            .map(|address| address.to_ascii_lowercase())
+            .collect()
 }
 
 /// Members in this node's state.
@@ -164,19 +231,33 @@ fn obstacles(findings: &[(&str, Finding)], known: &KnownMembers) -> Option<Strin
             Finding::Later(why) => later.push(format!("{address} {why}")),
             Finding::Silent(why) => silent.push((address, format!("{address} {why}"))),
             Finding::NothingLater(id) if answered.insert(*id) => {}
-            Finding::NothingLater(id) => silent.push((address, format!("{address} leads to node {id}, too"))),
+            Finding::NothingLater(id) => {
+                silent.push((address, format!("{address} leads to node {id}, too")))
+            }
         }
     }
     if !later.is_empty() {
         return Some(later.join("; "));
     }
     let listed = findings.len() + 1;
-    let is_member = |address: &str| known.addresses.iter().any(|member| member.eq_ignore_ascii_case(address));
-    let strangers = silent.iter().filter(|(address, _)| !is_member(address)).count();
-    let waits = silent.len() > listed / 2 || (listed > known.addresses.len() && strangers > known.removed);
+    let is_member = |address: &str| {
+        known
+            .addresses
+            .iter()
+            .any(|member| member.eq_ignore_ascii_case(address))
+    };
+    let strangers = silent
+        .iter()
+        .filter(|(address, _)| !is_member(address))
+        .count();
+    let waits =
+        silent.len() > listed / 2 || (listed > known.addresses.len() && strangers > known.removed);
     let silent: Vec<String> = silent.into_iter().map(|(_, why)| why).collect();
     waits.then(|| {
-        format!("{}. Start them; take a node off the list only if it is no member of the cluster", silent.join("; "))
+        format!(
+            "{}. Start them; take a node off the list only if it is no member of the cluster",
+            silent.join("; ")
+        )
     })
 }
 
@@ -195,9 +276,17 @@ mod tests {
     fn waits(members: &str, removed: usize, answering: &str, silent: &str) -> bool {
         let letters = |text: &'_ str| text.chars().map(String::from).collect::<Vec<_>>();
         let (members, answering, silent) = (letters(members), letters(answering), letters(silent));
-        let answers = answering.iter().zip(1..).map(|(address, id)| (address.as_str(), Finding::NothingLater(id)));
-        let silences = silent.iter().map(|address| (address.as_str(), Finding::Silent("is away".to_owned())));
-        let known = KnownMembers { addresses: members.iter().map(String::as_str).collect(), removed };
+        let answers = answering
+            .iter()
+            .zip(1..)
+            .map(|(address, id)| (address.as_str(), Finding::NothingLater(id)));
+        let silences = silent
+            .iter()
+            .map(|address| (address.as_str(), Finding::Silent("is away".to_owned())));
+        let known = KnownMembers {
+            addresses: members.iter().map(String::as_str).collect(),
+            removed,
+        };
         obstacles(&answers.chain(silences).collect::<Vec<_>>(), &known).is_some()
     }
 
@@ -209,7 +298,9 @@ mod tests {
 
     #[test]
     fn a_silent_majority_of_the_list_is_never_excused() {
-        assert!(waits("abc", 0, "", "bc") && waits("abcde", 0, "b", "cde") && waits("a", 5, "", "bc"));
+        assert!(
+            waits("abc", 0, "", "bc") && waits("abcde", 0, "b", "cde") && waits("a", 5, "", "bc")
+        );
     }
 
     #[test]
@@ -221,10 +312,23 @@ mod tests {
 
     #[test]
     fn a_later_state_and_a_node_behind_two_names_are_obstacles() {
-        let known = KnownMembers { addresses: vec!["a"], removed: 0 };
-        let twice = [("b", Finding::NothingLater(2)), ("c", Finding::NothingLater(2))];
-        assert!(obstacles(&twice, &known).unwrap().contains("c leads to node 2, too"));
-        let later = [("b", Finding::NothingLater(2)), ("c", Finding::Later("is ahead".to_owned()))];
+        let known = KnownMembers {
+            addresses: vec!["a"],
+            removed: 0,
+        };
+        let twice = [
+            ("b", Finding::NothingLater(2)),
+            ("c", Finding::NothingLater(2)),
+        ];
+        assert!(
+            obstacles(&twice, &known)
+                .unwrap()
+                .contains("c leads to node 2, too")
+        );
+        let later = [
+            ("b", Finding::NothingLater(2)),
+            ("c", Finding::Later("is ahead".to_owned())),
+        ];
         assert_eq!(obstacles(&later, &known).unwrap(), "c is ahead");
     }
 }

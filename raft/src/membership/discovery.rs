@@ -69,10 +69,23 @@ struct DiscoveryProgress {
 }
 
 impl Discovery {
-    pub(crate) fn new(members: Arc<Members>, nodes: BTreeSet<String>, autopilot: bool) -> Discovery {
+    pub(crate) fn new(
+        members: Arc<Members>,
+        nodes: BTreeSet<String>,
+        autopilot: bool,
+    ) -> Discovery {
         let obstacle = (!nodes.is_empty()).then(|| "this node looks for the others".to_owned());
-        let progress = Mutex::new(DiscoveryProgress { obstacle, ..DiscoveryProgress::default() });
-        Discovery { admissions: Admissions::new(members.clone(), autopilot), members, nodes, autopilot, progress }
+        let progress = Mutex::new(DiscoveryProgress {
+            obstacle,
+            ..DiscoveryProgress::default()
+        });
+        Discovery {
+            admissions: Admissions::new(members.clone(), autopilot),
+            members,
+            nodes,
+            autopilot,
+            progress,
+        }
     }
 
     /// See [`Raft::obstacle`](crate::Raft::obstacle).
@@ -91,13 +104,23 @@ impl Discovery {
     }
 
     /// Answers the announcement of the node with this id and nonce.
-    pub(crate) async fn answer(&self, id: NodeId, nonce: u64, announcement: &Announcement) -> DiscoveryAnswer {
+    pub(crate) async fn answer(
+        &self,
+        id: NodeId,
+        nonce: u64,
+        announcement: &Announcement,
+    ) -> DiscoveryAnswer {
         let Members { raft, local, .. } = &*self.members;
         if self.is_empty().await {
-            let empty =
-                || DiscoveryAnswer::Empty { id: local.id, record: self.own_record(), nodes: self.nodes.clone() };
+            let empty = || DiscoveryAnswer::Empty {
+                id: local.id,
+                record: self.own_record(),
+                nodes: self.nodes.clone(),
+            };
             // A node that a stale name has led to itself learns that from its own record.
-            let sought_by = self.sought_by().filter(|_| announcement.process != local.process);
+            let sought_by = self
+                .sought_by()
+                .filter(|_| announcement.process != local.process);
             return sought_by.map_or_else(empty, |by| DiscoveryAnswer::Sought { by });
         }
         if local.elections.is_held() {
@@ -107,7 +130,9 @@ impl Discovery {
             return DiscoveryAnswer::Leader(self.admissions.decide(id, nonce, announcement).await);
         }
         self.admissions.note_move(id, nonce, announcement).await;
-        DiscoveryAnswer::Follower { leader: self.leader_address() }
+        DiscoveryAnswer::Follower {
+            leader: self.leader_address(),
+        }
     }
 
     /// Announces this node until it has its place. Returns the reason if the process must end.
@@ -123,7 +148,10 @@ impl Discovery {
     /// Waits for a removal. Returns whether the node is to start anew: the operator who removes a
     /// running node wants it gone, but the one who starts a removed node wants it back.
     async fn missed_removal(&self, standing: &mut watch::Receiver<Standing>) -> bool {
-        let is_removed = standing.wait_for(|standing| *standing == Standing::Removed).await.is_ok();
+        let is_removed = standing
+            .wait_for(|standing| *standing == Standing::Removed)
+            .await
+            .is_ok();
         is_removed && self.autopilot && !self.nodes.is_empty() && !self.progress().was_admitted
     }
 
@@ -162,16 +190,27 @@ impl Discovery {
     async fn api_address_differs(&self) {
         let own = self.own_record();
         let differs = |known: &MemberRecord| {
-            known.nonce == own.nonce && known.addresses.peer == own.addresses.peer && known.addresses != own.addresses
+            known.nonce == own.nonce
+                && known.addresses.peer == own.addresses.peer
+                && known.addresses != own.addresses
         };
         let mut applied = self.members.progress.membership();
         // The members own the sender, so the wait can't fail.
-        let _ = applied.wait_for(|applied| applied.members.get(&self.members.local.id).is_some_and(differs)).await;
+        let _ = applied
+            .wait_for(|applied| {
+                applied
+                    .members
+                    .get(&self.members.local.id)
+                    .is_some_and(differs)
+            })
+            .await;
     }
 
     /// Announces this node to the leader alone if that suffices, and otherwise to all.
     async fn round(&self, hint: Option<String>) -> Answers {
-        let Members { raft, local, links, .. } = &*self.members;
+        let Members {
+            raft, local, links, ..
+        } = &*self.members;
         let announcement = &self.announcement();
         if leads(raft) {
             let answer = self.answer(local.id, local.nonce, announcement).await;
@@ -179,7 +218,9 @@ impl Discovery {
         }
         let ask = async |address: String| {
             let to = Destination::node(ANY_NODE, &address);
-            let answer = links.call(local, &to, announcement.clone(), ANSWER_WITHIN).await;
+            let answer = links
+                .call(local, &to, announcement.clone(), ANSWER_WITHIN)
+                .await;
             // Any node accepts this connection, also the one to which a stale name has led.
             if !matches!(answer, Ok(DiscoveryAnswer::Leader(_))) {
                 links.close(&to, Purpose::Discovery);
@@ -191,8 +232,15 @@ impl Discovery {
         {
             return Answers::from([answer]);
         }
-        let others = self.nodes.iter().filter(|address| **address != local.advertise.peer).cloned();
-        join_all(others.map(ask).collect::<Vec<_>>()).await.into_iter().collect()
+        let others = self
+            .nodes
+            .iter()
+            .filter(|address| **address != local.advertise.peer)
+            .cloned();
+        join_all(others.map(ask).collect::<Vec<_>>())
+            .await
+            .into_iter()
+            .collect()
     }
 
     /// Founds the cluster or begins a restored one, if the answers allow that. Returns the address
@@ -205,7 +253,11 @@ impl Discovery {
             self.progress().obstacle = Some(obstacle);
         } else if is_restored || is_empty {
             let founders = self.founders(answers);
-            let begins = if is_restored { "the restored cluster begins" } else { "a new cluster is founded" };
+            let begins = if is_restored {
+                "the restored cluster begins"
+            } else {
+                "a new cluster is founded"
+            };
             self.progress().obstacle = Some(match &founders {
                 Ok(_) if is_restored => format!("all nodes answer, and {begins} now"),
                 Ok(_) => format!(
@@ -259,10 +311,19 @@ impl Discovery {
     fn founders(&self, answers: &Answers) -> Result<BTreeMap<NodeId, MemberRecord>, String> {
         let local = &self.members.local;
         let mut founders = BTreeMap::from([(local.id, self.own_record())]);
-        let mut obstacles: Vec<String> =
-            self.sought_by().map(|by| sought(&local.advertise.peer, by)).into_iter().collect();
-        for address in self.nodes.iter().filter(|address| **address != local.advertise.peer) {
-            let found = answers.get(address).ok_or_else(|| format!("{address} was not asked"));
+        let mut obstacles: Vec<String> = self
+            .sought_by()
+            .map(|by| sought(&local.advertise.peer, by))
+            .into_iter()
+            .collect();
+        for address in self
+            .nodes
+            .iter()
+            .filter(|address| **address != local.advertise.peer)
+        {
+            let found = answers
+                .get(address)
+                .ok_or_else(|| format!("{address} was not asked"));
             match found.and_then(|answer| self.empty_node(address, answer)) {
                 Ok((id, record)) => match founders.get(&id) {
                     Some(first) => obstacles.push(same_id(id, first, &record)),
@@ -271,7 +332,11 @@ impl Discovery {
                 Err(obstacle) => obstacles.push(obstacle),
             }
         }
-        if obstacles.is_empty() { Ok(founders) } else { Err(obstacles.join("; ")) }
+        if obstacles.is_empty() {
+            Ok(founders)
+        } else {
+            Err(obstacles.join("; "))
+        }
     }
 
     /// Id and record of the node at `address`, if it may be a founder.
@@ -285,30 +350,46 @@ impl Discovery {
                 format!("{address} has the list {nodes:?}, so give all the same --nodes")
             }
             Ok(DiscoveryAnswer::Empty { record, .. }) if record.addresses.peer != address => {
-                format!("{address} leads to the node {}, so correct the list or the name", record.addresses.peer)
+                format!(
+                    "{address} leads to the node {}, so correct the list or the name",
+                    record.addresses.peer
+                )
             }
             Ok(DiscoveryAnswer::Empty { id, record, .. }) => return Ok((*id, record.clone())),
             Ok(DiscoveryAnswer::Sought { by }) => sought(address, *by),
             Ok(DiscoveryAnswer::Restored) if self.members.local.elections.is_held() => {
                 format!("{address} holds a restored state, too, and only one node may")
             }
-            Ok(DiscoveryAnswer::Restored) => format!("{address} holds a restored state, and is about to begin with it"),
+            Ok(DiscoveryAnswer::Restored) => {
+                format!("{address} holds a restored state, and is about to begin with it")
+            }
             Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_))
                 if self.members.local.elections.is_held() =>
             {
-                format!("{address} holds the data of the former cluster, so stop it and move its data directory away")
+                format!(
+                    "{address} holds the data of the former cluster, so stop it and move its data directory away"
+                )
             }
             Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_)) => format!(
                 "{address} holds the data of a cluster, and its /readyz says what it waits for; force-new-cluster helps only \
                  if most of its voters are lost"
             ),
-            Err(LinkError::Unreachable { source, .. }) => format!("{address} does not answer ({source})"),
-            Err(LinkError::Refused { refusal, .. }) => format!("{address} refuses this node ({refusal})"),
+            Err(LinkError::Unreachable { source, .. }) => {
+                format!("{address} does not answer ({source})")
+            }
+            Err(LinkError::Refused { refusal, .. }) => {
+                format!("{address} refuses this node ({refusal})")
+            }
         })
     }
 
     fn announcement(&self) -> Announcement {
-        let Members { raft, local, progress, .. } = &*self.members;
+        let Members {
+            raft,
+            local,
+            progress,
+            ..
+        } = &*self.members;
         Announcement {
             process: local.process,
             addresses: local.advertise.clone(),
@@ -321,32 +402,50 @@ impl Discovery {
     /// Whether this node has never had an entry. A vote alone, for a founder that was lost right
     /// after, does not count: it would prevent every further founding.
     async fn is_empty(&self) -> bool {
-        let members = self.members.raft.with_raft_state(|state| state.membership_state.effective().nodes().count());
+        let members = self
+            .members
+            .raft
+            .with_raft_state(|state| state.membership_state.effective().nodes().count());
         members.await.is_ok_and(|members| members == 0) && self.announcement().last_log.is_none()
     }
 
     fn votes(&self) -> bool {
         let metrics = self.members.raft.server_metrics();
-        metrics.borrow_watched().membership_config.voter_ids().any(|id| id == self.members.local.id)
+        metrics
+            .borrow_watched()
+            .membership_config
+            .voter_ids()
+            .any(|id| id == self.members.local.id)
     }
 
     fn leader_address(&self) -> Option<String> {
         let Members { raft, local, .. } = &*self.members;
-        local.addresses.of(leader_of(raft)?.0).filter(|address| *address != local.advertise.peer)
+        local
+            .addresses
+            .of(leader_of(raft)?.0)
+            .filter(|address| *address != local.advertise.peer)
     }
 
     fn own_record(&self) -> MemberRecord {
-        MemberRecord { addresses: self.members.local.advertise.clone(), nonce: self.members.local.nonce }
+        MemberRecord {
+            addresses: self.members.local.advertise.clone(),
+            nonce: self.members.local.nonce,
+        }
     }
 
     fn sought_by(&self) -> Option<NodeId> {
-        self.progress().sought.filter(|(_, at)| at.elapsed() < SOUGHT_FOR).map(|(by, _)| by)
+        self.progress()
+            .sought
+            .filter(|(_, at)| at.elapsed() < SOUGHT_FOR)
+            .map(|(by, _)| by)
     }
 
     fn warn_of_unlisted_members(&self) {
         let group = self.members.membership();
         let addresses = group.nodes().map(|(_, record)| &record.addresses.peer);
-        let unlisted: Vec<&String> = addresses.filter(|address| !self.nodes.contains(*address)).collect();
+        let unlisted: Vec<&String> = addresses
+            .filter(|address| !self.nodes.contains(*address))
+            .collect();
         if !self.nodes.is_empty() && !unlisted.is_empty() {
             warn!(
                 ?unlisted,
@@ -361,7 +460,9 @@ impl Discovery {
     }
 
     fn progress(&self) -> MutexGuard<'_, DiscoveryProgress> {
-        self.progress.lock().expect("nothing panics while it holds the progress")
+        self.progress
+            .lock()
+            .expect("nothing panics while it holds the progress")
     }
 }
 

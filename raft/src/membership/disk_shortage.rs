@@ -33,10 +33,19 @@ pub(super) async fn watch(members: &Members, election_max: Duration) {
             return;
         }
         let short = pressure.own.is_short();
-        members.local.elections.allow_candidacy(!short || pressure.leader_silence() > election_max * HEAD_START);
+        members
+            .local
+            .elections
+            .allow_candidacy(!short || pressure.leader_silence() > election_max * HEAD_START);
         let leads = leads(&members.raft);
         let voters: Vec<NodeId> = match leads {
-            true => members.raft.server_metrics().borrow_watched().membership_config.voter_ids().collect(),
+            true => members
+                .raft
+                .server_metrics()
+                .borrow_watched()
+                .membership_config
+                .voter_ids()
+                .collect(),
             false => Vec::new(),
         };
         pressure.check_majority(&voters);

@@ -21,7 +21,9 @@ pub enum ChangeError {
     #[error("node {0} is no member of the cluster, and never was")]
     NoMember(NodeId),
     /// The node was a member once. Not applied.
-    #[error("node {0} was removed from the cluster; it can only come back with an empty directory and a new id")]
+    #[error(
+        "node {0} was removed from the cluster; it can only come back with an empty directory and a new id"
+    )]
     Removed(NodeId),
     /// No node answers at the address of the newcomer. Not applied.
     #[error("no node answers at {address} ({why}); start node {id} there with --join first")]
@@ -44,10 +46,14 @@ pub enum ChangeError {
         why: String,
     },
     /// The id belonged to a member with another data directory. Not applied.
-    #[error("the id {0} was used before, with another data directory; ids are never used again: choose a new one")]
+    #[error(
+        "the id {0} was used before, with another data directory; ids are never used again: choose a new one"
+    )]
     IdUsed(NodeId),
     /// The id belongs to a member with another address. Not applied.
-    #[error("node {id} is a member already, at {address}; to move it, start it at its new address with --nodes")]
+    #[error(
+        "node {id} is a member already, at {address}; to move it, start it at its new address with --nodes"
+    )]
     Elsewhere {
         /// Id of the member.
         id: NodeId,
@@ -65,7 +71,9 @@ pub enum ChangeError {
     )]
     DirectoryLost(NodeId),
     /// The member lacks too many entries. Not applied; a later attempt may succeed.
-    #[error("node {id} lacks {lag} entries, and {lag_max} are allowed; repeat this when it has caught up")]
+    #[error(
+        "node {id} lacks {lag} entries, and {lag_max} are allowed; repeat this when it has caught up"
+    )]
     Behind {
         /// Id of the member.
         id: NodeId,
@@ -78,7 +86,9 @@ pub enum ChangeError {
     #[error("node {0} is a learner, so it can't lead; promote it first")]
     NotVoter(NodeId),
     /// The last voter can't be removed. Not applied.
-    #[error("node {0} is the only voter; without it the cluster would be gone. Add and promote another one first")]
+    #[error(
+        "node {0} is the only voter; without it the cluster would be gone. Add and promote another one first"
+    )]
     LastVoter(NodeId),
     /// Too few voters would answer after the change. Not applied.
     #[error(

@@ -54,7 +54,11 @@ pub(crate) fn start(
     tasks.spawn(async move { leader.complete_interrupted_changes().await });
     let (member, election_max) = (members.clone(), settings.election.1);
     tasks.spawn(async move { disk_shortage::watch(&member, election_max).await });
-    let (removed, standing, data_dir) = (members.clone(), bootstrap.clone(), settings.data_dir.clone());
+    let (removed, standing, data_dir) = (
+        members.clone(),
+        bootstrap.clone(),
+        settings.data_dir.clone(),
+    );
     tasks.spawn(async move {
         removal::notice_removal(&removed.local, &removed.progress, &standing, &data_dir).await;
     });

@@ -66,9 +66,21 @@ pub(crate) struct OldCopyDetector {
 }
 
 impl OldCopyDetector {
-    pub(crate) fn new(members: Arc<Members>, bootstrap: Arc<Bootstrap>, reads: Reads, settings: &Settings) -> Self {
+    pub(crate) fn new(
+        members: Arc<Members>,
+        bootstrap: Arc<Bootstrap>,
+        reads: Reads,
+        settings: &Settings,
+    ) -> Self {
         let (data_dir, nodes) = (settings.data_dir.clone(), settings.nodes.clone());
-        let detector = OldCopyDetector { members, bootstrap, reads, data_dir, nodes, fatal: watch::Sender::new(None) };
+        let detector = OldCopyDetector {
+            members,
+            bootstrap,
+            reads,
+            data_dir,
+            nodes,
+            fatal: watch::Sender::new(None),
+        };
         if old_copy_mark::exists(&detector.data_dir) {
             detector.shut_out();
         }
@@ -83,7 +95,8 @@ impl OldCopyDetector {
     /// Judges this node by the membership of a node that connects, before anything is taken from
     /// that node.
     pub(crate) async fn meet(&self, other: &MembershipVersion) {
-        self.judge(other, self.members.local.heartbeat * READ_HEARTBEATS).await;
+        self.judge(other, self.members.local.heartbeat * READ_HEARTBEATS)
+            .await;
     }
 
     /// Judges this node by the membership of another one. A read may take `read_within`.
@@ -101,8 +114,11 @@ impl OldCopyDetector {
         if !own.is_behind(other) {
             return;
         }
-        let proof = async { self.missed_what_needed_it(other).await || self.stays_behind(other).await };
-        if applied >= other.applied_at || Deadline::after(read_within).limit(proof).await == Ok(true) {
+        let proof =
+            async { self.missed_what_needed_it(other).await || self.stays_behind(other).await };
+        if applied >= other.applied_at
+            || Deadline::after(read_within).limit(proof).await == Ok(true)
+        {
             self.convict(other.node);
         }
     }
@@ -112,7 +128,8 @@ impl OldCopyDetector {
     pub(crate) fn meet_leader(&self, leader: NodeId) {
         let metrics = self.members.raft.server_metrics().borrow_watched().clone();
         let own = self.members.local.id;
-        let is_alone = metrics.membership_config.voter_ids().eq([own]) && metrics.vote.leader_id.node_id == own;
+        let is_alone = metrics.membership_config.voter_ids().eq([own])
+            && metrics.vote.leader_id.node_id == own;
         if is_alone && self.members.local.membership_version().is_settled() && !self.has_found() {
             self.convict(leader);
         }
@@ -120,7 +137,13 @@ impl OldCopyDetector {
 
     /// Term and id of the leader that this node has last voted for.
     fn last_leader(&self) -> (u64, NodeId) {
-        let leader = self.members.raft.server_metrics().borrow_watched().vote.leader_id;
+        let leader = self
+            .members
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .vote
+            .leader_id;
         (leader.term, leader.node_id)
     }
 
@@ -128,7 +151,10 @@ impl OldCopyDetector {
     async fn missed_what_needed_it(&self, other: &MembershipVersion) -> bool {
         let Members { raft, local, .. } = &*self.members;
         // Metrics may be behind the log.
-        let Ok(logged) = raft.with_raft_state(|state| state.membership_state.effective().clone()).await else {
+        let Ok(logged) = raft
+            .with_raft_state(|state| state.membership_state.effective().clone())
+            .await
+        else {
             return false;
         };
         let own = local.membership_version();
@@ -150,13 +176,19 @@ impl OldCopyDetector {
     /// Ends this node's part in the cluster. A node that waits for its clearance leads nobody, and
     /// stays to say why. Any other one may lead, or count for a leader, so its process ends.
     fn convict(&self, witness: NodeId) {
-        warn!(witness, "another node shows that this one has missed a change of the members");
+        warn!(
+            witness,
+            "another node shows that this one has missed a change of the members"
+        );
         let took_part = self.shut_out() == Trust::Cleared;
         if let Err(e) = old_copy_mark::write(&self.data_dir) {
             warn!(error = %e, dir = %self.data_dir.display(), "can't mark the data directory as an old copy");
         }
         if took_part {
-            self.members.local.second_leader.get_or_init(|| self.last_leader());
+            self.members
+                .local
+                .second_leader
+                .get_or_init(|| self.last_leader());
             self.fatal.send_replace(Some(EXPLANATION.to_owned()));
         }
     }
@@ -164,7 +196,8 @@ impl OldCopyDetector {
     /// Returns the trust in this node until now.
     fn shut_out(&self) -> Trust {
         let before = self.members.local.elections.set_trust(Trust::Lost);
-        self.bootstrap.set_standing(Standing::OldCopy(EXPLANATION.to_owned()));
+        self.bootstrap
+            .set_standing(Standing::OldCopy(EXPLANATION.to_owned()));
         before
     }
 
@@ -176,7 +209,12 @@ impl OldCopyDetector {
             while !self.nodes.is_empty() {
                 sleep(SEARCH_INTERVAL).await;
                 if leads(&self.members.raft) {
-                    join_all(self.not_following().into_iter().map(|address| self.visit(address))).await;
+                    join_all(
+                        self.not_following()
+                            .into_iter()
+                            .map(|address| self.visit(address)),
+                    )
+                    .await;
                 }
             }
             std::future::pending().await
@@ -186,7 +224,9 @@ impl OldCopyDetector {
             never = search => never,
         };
         let group = self.members.membership();
-        let others = group.nodes().filter(|(id, _)| **id != self.members.local.id);
+        let others = group
+            .nodes()
+            .filter(|(id, _)| **id != self.members.local.id);
         join_all(others.map(|(_, record)| self.visit(&record.addresses.peer))).await;
         why
     }
@@ -195,16 +235,27 @@ impl OldCopyDetector {
     fn not_following(&self) -> Vec<&str> {
         let group = self.members.membership();
         let follows = |address: &str| {
-            group.nodes().any(|(id, record)| record.addresses.peer == address && self.members.follows_lately(*id))
+            group.nodes().any(|(id, record)| {
+                record.addresses.peer == address && self.members.follows_lately(*id)
+            })
         };
         let own = &self.members.local.advertise.peer;
-        self.nodes.iter().filter(|address| *address != own && !follows(address)).map(String::as_str).collect()
+        self.nodes
+            .iter()
+            .filter(|address| *address != own && !follows(address))
+            .map(String::as_str)
+            .collect()
     }
 
     /// Greets the node at an address, which lets both ends judge themselves.
     async fn visit(&self, address: &str) {
         let local = &self.members.local;
-        let link = Link::open(local, &Destination::node(ANY_NODE, address), Purpose::Discovery).await;
+        let link = Link::open(
+            local,
+            &Destination::node(ANY_NODE, address),
+            Purpose::Discovery,
+        )
+        .await;
         if let Some(other) = link.ok().and_then(|link| link.membership) {
             self.judge(&other, local.limits.answer_within).await;
         }

@@ -20,15 +20,24 @@ pub(super) enum Finding {
 /// now.
 pub(super) async fn probe(members: &Members, detector: &OldCopyDetector, address: &str) -> Finding {
     let local = &members.local;
-    let link = Link::open(local, &Destination::node(ANY_NODE, address), Purpose::Discovery).await;
+    let link = Link::open(
+        local,
+        &Destination::node(ANY_NODE, address),
+        Purpose::Discovery,
+    )
+    .await;
     match link.map(|link| link.membership) {
         Ok(Some(other)) => {
             detector.meet(&other).await;
             compare(&local.membership_version(), &other)
         }
-        Ok(None) | Err(LinkError::Refused { refusal: Refusal::Garbage, .. }) => {
-            probe_earlier_release(members, address).await.unwrap_or_else(|error| silence(&error))
-        }
+        Ok(None)
+        | Err(LinkError::Refused {
+            refusal: Refusal::Garbage,
+            ..
+        }) => probe_earlier_release(members, address)
+            .await
+            .unwrap_or_else(|error| silence(&error)),
         Err(error) => silence(&error),
     }
 }
@@ -49,28 +58,57 @@ fn compare(own: &MembershipVersion, other: &MembershipVersion) -> Finding {
 /// Probes a node that tells no membership. Such a node is ahead if it holds data and this node
 /// does not know it, or if it leads and this node knows it as a learner.
 async fn probe_earlier_release(members: &Members, address: &str) -> Result<Finding, LinkError> {
-    let Members { local, links, progress, .. } = members;
+    let Members {
+        local,
+        links,
+        progress,
+        ..
+    } = members;
     let id = match Link::open(local, &Destination::node(ANY_NODE, address), Purpose::Join).await {
-        Err(LinkError::Refused { refusal: Refusal::WrongNode { here, .. }, .. }) => here,
+        Err(LinkError::Refused {
+            refusal: Refusal::WrongNode { here, .. },
+            ..
+        }) => here,
         Err(error) => return Err(error),
         Ok(_) => return Ok(Finding::Silent("does not tell its id".to_owned())),
     };
-    let (group, history, within) = (members.membership(), progress.history(), local.limits.answer_within);
+    let (group, history, within) = (
+        members.membership(),
+        progress.history(),
+        local.limits.answer_within,
+    );
     if let Some(record) = group.get_node(&id) {
         let is_learner = group.voter_ids().all(|voter| voter != id);
         let leads = is_learner
             && matches!(
-                links.call(local, &Destination::member(id, record), ReadMessage, within).await,
+                links
+                    .call(local, &Destination::member(id, record), ReadMessage, within)
+                    .await,
                 Ok(ReadAnswer::Index(_) | ReadAnswer::NoQuorum)
             );
-        return Ok(if leads { later_members() } else { Finding::NothingLater(id) });
+        return Ok(if leads {
+            later_members()
+        } else {
+            Finding::NothingLater(id)
+        });
     }
-    Ok(match links.call(local, &Destination::node(id, address), JoinMessage, within).await? {
-        JoinAnswer::Stored { .. } if history.directories.contains_key(&id) => Finding::NothingLater(id),
-        JoinAnswer::Stored { cluster_id, .. } if [0, history.cluster_id].contains(&cluster_id) => later_members(),
-        JoinAnswer::Stored { cluster_id, .. } => other_cluster(cluster_id),
-        JoinAnswer::Waiting { .. } | JoinAnswer::Founder => Finding::NothingLater(id),
-    })
+    Ok(
+        match links
+            .call(local, &Destination::node(id, address), JoinMessage, within)
+            .await?
+        {
+            JoinAnswer::Stored { .. } if history.directories.contains_key(&id) => {
+                Finding::NothingLater(id)
+            }
+            JoinAnswer::Stored { cluster_id, .. }
+                if [0, history.cluster_id].contains(&cluster_id) =>
+            {
+                later_members()
+            }
+            JoinAnswer::Stored { cluster_id, .. } => other_cluster(cluster_id),
+            JoinAnswer::Waiting { .. } | JoinAnswer::Founder => Finding::NothingLater(id),
+        },
+    )
 }
 
 fn later_members() -> Finding {

@@ -21,7 +21,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Waits until this member learns that it was removed: it has applied the entry that removes it, or
 /// another member refuses it for that reason. Afterwards it never stands for election again, and
 /// never starts again with this directory.
-pub(crate) async fn notice_removal(local: &LocalMember, progress: &Progress, bootstrap: &Bootstrap, dir: &Path) {
+pub(crate) async fn notice_removal(
+    local: &LocalMember,
+    progress: &Progress,
+    bootstrap: &Bootstrap,
+    dir: &Path,
+) {
     let (mut refused, mut applied) = (local.removed.subscribe(), progress.membership());
     tokio::select! {
         _ = refused.wait_for(|removed| *removed) => {}
@@ -39,17 +44,27 @@ fn record_elsewhere(progress: &Progress, local: &LocalMember) -> Option<MemberRe
     let membership = progress.membership();
     let membership = membership.borrow();
     let record = membership.members.get(&local.id)?;
-    (record.nonce == local.nonce && record.addresses.peer != local.advertise.peer).then(|| record.clone())
+    (record.nonce == local.nonce && record.addresses.peer != local.advertise.peer)
+        .then(|| record.clone())
 }
 
 /// Address at which another process answers with this member's identity. Such a process can be
 /// found only if the group knows the member at another peer address than its own: of two processes
 /// at one address only one can be asked.
-pub(crate) async fn find_twin(progress: &Progress, local: &Arc<LocalMember>, links: &LinkPool) -> Option<String> {
+pub(crate) async fn find_twin(
+    progress: &Progress,
+    local: &Arc<LocalMember>,
+    links: &LinkPool,
+) -> Option<String> {
     let record = record_elsewhere(progress, local)?;
     let to = Destination::node(local.id, &record.addresses.peer);
-    match links.call(local, &to, JoinMessage, local.limits.connect_within).await {
-        Ok(JoinAnswer::Stored { nonce, process, .. }) if nonce == local.nonce && process != local.process => {
+    match links
+        .call(local, &to, JoinMessage, local.limits.connect_within)
+        .await
+    {
+        Ok(JoinAnswer::Stored { nonce, process, .. })
+            if nonce == local.nonce && process != local.process =>
+        {
             Some(record.addresses.peer)
         }
         _ => None,

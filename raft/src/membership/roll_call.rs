@@ -22,10 +22,16 @@ pub struct Absentee {
 }
 
 /// Asks every node for an answer. Returns those without one, in the order of `nodes`.
-pub(crate) async fn absentees(local: &LocalMember, links: &LinkPool, nodes: Vec<(NodeId, Addresses)>) -> Vec<Absentee> {
+pub(crate) async fn absentees(
+    local: &LocalMember,
+    links: &LinkPool,
+    nodes: Vec<(NodeId, Addresses)>,
+) -> Vec<Absentee> {
     let answers = nodes.into_iter().map(|(id, addresses)| async move {
         let to = Destination::node(id, &addresses.peer);
-        let answer = links.call(local, &to, JoinMessage, local.limits.answer_within).await;
+        let answer = links
+            .call(local, &to, JoinMessage, local.limits.answer_within)
+            .await;
         let error = match answer {
             Ok(_) => return None,
             Err(LinkError::Unreachable { source, .. }) => source,
@@ -33,7 +39,11 @@ pub(crate) async fn absentees(local: &LocalMember, links: &LinkPool, nodes: Vec<
                 io::Error::new(io::ErrorKind::PermissionDenied, refusal.to_string())
             }
         };
-        Some(Absentee { id, address: addresses.peer, error })
+        Some(Absentee {
+            id,
+            address: addresses.peer,
+            error,
+        })
     });
     join_all(answers).await.into_iter().flatten().collect()
 }

@@ -21,23 +21,33 @@ pub(super) async fn await_successor(
     to: NodeId,
 ) -> Result<(), ChangeError> {
     let mut metrics = raft.server_metrics();
-    let other = Deadline::after(local.limits.transfer_within + local.elections.duration()).limit(async {
-        loop {
-            let leader = metrics.borrow_watched().current_leader.filter(|leader| *leader != local.id);
-            if leader.is_some() || metrics.changed().await.is_err() {
-                return leader;
+    let other =
+        Deadline::after(local.limits.transfer_within + local.elections.duration()).limit(async {
+            loop {
+                let leader = metrics
+                    .borrow_watched()
+                    .current_leader
+                    .filter(|leader| *leader != local.id);
+                if leader.is_some() || metrics.changed().await.is_err() {
+                    return leader;
+                }
             }
-        }
-    });
+        });
     match other.await {
         Ok(Some(leader)) if leader == to => Ok(()),
         Ok(Some(leader)) => {
-            warn!(to, leader, "leadership was handed over, and another node took it");
+            warn!(
+                to,
+                leader, "leadership was handed over, and another node took it"
+            );
             Err(ChangeError::Unknown)
         }
         Ok(None) => Err(ChangeError::Stopped),
         Err(_) => {
-            warn!(to, "leadership was transferred, and the target did not take it; an election follows");
+            warn!(
+                to,
+                "leadership was transferred, and the target did not take it; an election follows"
+            );
             resign(&raft, term, to).await;
             Err(ChangeError::Unknown)
         }
@@ -54,7 +64,11 @@ pub(super) async fn await_successor(
 /// leadership.
 async fn resign(raft: &OpenRaft, term: u64, to: NodeId) {
     let last_log_id = raft.data_metrics().borrow_watched().last_log;
-    let request = VoteRequest { vote: Vote::new(term + 1, to), last_log_id, leadership_transfer: true };
+    let request = VoteRequest {
+        vote: Vote::new(term + 1, to),
+        last_log_id,
+        leadership_transfer: true,
+    };
     if let Err(e) = raft.vote(request).await {
         warn!(error = %e, "the leader can't resign");
     }

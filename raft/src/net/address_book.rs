@@ -30,23 +30,35 @@ impl AddressBook {
     /// Takes over the addresses of the latest membership.
     pub(crate) fn record(&self, recorded: BTreeMap<NodeId, String>) {
         let mut entries = self.entries();
-        entries.announced.retain(|id, (address, _)| recorded.get(id).is_some_and(|known| known != address));
+        entries
+            .announced
+            .retain(|id, (address, _)| recorded.get(id).is_some_and(|known| known != address));
         entries.recorded = recorded;
     }
 
     /// Notes the verified address of a member that has moved.
     pub(crate) fn announce(&self, id: NodeId, address: &str) {
-        self.entries().announced.insert(id, (address.to_owned(), Instant::now()));
+        self.entries()
+            .announced
+            .insert(id, (address.to_owned(), Instant::now()));
     }
 
     /// Address of a member, unless the latest membership lacks the member.
     pub(crate) fn of(&self, id: NodeId) -> Option<String> {
         let entries = self.entries();
-        let announced = entries.announced.get(&id).filter(|(_, at)| at.elapsed() < ANNOUNCED_FOR);
-        announced.map(|(address, _)| address).or(entries.recorded.get(&id)).cloned()
+        let announced = entries
+            .announced
+            .get(&id)
+            .filter(|(_, at)| at.elapsed() < ANNOUNCED_FOR);
+        announced
+            .map(|(address, _)| address)
+            .or(entries.recorded.get(&id))
+            .cloned()
     }
 
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        self.0.lock().expect("nothing panics while it holds the addresses")
+        self.0
+            .lock()
+            .expect("nothing panics while it holds the addresses")
     }
 }

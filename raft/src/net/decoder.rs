@@ -21,7 +21,10 @@ pub(crate) struct Decoder {
 
 impl Decoder {
     pub(crate) fn new(counters: Arc<ReplicaCounters>) -> Decoder {
-        Decoder { counters, warnings: LogThrottle::default() }
+        Decoder {
+            counters,
+            warnings: LogThrottle::default(),
+        }
     }
 
     /// Decodes the next item of a framed stream.
@@ -32,7 +35,9 @@ impl Decoder {
     /// Bytes of the next item of a framed stream. Reports a length above the limit.
     pub(crate) fn frame(&self, received: io::Result<BytesMut>) -> io::Result<BytesMut> {
         received.inspect_err(|e| {
-            if e.get_ref().is_some_and(|cause| cause.is::<LengthDelimitedCodecError>()) {
+            if e.get_ref()
+                .is_some_and(|cause| cause.is::<LengthDelimitedCodecError>())
+            {
                 self.report(e);
             }
         })

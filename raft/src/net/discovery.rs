@@ -28,7 +28,11 @@ pub(crate) struct Announcement {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum DiscoveryAnswer {
     /// The acceptor has never had an entry. `nodes` is the list in its settings.
-    Empty { id: NodeId, record: MemberRecord, nodes: BTreeSet<String> },
+    Empty {
+        id: NodeId,
+        record: MemberRecord,
+        nodes: BTreeSet<String>,
+    },
     /// The acceptor is empty, but a member of a cluster looks for a former node at its address.
     Sought { by: NodeId },
     /// The acceptor holds a restored state, and waits until all others are empty.

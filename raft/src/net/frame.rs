@@ -22,8 +22,8 @@ use std::io;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -172,9 +172,13 @@ pub(crate) enum Refusal {
     Garbage,
     #[error("it uses handshake version {theirs}, this node {ours}; upgrade the older node")]
     HelloForm { theirs: u8, ours: u8 },
-    #[error("it speaks versions {theirs:?} of the protocol, this member {ours:?}; upgrade the older node")]
+    #[error(
+        "it speaks versions {theirs:?} of the protocol, this member {ours:?}; upgrade the older node"
+    )]
     Version { theirs: (u8, u8), ours: (u8, u8) },
-    #[error("it writes log format {writes}, this member reads formats {oldest} to {newest}; upgrade this member first")]
+    #[error(
+        "it writes log format {writes}, this member reads formats {oldest} to {newest}; upgrade this member first"
+    )]
     Format { writes: u8, oldest: u8, newest: u8 },
     #[error("it belongs to cluster {theirs:?}, this member to {ours:?}")]
     Cluster { theirs: String, ours: String },
@@ -208,7 +212,10 @@ pub(crate) enum Refusal {
 pub(crate) fn common_version(theirs: (u8, u8)) -> Result<u8, Refusal> {
     let newest = theirs.1.min(SPEAKS.1);
     let spoken = newest >= theirs.0.max(SPEAKS.0);
-    spoken.then_some(newest).ok_or(Refusal::Version { theirs, ours: SPEAKS })
+    spoken.then_some(newest).ok_or(Refusal::Version {
+        theirs,
+        ours: SPEAKS,
+    })
 }
 
 impl Hello {
@@ -223,11 +230,20 @@ impl Hello {
     pub(crate) fn decode(frame: &[u8]) -> Result<Hello, Refusal> {
         match frame {
             [HELLO_FORM, hello @ ..] => {
-                let (hello, rest): (Hello, _) = postcard::take_from_bytes(hello).map_err(|_| Refusal::Garbage)?;
-                let membership = postcard::from_bytes(rest).ok().filter(|_| hello.speaks.1 >= SENDS_MEMBERSHIP);
-                Ok(Hello { membership, ..hello })
+                let (hello, rest): (Hello, _) =
+                    postcard::take_from_bytes(hello).map_err(|_| Refusal::Garbage)?;
+                let membership = postcard::from_bytes(rest)
+                    .ok()
+                    .filter(|_| hello.speaks.1 >= SENDS_MEMBERSHIP);
+                Ok(Hello {
+                    membership,
+                    ..hello
+                })
             }
-            [theirs, ..] => Err(Refusal::HelloForm { theirs: *theirs, ours: HELLO_FORM }),
+            [theirs, ..] => Err(Refusal::HelloForm {
+                theirs: *theirs,
+                ours: HELLO_FORM,
+            }),
             [] => Err(Refusal::Garbage),
         }
     }
@@ -238,7 +254,10 @@ impl Hello {
 pub(crate) enum AppendMessage {
     /// Keeps the connection open.
     Ping,
-    Append(u64, #[serde(with = "layout")] AppendEntriesRequest<TypeConfig>),
+    Append(
+        u64,
+        #[serde(with = "layout")] AppendEntriesRequest<TypeConfig>,
+    ),
 }
 
 /// Answer for `Append` and `Heartbeat`: one for each request, in order.
@@ -333,22 +352,33 @@ pub(crate) enum JoinAnswer {
     Founder,
     /// The acceptor's directory holds the state of this cluster; 0 where that is not known yet.
     /// `process` is a random number that the acceptor draws anew for every start.
-    Stored { nonce: u64, process: u64, cluster_id: u64, addresses: Addresses },
+    Stored {
+        nonce: u64,
+        process: u64,
+        cluster_id: u64,
+        addresses: Addresses,
+    },
 }
 
 /// Splits a stream into frames. Before the greeting, nothing larger than a greeting is read.
 pub(crate) fn framed(stream: Box<dyn Stream>) -> FramedStream {
-    let codec = LengthDelimitedCodec::builder().little_endian().max_frame_length(Limits::HELLO_BYTES_MAX).new_codec();
+    let codec = LengthDelimitedCodec::builder()
+        .little_endian()
+        .max_frame_length(Limits::HELLO_BYTES_MAX)
+        .new_codec();
     Framed::new(stream, codec)
 }
 
 /// Allows full-sized frames, after the greeting.
 pub(crate) fn allow_large(wire: &mut FramedStream, limits: &Limits) {
-    wire.codec_mut().set_max_frame_length(limits.frame_bytes_max);
+    wire.codec_mut()
+        .set_max_frame_length(limits.frame_bytes_max);
 }
 
 pub(crate) fn encode(message: &impl Message) -> io::Result<Bytes> {
-    postcard::to_allocvec(message).map(Bytes::from).map_err(io::Error::other)
+    postcard::to_allocvec(message)
+        .map(Bytes::from)
+        .map_err(io::Error::other)
 }
 
 pub(crate) fn decode<T: Message>(frame: &[u8]) -> io::Result<T> {
@@ -357,5 +387,8 @@ pub(crate) fn decode<T: Message>(frame: &[u8]) -> io::Result<T> {
         Ok((_, rest)) => format!("{} bytes are left over", rest.len()),
         Err(e) => e.to_string(),
     };
-    Err(io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", std::any::type_name::<T>())))
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("{}: {why}", std::any::type_name::<T>()),
+    ))
 }

@@ -12,7 +12,9 @@ use tokio::time::Instant;
 
 use super::decoder::Decoder;
 use super::discovery::ANY_NODE;
-use super::frame::{self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal, Request};
+use super::frame::{
+    self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal, Request,
+};
 use super::local_member::LocalMember;
 use crate::entry::MemberRecord;
 use crate::membership_version::MembershipVersion;
@@ -30,18 +32,29 @@ pub(crate) struct Destination {
 
 impl Destination {
     pub(crate) fn member(id: NodeId, record: &MemberRecord) -> Destination {
-        Destination { id, address: record.addresses.peer.clone(), nonce: record.nonce }
+        Destination {
+            id,
+            address: record.addresses.peer.clone(),
+            nonce: record.nonce,
+        }
     }
 
     /// A node that need not be a member.
     pub(crate) fn node(id: NodeId, address: &str) -> Destination {
-        Destination { id, address: address.to_owned(), nonce: 0 }
+        Destination {
+            id,
+            address: address.to_owned(),
+            nonce: 0,
+        }
     }
 
     /// The same destination, at the current address of a member.
     fn current(&self, local: &LocalMember) -> Destination {
         let address = local.addresses.of(self.id).filter(|_| self.nonce != 0);
-        Destination { address: address.unwrap_or_else(|| self.address.clone()), ..*self }
+        Destination {
+            address: address.unwrap_or_else(|| self.address.clone()),
+            ..*self
+        }
     }
 }
 
@@ -49,18 +62,34 @@ impl Destination {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LinkError {
     #[error("node {to} at {address:?} can't be reached: {source}")]
-    Unreachable { to: NodeId, address: String, source: io::Error },
+    Unreachable {
+        to: NodeId,
+        address: String,
+        source: io::Error,
+    },
     #[error("node {to} at {address:?} refuses this connection: {refusal}")]
-    Refused { to: NodeId, address: String, refusal: Refusal },
+    Refused {
+        to: NodeId,
+        address: String,
+        refusal: Refusal,
+    },
 }
 
 impl LinkError {
     fn unreachable(to: &Destination, source: io::Error) -> LinkError {
-        LinkError::Unreachable { to: to.id, address: to.address.clone(), source }
+        LinkError::Unreachable {
+            to: to.id,
+            address: to.address.clone(),
+            source,
+        }
     }
 
     fn refused(to: &Destination, refusal: Refusal) -> LinkError {
-        LinkError::Refused { to: to.id, address: to.address.clone(), refusal }
+        LinkError::Refused {
+            to: to.id,
+            address: to.address.clone(),
+            refusal,
+        }
     }
 }
 
@@ -77,7 +106,11 @@ pub(crate) struct Link {
 
 impl Link {
     /// Connects and greets, when it is the turn of this attempt.
-    pub(crate) async fn open(local: &LocalMember, to: &Destination, purpose: Purpose) -> Result<Link, LinkError> {
+    pub(crate) async fn open(
+        local: &LocalMember,
+        to: &Destination,
+        purpose: Purpose,
+    ) -> Result<Link, LinkError> {
         Link::open_within(local, to, purpose, local.limits.connect_within).await
     }
 
@@ -89,7 +122,10 @@ impl Link {
         within: Duration,
     ) -> Result<Link, LinkError> {
         let to = &to.current(local);
-        let (pace, connect_within) = (local.pacing.of(to.id, &to.address), local.limits.connect_within);
+        let (pace, connect_within) = (
+            local.pacing.of(to.id, &to.address),
+            local.limits.connect_within,
+        );
         Deadline::after(connect_within)
             .limit(pace.turn())
             .await
@@ -113,10 +149,13 @@ impl Link {
         within: Duration,
     ) -> Result<Link, LinkError> {
         let greeted = Deadline::after(within).limit(Link::greet(local, to, purpose));
-        let greeted = greeted.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let greeted = greeted
+            .await
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         match greeted.map_err(|source| LinkError::unreachable(to, source))? {
             (Greeting::Welcome { version }, mut link) => {
-                frame::common_version((version, version)).map_err(|refusal| LinkError::refused(to, refusal))?;
+                frame::common_version((version, version))
+                    .map_err(|refusal| LinkError::refused(to, refusal))?;
                 frame::allow_large(&mut link.wire, &local.limits);
                 Ok(link)
             }
@@ -129,7 +168,11 @@ impl Link {
         }
     }
 
-    async fn greet(local: &LocalMember, to: &Destination, purpose: Purpose) -> io::Result<(Greeting, Link)> {
+    async fn greet(
+        local: &LocalMember,
+        to: &Destination,
+        purpose: Purpose,
+    ) -> io::Result<(Greeting, Link)> {
         let mut stream = local.connect.connect(&to.address).await?;
         // Only the greeting is measured, which is one round trip: connecting may have waited for a
         // lost machine or network.
@@ -150,22 +193,41 @@ impl Link {
         wire.send(hello.encode()).await?;
         let greeting = wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
         if to.id != ANY_NODE {
-            local.elections.round_trips.measured(to.id, connected.elapsed());
+            local
+                .elections
+                .round_trips
+                .measured(to.id, connected.elapsed());
         }
         let greeting = local.decoder.decode(Ok(greeting))?;
         let mut membership = None;
         if let Greeting::Welcome { version } = greeting {
             let formats = if version >= frame::SENDS_FORMATS {
-                Some(local.decoder.decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?)
+                Some(
+                    local
+                        .decoder
+                        .decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?,
+                )
             } else {
                 None
             };
             local.peer_formats.record(to.id, formats);
             if version >= frame::SENDS_MEMBERSHIP {
-                membership = Some(local.decoder.decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?);
+                membership = Some(
+                    local
+                        .decoder
+                        .decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?,
+                );
             }
         }
-        Ok((greeting, Link { wire, next: 1, silent_since: None, membership }))
+        Ok((
+            greeting,
+            Link {
+                wire,
+                next: 1,
+                silent_since: None,
+                membership,
+            },
+        ))
     }
 
     /// Whether the peer has not closed the connection, and has not left an answer open for
@@ -173,7 +235,11 @@ impl Link {
     pub(crate) fn is_open(&mut self, within: Duration) -> bool {
         loop {
             match self.wire.next().now_or_never() {
-                None => return self.silent_since.is_none_or(|since| since.elapsed() < within),
+                None => {
+                    return self
+                        .silent_since
+                        .is_none_or(|since| since.elapsed() < within);
+                }
                 Some(Some(Ok(_stale))) => self.silent_since = None,
                 Some(Some(Err(_)) | None) => return false,
             }
@@ -182,12 +248,19 @@ impl Link {
 
     /// Sends a request and waits for the answer. Dropping the future is safe, because a late answer
     /// is recognised by its number.
-    pub(crate) async fn call<C: Call>(&mut self, decoder: &Decoder, body: C) -> io::Result<C::Answer> {
+    pub(crate) async fn call<C: Call>(
+        &mut self,
+        decoder: &Decoder,
+        body: C,
+    ) -> io::Result<C::Answer> {
         let number = self.next;
         self.next += 1;
-        self.wire.send(frame::encode(&Request { number, body })?).await?;
+        self.wire
+            .send(frame::encode(&Request { number, body })?)
+            .await?;
         loop {
-            let answer: Answer<C> = decoder.decode(self.wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?;
+            let answer: Answer<C> =
+                decoder.decode(self.wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?;
             if answer.number == number {
                 return Ok(answer.body);
             }
@@ -205,12 +278,18 @@ pub(crate) struct LinkPool {
 
 impl LinkPool {
     fn link(&self, to: &Destination, purpose: Purpose) -> PooledLink {
-        let mut links = self.links.lock().expect("nothing panics while it holds the links");
+        let mut links = self
+            .links
+            .lock()
+            .expect("nothing panics while it holds the links");
         let key = (to.clone(), purpose);
         if !links.contains_key(&key) {
             // No call ever finds the closed connections to a former member.
             links.retain(|_, pooled| match Arc::get_mut(pooled) {
-                Some(idle) => idle.get_mut().as_mut().is_some_and(|link| link.is_open(Duration::MAX)),
+                Some(idle) => idle
+                    .get_mut()
+                    .as_mut()
+                    .is_some_and(|link| link.is_open(Duration::MAX)),
                 None => true,
             });
         }
@@ -219,7 +298,10 @@ impl LinkPool {
 
     /// Drops the connection to a destination, so that the next call looks its name up again.
     pub(crate) fn close(&self, to: &Destination, purpose: Purpose) {
-        self.links.lock().expect("nothing panics while it holds the links").remove(&(to.clone(), purpose));
+        self.links
+            .lock()
+            .expect("nothing panics while it holds the links")
+            .remove(&(to.clone(), purpose));
     }
 
     /// Sends a request and waits for the answer, on an open connection or a new one. An error or a
@@ -249,16 +331,23 @@ impl LinkPool {
             let mut pooled = pooled.lock().await;
             // Taken out, so that a call that is dropped half-way leaves no connection in an unknown
             // state.
-            let mut link = match pooled.take().and_then(|mut link| link.is_open(within).then_some(link)) {
+            let mut link = match pooled
+                .take()
+                .and_then(|mut link| link.is_open(within).then_some(link))
+            {
                 Some(link) => link,
                 None => Link::open(local, to, C::PURPOSE).await?,
             };
-            let answer = Deadline::after(answer_within).limit(link.call(&local.decoder, request)).await;
+            let answer = Deadline::after(answer_within)
+                .limit(link.call(&local.decoder, request))
+                .await;
             let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
             let answer = answer.map_err(|source| LinkError::unreachable(to, source))?;
             *pooled = Some(link);
             Ok(answer)
         });
-        answered.await.unwrap_or_else(|_| Err(LinkError::unreachable(to, io::ErrorKind::TimedOut.into())))
+        answered
+            .await
+            .unwrap_or_else(|_| Err(LinkError::unreachable(to, io::ErrorKind::TimedOut.into())))
     }
 }

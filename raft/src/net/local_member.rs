@@ -49,8 +49,13 @@ pub(crate) struct LocalMember {
 
 impl LocalMember {
     pub(crate) fn membership_version(&self) -> MembershipVersion {
-        let version = self.progress.membership_version(self.id, self.membership_logged_at.load(Relaxed));
-        MembershipVersion { second_leader: self.second_leader.get().copied(), ..version }
+        let version = self
+            .progress
+            .membership_version(self.id, self.membership_logged_at.load(Relaxed));
+        MembershipVersion {
+            second_leader: self.second_leader.get().copied(),
+            ..version
+        }
     }
 
     pub(crate) fn note_logged_membership(&self, index: Option<u64>) {
@@ -71,12 +76,22 @@ pub(crate) struct PeerFormats(Mutex<BTreeMap<NodeId, Option<Formats>>>);
 
 impl PeerFormats {
     pub(super) fn record(&self, id: NodeId, formats: Option<Formats>) {
-        self.0.lock().expect("nothing panics while it holds the formats").insert(id, formats);
+        self.0
+            .lock()
+            .expect("nothing panics while it holds the formats")
+            .insert(id, formats);
     }
 
     /// Whether a member is known to read a format.
     pub(crate) fn can_read(&self, id: NodeId, format: u8) -> bool {
-        let known = self.0.lock().expect("nothing panics while it holds the formats");
-        known.get(&id).copied().flatten().is_some_and(|formats| formats.read(format))
+        let known = self
+            .0
+            .lock()
+            .expect("nothing panics while it holds the formats");
+        known
+            .get(&id)
+            .copied()
+            .flatten()
+            .is_some_and(|formats| formats.read(format))
     }
 }

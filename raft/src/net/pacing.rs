@@ -32,12 +32,18 @@ pub(crate) struct Pacing(Mutex<BTreeMap<(NodeId, String), Arc<Pace>>>);
 impl Pacing {
     /// Pace of the node with this id at this address.
     pub(super) fn of(&self, id: NodeId, address: &str) -> Arc<Pace> {
-        let mut paces = self.0.lock().expect("nothing panics while it holds the paces");
+        let mut paces = self
+            .0
+            .lock()
+            .expect("nothing panics while it holds the paces");
         let key = (id, address.to_owned());
         if !paces.contains_key(&key) {
             paces.retain(|_, pace| Arc::strong_count(pace) > 1 || pace.is_recent());
         }
-        paces.entry(key).or_insert_with(|| Arc::new(Pace::new(id))).clone()
+        paces
+            .entry(key)
+            .or_insert_with(|| Arc::new(Pace::new(id)))
+            .clone()
     }
 }
 
@@ -71,7 +77,9 @@ impl Pace {
 
     /// Whether somebody still tries to reach the node in vain.
     fn is_recent(&self) -> bool {
-        self.outage.borrow().is_some_and(|outage| outage.latest.elapsed() < LOGGED_AFTER)
+        self.outage
+            .borrow()
+            .is_some_and(|outage| outage.latest.elapsed() < LOGGED_AFTER)
     }
 
     /// Waits until the next attempt may start, and counts it.
@@ -81,18 +89,29 @@ impl Pace {
         let outage = *changes.borrow();
         if let Some(outage) = outage.filter(|outage| outage.attempts >= BURST) {
             // A welcome ends the wait early.
-            let _ = Deadline::since(outage.latest, INTERVAL).limit(changes.wait_for(Option::is_none)).await;
+            let _ = Deadline::since(outage.latest, INTERVAL)
+                .limit(changes.wait_for(Option::is_none))
+                .await;
         }
         let now = Instant::now();
         self.outage.send_modify(|outage| {
-            let outage = outage.get_or_insert(Outage { attempts: 0, first: now, latest: now, logged: false });
+            let outage = outage.get_or_insert(Outage {
+                attempts: 0,
+                first: now,
+                latest: now,
+                logged: false,
+            });
             (outage.attempts, outage.latest) = (outage.attempts.saturating_add(1), now);
         });
     }
 
     /// Ends the outage.
     pub(super) fn welcomed(&self) {
-        if let Some(outage) = self.outage.send_replace(None).filter(|outage| outage.logged) {
+        if let Some(outage) = self
+            .outage
+            .send_replace(None)
+            .filter(|outage| outage.logged)
+        {
             info!(node = self.id, after = ?outage.first.elapsed(), "a node takes connections again");
         }
     }
@@ -100,7 +119,9 @@ impl Pace {
     /// Logs the reason of a lasting outage, once.
     pub(super) fn failed(&self, error: &impl Display) {
         let is_logged_now = self.outage.send_if_modified(|outage| {
-            let Some(outage) = outage.as_mut().filter(|outage| !outage.logged) else { return false };
+            let Some(outage) = outage.as_mut().filter(|outage| !outage.logged) else {
+                return false;
+            };
             outage.logged = outage.first.elapsed() >= LOGGED_AFTER && self.warnings.is_due();
             outage.logged
         });

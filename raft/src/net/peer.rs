@@ -14,11 +14,12 @@ use openraft::alias;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{
-    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
+    Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
+    RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -36,8 +37,12 @@ use crate::snapshot::SnapshotFile;
 const PIPELINE_MAX: usize = 64;
 /// Pauses of openraft before it repeats an append or a snapshot that failed. They do not limit
 /// attempts to connect, which `pacing` does.
-const BACKOFF: [Duration; 4] =
-    [Duration::from_millis(20), Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(200)];
+const BACKOFF: [Duration; 4] = [
+    Duration::from_millis(20),
+    Duration::from_millis(50),
+    Duration::from_millis(100),
+    Duration::from_millis(200),
+];
 
 type RpcResult<T> = Result<T, RPCError<TypeConfig>>;
 
@@ -107,7 +112,9 @@ fn unreachable(e: &LinkError) -> Unreachable<TypeConfig> {
 
 fn broken(to: NodeId, e: &io::Error) -> RPCError<TypeConfig> {
     tracing::debug!(to, error = %e, "a connection broke");
-    RPCError::Network(NetworkError::from_string(format!("the connection to node {to} broke: {e}")))
+    RPCError::Network(NetworkError::from_string(format!(
+        "the connection to node {to} broke: {e}"
+    )))
 }
 
 impl Peer {
@@ -122,14 +129,19 @@ impl Peer {
     }
 
     fn idle_link(&mut self) -> &mut Option<Link> {
-        self.link.get_mut().expect("nothing panics while it holds a link")
+        self.link
+            .get_mut()
+            .expect("nothing panics while it holds a link")
     }
 
     /// Sends a request for `Vote`. openraft's time to live is not used: it is a part of an election
     /// timeout, and considers neither disks nor distance.
     async fn call(&self, request: VoteMessage, within: Duration) -> RpcResult<VoteAnswer> {
         let total = self.local.limits.connect_within + within;
-        let answer = self.links.call_within(&self.local, &self.to, request, total, within).await;
+        let answer = self
+            .links
+            .call_within(&self.local, &self.to, request, total, within)
+            .await;
         answer.map_err(|e| RPCError::Unreachable(unreachable(&e)))
     }
 
@@ -140,7 +152,9 @@ impl Peer {
             Ok(matched) => self.acknowledged = self.acknowledged.max(matched.index()),
             Err(StreamAppendError::Conflict(missing)) => {
                 let was_acknowledged = self.acknowledged.take() >= Some(missing.index);
-                if (was_acknowledged || self.purpose == Purpose::Heartbeat) && self.reversions.is_due() {
+                if (was_acknowledged || self.purpose == Purpose::Heartbeat)
+                    && self.reversions.is_due()
+                {
                     tracing::error!(
                         node = self.to.id,
                         index = missing.index,
@@ -154,20 +168,32 @@ impl Peer {
     }
 
     fn stopped(&self) -> RPCError<TypeConfig> {
-        RPCError::Unreachable(Unreachable::from_string(format!("node {} is stopping", self.to.id)))
+        RPCError::Unreachable(Unreachable::from_string(format!(
+            "node {} is stopping",
+            self.to.id
+        )))
     }
 }
 
 impl NetBackoff<TypeConfig> for Peer {
     fn backoff(&self) -> Option<Backoff> {
         let last = BACKOFF[BACKOFF.len() - 1];
-        Some(Backoff::new(BACKOFF.into_iter().chain(std::iter::repeat(last))))
+        Some(Backoff::new(
+            BACKOFF.into_iter().chain(std::iter::repeat(last)),
+        ))
     }
 }
 
 impl NetVote<TypeConfig> for Peer {
-    async fn vote(&mut self, rpc: VoteRequest<TypeConfig>, _option: RPCOption) -> RpcResult<VoteResponse<TypeConfig>> {
-        match self.call(VoteMessage::Vote(rpc), self.local.limits.vote_within).await? {
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<TypeConfig>,
+        _option: RPCOption,
+    ) -> RpcResult<VoteResponse<TypeConfig>> {
+        match self
+            .call(VoteMessage::Vote(rpc), self.local.limits.vote_within)
+            .await?
+        {
             VoteAnswer::Vote(answer) => Ok(answer),
             VoteAnswer::Transfer(_) | VoteAnswer::Stopped => Err(self.stopped()),
         }
@@ -178,9 +204,17 @@ impl NetVote<TypeConfig> for Peer {
         rpc: VoteRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<VoteResponse<TypeConfig>> {
-        match self.call(VoteMessage::PreVote(rpc), self.local.elections.pre_vote_within()).await? {
+        match self
+            .call(
+                VoteMessage::PreVote(rpc),
+                self.local.elections.pre_vote_within(),
+            )
+            .await?
+        {
             VoteAnswer::Vote(answer) if answer.vote_granted && self.local.elections.gave_way() => {
-                Err(RPCError::Unreachable(Unreachable::from_string("another candidate comes first")))
+                Err(RPCError::Unreachable(Unreachable::from_string(
+                    "another candidate comes first",
+                )))
             }
             VoteAnswer::Vote(answer) => Ok(answer),
             VoteAnswer::Transfer(_) | VoteAnswer::Stopped => Err(self.stopped()),
@@ -194,7 +228,10 @@ impl NetTransferLeader<TypeConfig> for Peer {
         req: TransferLeaderRequest<TypeConfig>,
         _option: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<TypeConfig>> {
-        match self.call(VoteMessage::Transfer(req), self.local.limits.vote_within).await? {
+        match self
+            .call(VoteMessage::Transfer(req), self.local.limits.vote_within)
+            .await?
+        {
             VoteAnswer::Transfer(answer) => Ok(answer),
             VoteAnswer::Vote(_) | VoteAnswer::Stopped => Err(self.stopped()),
         }
@@ -249,13 +286,17 @@ impl NetStreamAppend<TypeConfig> for Peer {
             // longer, which is no reason to send everything again. A silence beyond this limit is.
             let within = match self.purpose {
                 Purpose::Heartbeat if self.local.elections.heartbeats_paused() => {
-                    let why = "this leader has no majority, and leaves the others time to elect one";
+                    let why =
+                        "this leader has no majority, and leaves the others time to elect one";
                     return Err(RPCError::Unreachable(Unreachable::from_string(why)));
                 }
                 Purpose::Heartbeat => self.local.silence_of(3),
                 _ => self.local.limits.answer_within.max(option.soft_ttl()),
             };
-            let link = self.take_link(within).await.map_err(|e| RPCError::Unreachable(unreachable(&e)))?;
+            let link = self
+                .take_link(within)
+                .await
+                .map_err(|e| RPCError::Unreachable(unreachable(&e)))?;
             let session = AppendStream::new(self, link, input, within);
             let answers = stream::unfold(session, |mut session| async move {
                 let answer = std::future::poll_fn(|cx| session.poll_answer(cx)).await?;
@@ -313,7 +354,11 @@ where
         if let Some(link) = &mut self.link {
             link.silent_since = waiting.then_some(now);
         }
-        let pause = if waiting { self.within } else { self.peer.local.limits.idle_max / 3 };
+        let pause = if waiting {
+            self.within
+        } else {
+            self.peer.local.limits.idle_max / 3
+        };
         self.timer.as_mut().reset(now + pause);
     }
 
@@ -327,7 +372,10 @@ where
         }
     }
 
-    fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Option<RpcResult<StreamAppendResult<TypeConfig>>>> {
+    fn poll_answer(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<RpcResult<StreamAppendResult<TypeConfig>>>> {
         if self.link.is_none() {
             return Poll::Ready(None);
         }
@@ -348,7 +396,10 @@ where
         Poll::Ready(Some(Ok(answer)))
     }
 
-    fn poll_io(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Option<StreamAppendResult<TypeConfig>>>> {
+    fn poll_io(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<Option<StreamAppendResult<TypeConfig>>>> {
         loop {
             if let Poll::Ready(answer) = self.poll_receive(cx)? {
                 return Poll::Ready(Ok(Some(answer)));
@@ -369,10 +420,17 @@ where
         Pin::new(&mut self.link.as_mut().expect("checked before every poll").wire)
     }
 
-    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<StreamAppendResult<TypeConfig>>> {
+    fn poll_receive(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<StreamAppendResult<TypeConfig>>> {
         loop {
             let frame = ready!(self.wire().poll_next(cx)).ok_or(io::ErrorKind::UnexpectedEof)?;
-            let AppendAnswer { number, short, result: answer } = self.peer.local.decoder.decode(frame)?;
+            let AppendAnswer {
+                number,
+                short,
+                result: answer,
+            } = self.peer.local.decoder.decode(frame)?;
             self.peer.local.disk_pressure.record(self.peer.to.id, short);
             match self.outstanding.front() {
                 Some(expected) if *expected == number => {
@@ -381,10 +439,15 @@ where
                     return Poll::Ready(Ok(answer));
                 }
                 Some(expected) if *expected < number => {
-                    return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "answers out of order")));
+                    return Poll::Ready(Err(io::Error::new(
+                        io::ErrorKind::InvalidData,
+                        "answers out of order",
+                    )));
                 }
                 // A late answer for an earlier session.
-                _ if answer.is_err() => return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into())),
+                _ if answer.is_err() => {
+                    return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+                }
                 _ => {}
             }
         }
@@ -404,9 +467,17 @@ where
                     // openraft reads the commit after it has checked that it still leads, so the
                     // commit may be that of its successor, whose vote is in the log by then.
                     if self.peer.local.elections.is_superseded(request.vote) {
-                        return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "this member leads no more"));
+                        return Err(io::Error::new(
+                            io::ErrorKind::ConnectionAborted,
+                            "this member leads no more",
+                        ));
                     }
-                    if !self.peer.local.lagging.may_stream(request.prev_log_id.index()) {
+                    if !self
+                        .peer
+                        .local
+                        .lagging
+                        .may_stream(request.prev_log_id.index())
+                    {
                         let why = "the entries that it needs are given up; it gets a snapshot";
                         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));
                     }

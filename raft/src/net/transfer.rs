@@ -29,11 +29,20 @@ pub(super) async fn send(
     snapshot: SnapshotFile,
     local: &LocalMember,
 ) -> io::Result<SnapshotResponse<TypeConfig>> {
-    let LocalMember { limits, decoder, .. } = local;
+    let LocalMember {
+        limits, decoder, ..
+    } = local;
     let bytes = snapshot.len()?;
-    let head = SnapshotHead { vote, meta: snapshot.head.meta.clone(), bytes };
+    let head = SnapshotHead {
+        vote,
+        meta: snapshot.head.meta.clone(),
+        bytes,
+    };
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
-    Deadline::after(limits.idle_max).limit(wire.send(frame::encode(&head)?)).await.map_err(timed_out)??;
+    Deadline::after(limits.idle_max)
+        .limit(wire.send(frame::encode(&head)?))
+        .await
+        .map_err(timed_out)??;
     let mut sent = 0;
     while sent < bytes {
         let chunk = read_chunk(&snapshot, sent, limits.snapshot_chunk_bytes).await?;
@@ -41,10 +50,17 @@ pub(super) async fn send(
         if let Some(early) = wire_next(wire, decoder).now_or_never() {
             return answered(early?);
         }
-        Deadline::after(limits.idle_max).limit(wire.send(chunk)).await.map_err(timed_out)??;
+        Deadline::after(limits.idle_max)
+            .limit(wire.send(chunk))
+            .await
+            .map_err(timed_out)??;
     }
-    let within = limits.snapshot_install_within + Duration::from_secs(bytes / INSTALLED_BYTES_PER_S);
-    let answer = Deadline::after(within).limit(wire_next(wire, decoder)).await.map_err(timed_out)??;
+    let within =
+        limits.snapshot_install_within + Duration::from_secs(bytes / INSTALLED_BYTES_PER_S);
+    let answer = Deadline::after(within)
+        .limit(wire_next(wire, decoder))
+        .await
+        .map_err(timed_out)??;
     answered(answer)
 }
 
@@ -84,25 +100,38 @@ pub(crate) async fn receive(
     local: &LocalMember,
     on_disk_error: impl Fn(io::Error) -> io::Error,
 ) -> io::Result<SnapshotFile> {
-    let LocalMember { limits, decoder, .. } = local;
+    let LocalMember {
+        limits, decoder, ..
+    } = local;
     let mut incoming = snapshots.receive(head.bytes).map_err(&on_disk_error)?;
     let mut received = 0;
     while received < head.bytes {
-        let frame = Deadline::after(limits.idle_max).limit(wire.next()).await.map_err(|_| io::ErrorKind::TimedOut)?;
+        let frame = Deadline::after(limits.idle_max)
+            .limit(wire.next())
+            .await
+            .map_err(|_| io::ErrorKind::TimedOut)?;
         let mut chunk = decoder.frame(frame.ok_or(io::ErrorKind::UnexpectedEof)?)?;
         if chunk.len() <= CHECKSUM_BYTES {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "an empty chunk"));
         }
         let sum = chunk.get_u32_le();
         if crc32fast::hash(&chunk) != sum {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a chunk was damaged on the way"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "a chunk was damaged on the way",
+            ));
         }
         received += chunk.len() as u64;
         let written = blocking::run(move || incoming.write(&chunk).map(|()| incoming));
-        incoming = written.await.map_err(io::Error::other)?.map_err(&on_disk_error)?;
+        incoming = written
+            .await
+            .map_err(io::Error::other)?
+            .map_err(&on_disk_error)?;
     }
     let finished = blocking::run(move || incoming.finish()).await;
-    let finished = finished.map_err(io::Error::other)?.map_err(&on_disk_error)?;
+    let finished = finished
+        .map_err(io::Error::other)?
+        .map_err(&on_disk_error)?;
     same(&finished.head.meta, &head.meta)?;
     Ok(finished)
 }
@@ -111,5 +140,8 @@ fn same(found: &SnapshotMeta, announced: &SnapshotMeta) -> io::Result<()> {
     if found == announced {
         return Ok(());
     }
-    Err(io::Error::new(io::ErrorKind::InvalidData, "the file is another snapshot than was announced"))
+    Err(io::Error::new(
+        io::ErrorKind::InvalidData,
+        "the file is another snapshot than was announced",
+    ))
 }

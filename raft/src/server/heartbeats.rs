@@ -34,7 +34,9 @@ use std::io;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, SinkExt, StreamExt};
 use openraft::errors::RaftError;
-use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult,
+};
 use switchboard_deadline::Deadline;
 
 use super::safeguards;
@@ -61,22 +63,41 @@ pub(super) struct Heartbeats<'a> {
 }
 
 impl<'a> Heartbeats<'a> {
-    pub(super) fn new(raft: &'a OpenRaft, log: &'a LogReader, local: &'a LocalMember) -> Heartbeats<'a> {
-        Heartbeats { raft, log, local, on_disk: None }
+    pub(super) fn new(
+        raft: &'a OpenRaft,
+        log: &'a LogReader,
+        local: &'a LocalMember,
+    ) -> Heartbeats<'a> {
+        Heartbeats {
+            raft,
+            log,
+            local,
+            on_disk: None,
+        }
     }
 
     /// Answers heartbeats until the stream ends, or until one was refused.
     pub(super) async fn serve(mut self, mut wire: FramedStream) -> io::Result<()> {
         let idle_max = self.local.limits.idle_max;
         while let Some(frame) = Deadline::after(idle_max).limit(wire.next()).await? {
-            let AppendMessage::Append(number, heartbeat) = self.local.decoder.decode(frame)? else { continue };
-            let result = self.answer(safeguards::without_foreign_commit(heartbeat)).await?;
+            let AppendMessage::Append(number, heartbeat) = self.local.decoder.decode(frame)? else {
+                continue;
+            };
+            let result = self
+                .answer(safeguards::without_foreign_commit(heartbeat))
+                .await?;
             let refused = result.is_err();
             if !refused {
                 self.local.disk_pressure.record_leader_contact();
             }
-            let answer = AppendAnswer { number, short: self.local.disk_pressure.own_shortage(), result };
-            Deadline::after(idle_max).limit(wire.send(frame::encode(&answer)?)).await??;
+            let answer = AppendAnswer {
+                number,
+                short: self.local.disk_pressure.own_shortage(),
+                result,
+            };
+            Deadline::after(idle_max)
+                .limit(wire.send(frame::encode(&answer)?))
+                .await??;
             if refused {
                 break;
             }
@@ -87,11 +108,17 @@ impl<'a> Heartbeats<'a> {
     async fn answer(&mut self, heartbeat: Heartbeat) -> io::Result<StreamAppendResult<TypeConfig>> {
         let within = self.local.heartbeat / PARTS_OF_INTERVAL;
         let (vote, sign) = (heartbeat.vote, sign_of_life(&heartbeat));
-        if self.on_disk.as_mut().is_some_and(|answer| answer.now_or_never().is_some()) {
+        if self
+            .on_disk
+            .as_mut()
+            .is_some_and(|answer| answer.now_or_never().is_some())
+        {
             self.on_disk = None;
         }
         if self.on_disk.is_none() {
-            let conflict = heartbeat.prev_log_id.map_or(Ok(None), |prev| Err(StreamAppendError::Conflict(prev)));
+            let conflict = heartbeat
+                .prev_log_id
+                .map_or(Ok(None), |prev| Err(StreamAppendError::Conflict(prev)));
             let mut answer = self.append(heartbeat);
             match Deadline::after(within).limit(&mut answer).await {
                 Ok(answered) => return stream_result(answered, conflict),
@@ -114,8 +141,14 @@ impl<'a> Heartbeats<'a> {
 
 /// Heartbeat that needs no disk: an append behind an entry that nobody has.
 fn sign_of_life(heartbeat: &Heartbeat) -> Heartbeat {
-    let nobodys = LogId { leader_id: heartbeat.vote.leader_id, index: u64::MAX };
-    Heartbeat { prev_log_id: Some(nobodys), ..heartbeat.clone() }
+    let nobodys = LogId {
+        leader_id: heartbeat.vote.leader_id,
+        index: u64::MAX,
+    };
+    Heartbeat {
+        prev_log_id: Some(nobodys),
+        ..heartbeat.clone()
+    }
 }
 
 /// Translates openraft's answer into the one that the leader reads.

@@ -29,8 +29,9 @@ use crate::membership::discovery::Discovery;
 use crate::membership::old_copy::OldCopyDetector;
 use crate::net::discovery::Announcement;
 use crate::net::frame::{
-    self, Answer, AppendAnswer, AppendMessage, Call, FoundingMessage, FramedStream, Greeting, Hello, JoinMessage,
-    Purpose, ReadAnswer, ReadMessage, Refusal, Request, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
+    self, Answer, AppendAnswer, AppendMessage, Call, FoundingMessage, FramedStream, Greeting,
+    Hello, JoinMessage, Purpose, ReadAnswer, ReadMessage, Refusal, Request, SnapshotAnswer,
+    SnapshotHead, VoteAnswer, VoteMessage,
 };
 use crate::net::local_member::LocalMember;
 use crate::net::transfer;
@@ -84,7 +85,10 @@ impl Admission {
 
     /// Logs a refusal, unless the same one was logged before.
     fn log_refusal(&self, reason: String) {
-        let mut logged = self.refusals.lock().expect("nothing panics while it holds the refusals");
+        let mut logged = self
+            .refusals
+            .lock()
+            .expect("nothing panics while it holds the refusals");
         if logged.len() < REFUSALS_LOGGED_MAX && !logged.contains(&reason) {
             warn!(%reason, "refused a peer's connection; this is logged once");
             logged.insert(reason);
@@ -114,34 +118,49 @@ impl Server {
     }
 
     async fn serve(&self, mut wire: FramedStream) -> io::Result<()> {
-        let first = Deadline::after(self.local.limits.hello_within).limit(wire.next()).await?;
+        let first = Deadline::after(self.local.limits.hello_within)
+            .limit(wire.next())
+            .await?;
         let hello = match first {
             None => return Ok(()),
             Some(Err(e)) if e.kind() == io::ErrorKind::InvalidData => Err(Refusal::Garbage),
             Some(frame) => Hello::decode(&frame?),
         };
-        if let Ok(Hello { membership: Some(other), .. }) = &hello {
+        if let Ok(Hello {
+            membership: Some(other),
+            ..
+        }) = &hello
+        {
             self.detector.meet(other).await;
         }
-        let (hello, version) = match hello.and_then(|hello| self.check(&hello).map(|version| (hello, version))) {
-            Ok(greeted) => greeted,
-            Err(refusal) => return self.refuse(&mut wire, refusal).await,
-        };
+        let (hello, version) =
+            match hello.and_then(|hello| self.check(&hello).map(|version| (hello, version))) {
+                Ok(greeted) => greeted,
+                Err(refusal) => return self.refuse(&mut wire, refusal).await,
+            };
         let welcome = async {
-            wire.feed(frame::encode(&Greeting::Welcome { version })?).await?;
+            wire.feed(frame::encode(&Greeting::Welcome { version })?)
+                .await?;
             if version >= frame::SENDS_FORMATS {
                 wire.feed(frame::encode(&self.local.formats)?).await?;
             }
             if version >= frame::SENDS_MEMBERSHIP {
-                wire.feed(frame::encode(&self.local.membership_version())?).await?;
+                wire.feed(frame::encode(&self.local.membership_version())?)
+                    .await?;
             }
             SinkExt::<Bytes>::flush(&mut wire).await
         };
-        Deadline::after(self.local.limits.hello_within).limit(welcome).await??;
+        Deadline::after(self.local.limits.hello_within)
+            .limit(welcome)
+            .await??;
         frame::allow_large(&mut wire, &self.local.limits);
         match hello.purpose {
             Purpose::Append => self.serve_appends(wire).await,
-            Purpose::Heartbeat => Heartbeats::new(&self.raft, &self.log, &self.local).serve(wire).await,
+            Purpose::Heartbeat => {
+                Heartbeats::new(&self.raft, &self.log, &self.local)
+                    .serve(wire)
+                    .await
+            }
             Purpose::Vote => self.serve_votes(wire, &hello).await,
             Purpose::Read => self.serve_reads(wire, hello.from).await,
             Purpose::Snapshot => self.serve_snapshots(wire).await,
@@ -154,7 +173,9 @@ impl Server {
     async fn refuse(&self, wire: &mut FramedStream, refusal: Refusal) -> io::Result<()> {
         self.count_refusal(refusal.to_string());
         let greeting = frame::encode(&Greeting::Refused(refusal))?;
-        Deadline::after(self.local.limits.hello_within).limit(wire.send(greeting)).await??;
+        Deadline::after(self.local.limits.hello_within)
+            .limit(wire.send(greeting))
+            .await??;
         Ok(())
     }
 
@@ -164,7 +185,10 @@ impl Server {
         let local = &self.local;
         let version = frame::common_version(hello.speaks)?;
         if hello.cluster != local.cluster {
-            return Err(Refusal::Cluster { theirs: hello.cluster.clone(), ours: local.cluster.clone() });
+            return Err(Refusal::Cluster {
+                theirs: hello.cluster.clone(),
+                ours: local.cluster.clone(),
+            });
         }
         if hello.purpose == Purpose::Discovery {
             return Ok(version);
@@ -173,7 +197,10 @@ impl Server {
             self.discovery.note_sought(hello.from);
         }
         if hello.to != local.id {
-            return Err(Refusal::WrongNode { wanted: hello.to, here: local.id });
+            return Err(Refusal::WrongNode {
+                wanted: hello.to,
+                here: local.id,
+            });
         }
         if matches!(hello.purpose, Purpose::Founding | Purpose::Join) {
             return Ok(version);
@@ -182,7 +209,11 @@ impl Server {
         if !reads.read(writes) {
             // Neither its entries nor its snapshots could be applied here, so the peer must not
             // lead this member.
-            return Err(Refusal::Format { writes, oldest: reads.oldest, newest: reads.newest });
+            return Err(Refusal::Format {
+                writes,
+                oldest: reads.oldest,
+                newest: reads.newest,
+            });
         }
         if hello.to_nonce != local.nonce {
             self.bootstrap.reject_other_directory(hello.from);
@@ -191,8 +222,16 @@ impl Server {
         if hello.purpose == Purpose::Append && local.disk_pressure.exhausted().is_some() {
             return Err(Refusal::NoSpace(local.id));
         }
-        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
-        if members.get_node(&hello.from).is_some_and(|record| record.nonce != hello.from_nonce) {
+        let members = self
+            .raft
+            .server_metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        if members
+            .get_node(&hello.from)
+            .is_some_and(|record| record.nonce != hello.from_nonce)
+        {
             return Err(Refusal::Impostor(hello.from));
         }
         if self.progress.was_removed(hello.from) {
@@ -204,7 +243,10 @@ impl Server {
     /// Keeps an old copy and the cluster from changing each other's logs and terms.
     fn check_membership(&self, hello: &Hello) -> Result<(), Refusal> {
         if hello.membership.is_none()
-            && matches!(hello.purpose, Purpose::Append | Purpose::Heartbeat | Purpose::Snapshot)
+            && matches!(
+                hello.purpose,
+                Purpose::Append | Purpose::Heartbeat | Purpose::Snapshot
+            )
         {
             self.detector.meet_leader(hello.from);
         }
@@ -212,7 +254,10 @@ impl Server {
             Some(_) if self.detector.has_found() => Err(Refusal::OldCopy(self.local.id)),
             // The nearest refusal that earlier releases know.
             None if self.detector.has_found() => Err(Refusal::OtherDirectory(self.local.id)),
-            Some(other) if hello.purpose != Purpose::Read && other.lacks(&self.local.membership_version()) => {
+            Some(other)
+                if hello.purpose != Purpose::Read
+                    && other.lacks(&self.local.membership_version()) =>
+            {
                 Err(Refusal::Outdated(hello.from))
             }
             _ => Ok(()),
@@ -222,15 +267,26 @@ impl Server {
     async fn serve_appends(&self, wire: FramedStream) -> io::Result<()> {
         let (mut sink, stream) = wire.split();
         let (to_numbers, mut numbers) = mpsc::unbounded_channel();
-        let requests = requests(stream, to_numbers, self.local.clone(), self.counters.clone());
+        let requests = requests(
+            stream,
+            to_numbers,
+            self.local.clone(),
+            self.counters.clone(),
+        );
         let mut answers = std::pin::pin!(self.raft.stream_append(requests));
         while let Some(answer) = answers.next().await {
             let answer = answer.map_err(io::Error::other)?;
             let number = numbers.recv().await.ok_or(io::ErrorKind::UnexpectedEof)?;
             let last = answer.is_err();
-            let answer = AppendAnswer { number, short: self.local.disk_pressure.own_shortage(), result: answer };
+            let answer = AppendAnswer {
+                number,
+                short: self.local.disk_pressure.own_shortage(),
+                result: answer,
+            };
             let sent = sink.send(frame::encode(&answer)?);
-            Deadline::after(self.local.limits.idle_max).limit(sent).await??;
+            Deadline::after(self.local.limits.idle_max)
+                .limit(sent)
+                .await??;
             if last {
                 break;
             }
@@ -241,7 +297,9 @@ impl Server {
     async fn serve_votes(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {
         let from = hello.from;
         while let Some(Request { number, body }) = self.next_request(&mut wire).await? {
-            if self.progress.was_removed(from) || !self.clearance.may_vote_for(hello.membership.as_ref()) {
+            if self.progress.was_removed(from)
+                || !self.clearance.may_vote_for(hello.membership.as_ref())
+            {
                 // The next connection tells a removed member the reason, and has the candidate's
                 // membership of that time.
                 return Ok(());
@@ -260,16 +318,23 @@ impl Server {
                 }
                 VoteMessage::Transfer(request) => {
                     let transferred = self.raft.handle_transfer_leader(request).await;
-                    transferred.map(VoteAnswer::Transfer).map_err(openraft::errors::RaftError::Fatal)
+                    transferred
+                        .map(VoteAnswer::Transfer)
+                        .map_err(openraft::errors::RaftError::Fatal)
                 }
             };
-            self.answer::<VoteMessage>(&mut wire, number, answer.unwrap_or(VoteAnswer::Stopped)).await?;
+            self.answer::<VoteMessage>(&mut wire, number, answer.unwrap_or(VoteAnswer::Stopped))
+                .await?;
         }
         Ok(())
     }
 
     async fn serve_reads(&self, mut wire: FramedStream, from: NodeId) -> io::Result<()> {
-        while let Some(Request { number, body: ReadMessage }) = self.next_request(&mut wire).await? {
+        while let Some(Request {
+            number,
+            body: ReadMessage,
+        }) = self.next_request(&mut wire).await?
+        {
             if self.progress.was_removed(from) {
                 return Ok(());
             }
@@ -279,7 +344,8 @@ impl Server {
                 Err(RoundError::NoQuorum) => ReadAnswer::NoQuorum,
                 Err(RoundError::Stopped) => return Ok(()),
             };
-            self.answer::<ReadMessage>(&mut wire, number, answer).await?;
+            self.answer::<ReadMessage>(&mut wire, number, answer)
+                .await?;
         }
         Ok(())
     }
@@ -287,29 +353,45 @@ impl Server {
     async fn serve_founding(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {
         while let Some(Request { number, body }) = self.next_request(&mut wire).await? {
             let answer = self.bootstrap.answer(&self.raft, hello, &body).await?;
-            self.answer::<FoundingMessage>(&mut wire, number, answer).await?;
+            self.answer::<FoundingMessage>(&mut wire, number, answer)
+                .await?;
         }
         Ok(())
     }
 
     async fn serve_join(&self, mut wire: FramedStream) -> io::Result<()> {
-        while let Some(Request { number, body: JoinMessage }) = self.next_request(&mut wire).await? {
-            let answer = self.bootstrap.introduce(&self.raft, self.progress.history().cluster_id).await?;
-            self.answer::<JoinMessage>(&mut wire, number, answer).await?;
+        while let Some(Request {
+            number,
+            body: JoinMessage,
+        }) = self.next_request(&mut wire).await?
+        {
+            let answer = self
+                .bootstrap
+                .introduce(&self.raft, self.progress.history().cluster_id)
+                .await?;
+            self.answer::<JoinMessage>(&mut wire, number, answer)
+                .await?;
         }
         Ok(())
     }
 
     async fn serve_discovery(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {
         while let Some(Request { number, body }) = self.next_request(&mut wire).await? {
-            let answer = self.discovery.answer(hello.from, hello.from_nonce, &body).await;
-            self.answer::<Announcement>(&mut wire, number, answer).await?;
+            let answer = self
+                .discovery
+                .answer(hello.from, hello.from_nonce, &body)
+                .await;
+            self.answer::<Announcement>(&mut wire, number, answer)
+                .await?;
         }
         Ok(())
     }
 
     async fn serve_snapshots(&self, mut wire: FramedStream) -> io::Result<()> {
-        while let Some(frame) = Deadline::after(self.local.limits.idle_max).limit(wire.next()).await? {
+        while let Some(frame) = Deadline::after(self.local.limits.idle_max)
+            .limit(wire.next())
+            .await?
+        {
             let head: SnapshotHead = self.local.decoder.decode(frame)?;
             let answer = self.take_snapshot(&mut wire, head).await;
             let failed = answer.is_err();
@@ -322,7 +404,9 @@ impl Server {
                     SnapshotAnswer::Failed(e.to_string())
                 }
             };
-            Deadline::after(self.local.limits.idle_max).limit(wire.send(frame::encode(&answer)?)).await??;
+            Deadline::after(self.local.limits.idle_max)
+                .limit(wire.send(frame::encode(&answer)?))
+                .await??;
             if failed {
                 break;
             }
@@ -336,15 +420,23 @@ impl Server {
         head: SnapshotHead,
     ) -> io::Result<SnapshotResponse<TypeConfig>> {
         let began = Instant::now();
-        let _permit = self.admission.snapshots.try_acquire().map_err(|_| io::Error::other(Refusal::Busy))?;
+        let _permit = self
+            .admission
+            .snapshots
+            .try_acquire()
+            .map_err(|_| io::Error::other(Refusal::Busy))?;
         let on_disk_error = |error: io::Error| match error.kind() {
             // The snapshot is refused, and the leader sends it again.
             io::ErrorKind::StorageFull => error,
             _ => snapshot_error(&self.counters, &self.snapshots, error),
         };
-        let file = transfer::receive(wire, &head, &self.snapshots, &self.local, on_disk_error).await?;
+        let file =
+            transfer::receive(wire, &head, &self.snapshots, &self.local, on_disk_error).await?;
         let (index, bytes) = (head.meta.last_log_id.index(), head.bytes);
-        let snapshot = alias::SnapshotOf::<TypeConfig, _> { meta: head.meta, snapshot: file };
+        let snapshot = alias::SnapshotOf::<TypeConfig, _> {
+            meta: head.meta,
+            snapshot: file,
+        };
         let installed = safeguards::install_durably(&self.raft, head.vote, snapshot).await?;
         let took = began.elapsed();
         self.counters.snapshots_installed.add(took);
@@ -357,16 +449,29 @@ impl Server {
         Ok(installed)
     }
 
-    async fn next_request<C: Call>(&self, wire: &mut FramedStream) -> io::Result<Option<Request<C>>> {
-        match Deadline::after(self.local.limits.idle_max).limit(wire.next()).await? {
+    async fn next_request<C: Call>(
+        &self,
+        wire: &mut FramedStream,
+    ) -> io::Result<Option<Request<C>>> {
+        match Deadline::after(self.local.limits.idle_max)
+            .limit(wire.next())
+            .await?
+        {
             None => Ok(None),
             Some(frame) => self.local.decoder.decode(frame).map(Some),
         }
     }
 
-    async fn answer<C: Call>(&self, wire: &mut FramedStream, number: u64, body: C::Answer) -> io::Result<()> {
+    async fn answer<C: Call>(
+        &self,
+        wire: &mut FramedStream,
+        number: u64,
+        body: C::Answer,
+    ) -> io::Result<()> {
         let answer = frame::encode(&Answer::<C> { number, body })?;
-        Deadline::after(self.local.limits.idle_max).limit(wire.send(answer)).await??;
+        Deadline::after(self.local.limits.idle_max)
+            .limit(wire.send(answer))
+            .await??;
         Ok(())
     }
 }
@@ -387,25 +492,41 @@ fn requests(
     local: Arc<LocalMember>,
     counters: Arc<ReplicaCounters>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
-    stream::unfold((stream, numbers, local, counters), move |(mut stream, numbers, local, counters)| async move {
-        loop {
-            let frame = Deadline::after(local.limits.idle_max).limit(stream.next()).await.ok()??;
-            match local.decoder.decode(frame).ok()? {
-                AppendMessage::Ping => {}
-                AppendMessage::Append(..) if local.disk_pressure.exhausted().is_some() => return None,
-                AppendMessage::Append(_, request) if !safeguards::is_contiguous(&request) => {
-                    warn!(after = request.prev_log_id.index(), "refused an append whose entries have a gap");
-                    return None;
-                }
-                AppendMessage::Append(_, request) if is_from_other_history(&local, &request) => {
-                    counters.log.fail(&contradiction());
-                    return None;
-                }
-                AppendMessage::Append(number, request) => {
-                    numbers.send(number).ok()?;
-                    return Some((safeguards::without_foreign_commit(request), (stream, numbers, local, counters)));
+    stream::unfold(
+        (stream, numbers, local, counters),
+        move |(mut stream, numbers, local, counters)| async move {
+            loop {
+                let frame = Deadline::after(local.limits.idle_max)
+                    .limit(stream.next())
+                    .await
+                    .ok()??;
+                match local.decoder.decode(frame).ok()? {
+                    AppendMessage::Ping => {}
+                    AppendMessage::Append(..) if local.disk_pressure.exhausted().is_some() => {
+                        return None;
+                    }
+                    AppendMessage::Append(_, request) if !safeguards::is_contiguous(&request) => {
+                        warn!(
+                            after = request.prev_log_id.index(),
+                            "refused an append whose entries have a gap"
+                        );
+                        return None;
+                    }
+                    AppendMessage::Append(_, request)
+                        if is_from_other_history(&local, &request) =>
+                    {
+                        counters.log.fail(&contradiction());
+                        return None;
+                    }
+                    AppendMessage::Append(number, request) => {
+                        numbers.send(number).ok()?;
+                        return Some((
+                            safeguards::without_foreign_commit(request),
+                            (stream, numbers, local, counters),
+                        ));
+                    }
                 }
             }
-        }
-    })
+        },
+    )
 }

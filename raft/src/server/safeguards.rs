@@ -15,8 +15,12 @@ use crate::snapshot::SnapshotFile;
 
 /// Drops a commit of a later leader than the sender. The stream of a deposed leader can pick one
 /// up, and openraft would apply the entries of that stream, which the later leader has overwritten.
-pub(super) fn without_foreign_commit(mut append: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
-    append.leader_commit = append.leader_commit.filter(|commit| commit.leader_id <= append.vote.leader_id);
+pub(super) fn without_foreign_commit(
+    mut append: AppendEntriesRequest<TypeConfig>,
+) -> AppendEntriesRequest<TypeConfig> {
+    append.leader_commit = append
+        .leader_commit
+        .filter(|commit| commit.leader_id <= append.vote.leader_id);
     append
 }
 
@@ -24,13 +28,19 @@ pub(super) fn without_foreign_commit(mut append: AppendEntriesRequest<TypeConfig
 /// were purged under it sends later ones, and openraft would store them.
 pub(super) fn is_contiguous(append: &AppendEntriesRequest<TypeConfig>) -> bool {
     let mut before = append.prev_log_id.map(|id| id.index);
-    append.entries.iter().all(|entry| before.replace(entry.log_id.index) == entry.log_id.index.checked_sub(1))
+    append
+        .entries
+        .iter()
+        .all(|entry| before.replace(entry.log_id.index) == entry.log_id.index.checked_sub(1))
 }
 
 /// Whether an append has another entry in the place of the last applied one. openraft takes all
 /// committed entries for equal, and would continue the log of an old copy with that of the cluster.
 pub(super) fn contradicts(append: &AppendEntriesRequest<TypeConfig>, applied: LogId) -> bool {
-    let mut ids = append.prev_log_id.iter().chain(append.entries.iter().map(|entry| &entry.log_id));
+    let mut ids = append
+        .prev_log_id
+        .iter()
+        .chain(append.entries.iter().map(|entry| &entry.log_id));
     ids.any(|id| id.index == applied.index && *id != applied)
 }
 
@@ -55,14 +65,28 @@ pub(super) async fn install_durably(
     snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
 ) -> io::Result<SnapshotResponse<TypeConfig>> {
     let prev_log_id = snapshot.meta.last_log_id;
-    let installed = raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)?;
+    let installed = raft
+        .install_full_snapshot(vote, snapshot)
+        .await
+        .map_err(io::Error::other)?;
     if installed.vote != vote {
         return Ok(installed);
     }
-    let barrier = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
-    match raft.append_entries(barrier).await.map_err(io::Error::other)? {
+    let barrier = AppendEntriesRequest {
+        vote,
+        prev_log_id,
+        entries: Vec::new(),
+        leader_commit: None,
+    };
+    match raft
+        .append_entries(barrier)
+        .await
+        .map_err(io::Error::other)?
+    {
         AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(installed),
         AppendEntriesResponse::HigherVote(vote) => Ok(SnapshotResponse { vote }),
-        AppendEntriesResponse::Conflict => Err(io::Error::other("the log contradicts the snapshot")),
+        AppendEntriesResponse::Conflict => {
+            Err(io::Error::other("the log contradicts the snapshot"))
+        }
     }
 }

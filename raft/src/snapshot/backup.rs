@@ -43,16 +43,27 @@ pub struct About {
 
 impl About {
     fn of(head: &Head) -> About {
-        let (last, members) = (head.meta.last_log_id, head.meta.last_membership.membership());
-        let role =
-            |id| if members.voter_ids().any(|voter| voter == id) { MemberRole::Voter } else { MemberRole::Learner };
+        let (last, members) = (
+            head.meta.last_log_id,
+            head.meta.last_membership.membership(),
+        );
+        let role = |id| {
+            if members.voter_ids().any(|voter| voter == id) {
+                MemberRole::Voter
+            } else {
+                MemberRole::Learner
+            }
+        };
         About {
             format: FORMAT,
             cluster: head.cluster.clone(),
             cluster_id: head.history.cluster_id,
             index: last.map_or(0, |id| id.index),
             term: last.map_or(0, |id| id.leader_id.term),
-            members: members.nodes().map(|(id, record)| (*id, record.addresses.clone(), role(*id))).collect(),
+            members: members
+                .nodes()
+                .map(|(id, record)| (*id, record.addresses.clone(), role(*id)))
+                .collect(),
         }
     }
 }
@@ -97,11 +108,17 @@ impl Backup {
     ///
     /// # Errors
     /// When the stream is no backup, or has a damaged head.
-    pub fn read(from: &mut dyn Read, machine: Option<&dyn StateMachine>) -> io::Result<(About, io::Result<()>)> {
+    pub fn read(
+        from: &mut dyn Read,
+        machine: Option<&dyn StateMachine>,
+    ) -> io::Result<(About, io::Result<()>)> {
         let (mut reader, head) = BlockReader::new(from)?;
         let about = About::of(&head);
         let state = match machine {
-            Some(machine) => machine.restore(about.index, &mut reader).and_then(|()| reader.finish()).map(drop),
+            Some(machine) => machine
+                .restore(about.index, &mut reader)
+                .and_then(|()| reader.finish())
+                .map(drop),
             None => reader.verify(),
         };
         Ok((about, state))

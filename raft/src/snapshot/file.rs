@@ -57,7 +57,11 @@ impl Head {
             return postcard::from_bytes(bytes);
         }
         let FormerHead { meta, history } = postcard::from_bytes(bytes)?;
-        Ok(Head { cluster: String::new(), meta, history })
+        Ok(Head {
+            cluster: String::new(),
+            meta,
+            history,
+        })
     }
 }
 
@@ -84,21 +88,30 @@ impl<W: Write> BlockWriter<W> {
     /// Writes the head.
     pub(crate) fn new(mut to: W, head: &Head) -> io::Result<BlockWriter<W>> {
         let head = postcard::to_allocvec(head).map_err(io::Error::other)?;
-        let length = u32::try_from(head.len()).ok().filter(|length| *length as usize <= HEAD_BYTES_MAX);
-        let length =
-            length.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the membership is too large"))?;
+        let length = u32::try_from(head.len())
+            .ok()
+            .filter(|length| *length as usize <= HEAD_BYTES_MAX);
+        let length = length.ok_or_else(|| {
+            io::Error::new(io::ErrorKind::InvalidInput, "the membership is too large")
+        })?;
         to.write_all(MAGIC)?;
         to.write_all(&[FORMAT])?;
         to.write_all(&length.to_le_bytes())?;
         to.write_all(&checksum(0, &head).to_le_bytes())?;
         to.write_all(&head)?;
-        Ok(BlockWriter { to, block: Vec::with_capacity(BLOCK_BYTES), position: 0, sha: Sha256::new() })
+        Ok(BlockWriter {
+            to,
+            block: Vec::with_capacity(BLOCK_BYTES),
+            position: 0,
+            sha: Sha256::new(),
+        })
     }
 
     fn write_block(&mut self) -> io::Result<()> {
         let length = u32::try_from(self.block.len()).expect("a block has at most a mebibyte");
         self.to.write_all(&length.to_le_bytes())?;
-        self.to.write_all(&checksum(self.position, &self.block).to_le_bytes())?;
+        self.to
+            .write_all(&checksum(self.position, &self.block).to_le_bytes())?;
         self.to.write_all(&self.block)?;
         self.sha.update(&self.block);
         self.position += u64::from(length);
@@ -152,11 +165,14 @@ impl<R: Read> BlockReader<R> {
     /// Reads the head.
     pub(crate) fn new(mut from: R) -> io::Result<(BlockReader<R>, Head)> {
         let mut magic = [0; 8];
-        from.read_exact(&mut magic).map_err(|e| ends_early(&e, "its first bytes"))?;
+        from.read_exact(&mut magic)
+            .map_err(|e| ends_early(&e, "its first bytes"))?;
         let format = match magic.strip_prefix(MAGIC) {
             Some([format @ (FORMER | FORMAT)]) => *format,
             Some([format]) => {
-                let why = format!("it is a snapshot of format {format}; this version reads {FORMER} and {FORMAT}");
+                let why = format!(
+                    "it is a snapshot of format {format}; this version reads {FORMER} and {FORMAT}"
+                );
                 return Err(damaged(why));
             }
             _ => return Err(damaged("it is no snapshot")),
@@ -166,13 +182,26 @@ impl<R: Read> BlockReader<R> {
             return Err(damaged("the head is damaged"));
         }
         let mut head = vec![0; length];
-        from.read_exact(&mut head).map_err(|e| ends_early(&e, "its head"))?;
+        from.read_exact(&mut head)
+            .map_err(|e| ends_early(&e, "its head"))?;
         if checksum(0, &head) != sum {
             return Err(damaged("the head is damaged"));
         }
-        let head = Head::decode(format, &head).map_err(|e| damaged(format!("the head can't be read: {e}")))?;
+        let head = Head::decode(format, &head)
+            .map_err(|e| damaged(format!("the head can't be read: {e}")))?;
         let (block, sha) = (Vec::new(), Sha256::new());
-        Ok((BlockReader { from, format, block, read: 0, position: 0, sha, ended: None }, head))
+        Ok((
+            BlockReader {
+                from,
+                format,
+                block,
+                read: 0,
+                position: 0,
+                sha,
+                ended: None,
+            },
+            head,
+        ))
     }
 
     /// Reads on to the end. Checks that the application has read everything and that nothing is
@@ -213,19 +242,27 @@ impl<R: Read> BlockReader<R> {
             let (total, stored) = end.split_at(8);
             let same = stored.is_empty() || stored == &sha[..];
             if checksum(u64::MAX, &end) != sum || total != self.position.to_le_bytes() || !same {
-                return Err(damaged(format!("the end, after {position} bytes of state, does not fit the blocks")));
+                return Err(damaged(format!(
+                    "the end, after {position} bytes of state, does not fit the blocks"
+                )));
             }
             self.block.clear();
             self.ended = Some(sha.into());
             return Ok(());
         }
         if length > BLOCK_BYTES {
-            return Err(damaged(format!("the block at {} is damaged", self.position)));
+            return Err(damaged(format!(
+                "the block at {} is damaged",
+                self.position
+            )));
         }
         self.block.resize(length, 0);
         self.from.read_exact(&mut self.block).map_err(cut)?;
         if checksum(self.position, &self.block) != sum {
-            return Err(damaged(format!("the block at {} is damaged", self.position)));
+            return Err(damaged(format!(
+                "the block at {} is damaged",
+                self.position
+            )));
         }
         self.sha.update(&self.block);
         self.position += length as u64;

@@ -48,7 +48,10 @@ impl Drop for TemporaryFile {
 impl SnapshotFile {
     /// Reads raw bytes of the file: as many as fit at `offset`, none at the end. Blocks.
     pub(crate) fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
-        let mut from = PositionedReader { file: self.file.clone(), at: offset };
+        let mut from = PositionedReader {
+            file: self.file.clone(),
+            at: offset,
+        };
         let mut read = 0;
         while read < into.len() {
             match io::Read::read(&mut from, &mut into[read..])? {
@@ -65,7 +68,9 @@ impl SnapshotFile {
 
     /// Time of the last write, in seconds since 1970.
     pub(crate) fn written(&self) -> io::Result<i64> {
-        Ok(std::os::unix::fs::MetadataExt::mtime(&self.file.metadata()?))
+        Ok(std::os::unix::fs::MetadataExt::mtime(
+            &self.file.metadata()?,
+        ))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -97,7 +102,13 @@ impl SnapshotFile {
     }
 
     fn reader(&self) -> io::Result<BlockReader<BufReader<PositionedReader>>> {
-        let from = BufReader::with_capacity(BUFFER_BYTES, PositionedReader { file: self.file.clone(), at: 0 });
+        let from = BufReader::with_capacity(
+            BUFFER_BYTES,
+            PositionedReader {
+                file: self.file.clone(),
+                at: 0,
+            },
+        );
         Ok(BlockReader::new(from)?.0)
     }
 }
@@ -158,7 +169,12 @@ impl Snapshots {
         if let Some(snapshot) = &current {
             snapshot.verify().map_err(|e| named(&snapshot.path, &e))?;
         }
-        Ok(Snapshots { dir: dir.to_owned(), space, current: Mutex::new(current), names: AtomicU64::new(0) })
+        Ok(Snapshots {
+            dir: dir.to_owned(),
+            space,
+            current: Mutex::new(current),
+            names: AtomicU64::new(0),
+        })
     }
 
     /// The newest snapshot.
@@ -167,11 +183,14 @@ impl Snapshots {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<SnapshotFile>> {
-        self.current.lock().expect("nothing panics while it holds the current snapshot")
+        self.current
+            .lock()
+            .expect("nothing panics while it holds the current snapshot")
     }
 
     fn temporary(&self) -> PathBuf {
-        self.dir.join(format!("{}.tmp", self.names.fetch_add(1, Relaxed)))
+        self.dir
+            .join(format!("{}.tmp", self.names.fetch_add(1, Relaxed)))
     }
 
     /// Writes a frozen state to a file and makes it the current snapshot. Blocks until it is
@@ -180,7 +199,12 @@ impl Snapshots {
         let temporary = TemporaryFile(self.temporary());
         let file = write_file(&temporary.0, &head, frozen, &self.space)?;
         let path = temporary.0.clone();
-        let written = SnapshotFile { head, file: Arc::new(file), path, temporary: Some(Arc::new(temporary)) };
+        let written = SnapshotFile {
+            head,
+            file: Arc::new(file),
+            path,
+            temporary: Some(Arc::new(temporary)),
+        };
         self.install(&written)
     }
 
@@ -196,8 +220,12 @@ impl Snapshots {
         let path = self.dir.join(name(snapshot.head.meta.last_log_id));
         std::fs::rename(&snapshot.path, &path)?;
         File::open(&self.dir)?.sync_all()?;
-        let installed =
-            SnapshotFile { head: snapshot.head.clone(), file: snapshot.file.clone(), path, temporary: None };
+        let installed = SnapshotFile {
+            head: snapshot.head.clone(),
+            file: snapshot.file.clone(),
+            path,
+            temporary: None,
+        };
         let older = current.replace(installed.clone());
         if let Some(older) = older.filter(|older| older.path != installed.path) {
             std::fs::remove_file(older.path)?;
@@ -209,7 +237,9 @@ impl Snapshots {
     pub(crate) fn receive(&self, bytes: u64) -> io::Result<IncomingSnapshot> {
         if !self.space.has_room_for(bytes) {
             let (free, dir) = (self.space.last_checked().free, self.dir.display());
-            let what = format!("no space for a snapshot of {bytes} bytes in {dir}: {free} are free; free some there");
+            let what = format!(
+                "no space for a snapshot of {bytes} bytes in {dir}: {free} are free; free some there"
+            );
             return Err(io::Error::new(io::ErrorKind::StorageFull, what));
         }
         let path = self.temporary();
@@ -241,22 +271,42 @@ impl IncomingSnapshot {
 
 /// Writes a snapshot to a new file. Blocks until its contents are durable; the caller syncs the
 /// name.
-pub(crate) fn write_file(path: &Path, head: &Head, frozen: &dyn FrozenState, space: &Headroom) -> io::Result<File> {
-    let file = BufWriter::with_capacity(BUFFER_BYTES, space.checked(SteadyFile::new(create(path)?)));
+pub(crate) fn write_file(
+    path: &Path,
+    head: &Head,
+    frozen: &dyn FrozenState,
+    space: &Headroom,
+) -> io::Result<File> {
+    let file =
+        BufWriter::with_capacity(BUFFER_BYTES, space.checked(SteadyFile::new(create(path)?)));
     let mut writer = BlockWriter::new(file, head)?;
     frozen.write_to(&mut writer)?;
-    writer.finish()?.into_inner().map_err(io::IntoInnerError::into_error)?.into_inner().finish()
+    writer
+        .finish()?
+        .into_inner()
+        .map_err(io::IntoInnerError::into_error)?
+        .into_inner()
+        .finish()
 }
 
 fn create(path: &Path) -> io::Result<File> {
-    OpenOptions::new().read(true).write(true).create_new(true).open(path)
+    OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create_new(true)
+        .open(path)
 }
 
 /// Opens a snapshot and reads its head. Blocks.
 pub(crate) fn open_file(path: &Path) -> io::Result<SnapshotFile> {
     let file = File::open(path)?;
     let (_, head) = BlockReader::new(BufReader::new(&file)).map_err(|e| named(path, &e))?;
-    Ok(SnapshotFile { head, file: Arc::new(file), path: path.to_owned(), temporary: None })
+    Ok(SnapshotFile {
+        head,
+        file: Arc::new(file),
+        path: path.to_owned(),
+        temporary: None,
+    })
 }
 
 fn named(path: &Path, e: &io::Error) -> io::Error {

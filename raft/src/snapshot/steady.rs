@@ -30,7 +30,9 @@ impl Write for SteadyFile {
             self.file.sync_data()?;
             self.unsynced = 0;
         }
-        self.file.write(bytes).inspect(|written| self.unsynced += written)
+        self.file
+            .write(bytes)
+            .inspect(|written| self.unsynced += written)
     }
 
     fn flush(&mut self) -> io::Result<()> {

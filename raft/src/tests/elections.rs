@@ -25,8 +25,12 @@ pub(super) struct Plan {
 }
 
 /// Three members close together, with fast disks and the default timers.
-pub(super) const NEARBY: Plan =
-    Plan { members: 3, flush: MS, round_trip: Duration::from_micros(200), election: (ms(300), ms(600)) };
+pub(super) const NEARBY: Plan = Plan {
+    members: 3,
+    flush: MS,
+    round_trip: Duration::from_micros(200),
+    election: (ms(300), ms(600)),
+};
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
@@ -44,18 +48,33 @@ impl SimulatedCluster {
     pub(super) async fn start(plan: Plan) -> SimulatedCluster {
         simulation::enter();
         let (dir, links) = (tempfile::tempdir().unwrap(), Links::new(plan.round_trip));
-        let mut world = SimulatedCluster { dir, links, plan, nodes: BTreeMap::new() };
+        let mut world = SimulatedCluster {
+            dir,
+            links,
+            plan,
+            nodes: BTreeMap::new(),
+        };
         world.start_all().await;
         world
     }
 
     /// Settings of a founder whose data directory has this name.
     pub(super) fn settings(&self, id: NodeId, directory: &str) -> Settings {
-        let addresses = |id: NodeId| Addresses { peer: id.to_string(), api: String::new() };
-        let mut settings = Settings::new(id, "test", self.dir.path().join(format!("{directory}-{id}")), id);
+        let addresses = |id: NodeId| Addresses {
+            peer: id.to_string(),
+            api: String::new(),
+        };
+        let mut settings = Settings::new(
+            id,
+            "test",
+            self.dir.path().join(format!("{directory}-{id}")),
+            id,
+        );
         let flush = self.plan.flush;
         Disk::of(&settings.data_dir).set_pace(move || flush);
-        settings.founders = (1..=self.plan.members).map(|id| (id, addresses(id))).collect();
+        settings.founders = (1..=self.plan.members)
+            .map(|id| (id, addresses(id)))
+            .collect();
         settings.advertise = addresses(id);
         settings.election = self.plan.election;
         settings.engine = LogEngine::Memory;
@@ -66,8 +85,13 @@ impl SimulatedCluster {
     /// Starts a replica that answers at the address of its id.
     pub(super) async fn launch(&self, settings: Settings) -> Raft {
         let id = settings.id;
-        let dialer = Arc::new(Dialer { links: self.links.clone(), from: id });
-        let raft = Raft::start(settings, Arc::new(LastValue::default()), dialer).await.unwrap();
+        let dialer = Arc::new(Dialer {
+            links: self.links.clone(),
+            from: id,
+        });
+        let raft = Raft::start(settings, Arc::new(LastValue::default()), dialer)
+            .await
+            .unwrap();
         self.links.nodes.lock().unwrap().insert(id, raft.clone());
         raft
     }
@@ -89,7 +113,11 @@ impl SimulatedCluster {
     }
 
     pub(super) fn term(&self) -> u64 {
-        self.nodes.values().map(|raft| raft.status().term).max().unwrap()
+        self.nodes
+            .values()
+            .map(|raft| raft.status().term)
+            .max()
+            .unwrap()
     }
 
     /// Leader of the latest term, and the time until it was elected. Members in `left_out` are
@@ -127,11 +155,18 @@ impl SimulatedCluster {
         loop {
             let (leader, _) = self.leader().await;
             let term = self.term();
-            if self.nodes.values().map(Raft::status).all(|status| (status.leader, status.term) == (Some(leader), term))
+            if self
+                .nodes
+                .values()
+                .map(Raft::status)
+                .all(|status| (status.leader, status.term) == (Some(leader), term))
             {
                 return;
             }
-            assert!(began.elapsed() < ms(20_000), "the members agree on a leader");
+            assert!(
+                began.elapsed() < ms(20_000),
+                "the members agree on a leader"
+            );
             sleep(MS).await;
         }
     }
@@ -142,7 +177,12 @@ impl SimulatedCluster {
         let mut refused = 0;
         while Instant::now() < until {
             let (leader, _) = self.leader().await;
-            refused += usize::from(self.nodes[&leader].propose(Bytes::from_static(b"x")).await.is_err());
+            refused += usize::from(
+                self.nodes[&leader]
+                    .propose(Bytes::from_static(b"x"))
+                    .await
+                    .is_err(),
+            );
             for raft in self.nodes.values() {
                 refused += usize::from(raft.read_index().await.is_err());
             }
@@ -155,7 +195,11 @@ impl SimulatedCluster {
     async fn is_stable(&self) {
         self.calm_down().await;
         let term = self.term();
-        assert_eq!((self.refusals(ms(5000)).await, self.term()), (0, term), "it works, and nobody stands for election");
+        assert_eq!(
+            (self.refusals(ms(5000)).await, self.term()),
+            (0, term),
+            "it works, and nobody stands for election"
+        );
     }
 }
 
@@ -179,17 +223,30 @@ async fn elects_within_five_seconds(plan: Plan) {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_elected_soon_although_flushes_take_350_ms() {
-    elects_within_five_seconds(Plan { flush: ms(350), ..NEARBY }).await;
+    elects_within_five_seconds(Plan {
+        flush: ms(350),
+        ..NEARBY
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_elected_soon_among_members_100_ms_apart() {
-    elects_within_five_seconds(Plan { round_trip: ms(100), ..NEARBY }).await;
+    elects_within_five_seconds(Plan {
+        round_trip: ms(100),
+        ..NEARBY
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_is_elected_soon_on_slow_disks_far_apart() {
-    elects_within_five_seconds(Plan { flush: ms(350), round_trip: ms(100), ..NEARBY }).await;
+    elects_within_five_seconds(Plan {
+        flush: ms(350),
+        round_trip: ms(100),
+        ..NEARBY
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,12 +261,19 @@ async fn nearby_a_leader_is_replaced_as_soon_as_its_silence_is_long_enough() {
 
 #[tokio::test(start_paused = true)]
 async fn the_silence_is_spread_over_the_whole_range() {
-    let mut world = SimulatedCluster::start(Plan { election: (ms(300), ms(4000)), ..NEARBY }).await;
+    let mut world = SimulatedCluster::start(Plan {
+        election: (ms(300), ms(4000)),
+        ..NEARBY
+    })
+    .await;
     let mut took = Vec::new();
     for _ in 0..12 {
         took.push(world.replace().await);
     }
-    assert!(took.iter().all(|took| (ms(300)..ms(4050)).contains(took)), "{took:?}");
+    assert!(
+        took.iter().all(|took| (ms(300)..ms(4050)).contains(took)),
+        "{took:?}"
+    );
     assert!(took.iter().any(|took| *took < ms(2000)), "{took:?}");
 }
 
@@ -231,7 +295,12 @@ async fn a_leader_that_is_away_for_a_moment_goes_on() {
 
 #[tokio::test(start_paused = true)]
 async fn leadership_is_handed_over_on_slow_disks_far_apart() {
-    let world = SimulatedCluster::start(Plan { flush: ms(350), round_trip: ms(100), ..NEARBY }).await;
+    let world = SimulatedCluster::start(Plan {
+        flush: ms(350),
+        round_trip: ms(100),
+        ..NEARBY
+    })
+    .await;
     let (leader, _) = world.leader().await;
     world.calm_down().await;
     let (to, term) = (1 + leader % 3, world.term());
@@ -243,7 +312,11 @@ async fn leadership_is_handed_over_on_slow_disks_far_apart() {
 /// The only member that the leader still reaches is needed to elect another leader.
 #[tokio::test(start_paused = true)]
 async fn a_leader_without_a_majority_lets_the_others_elect_one() {
-    let mut world = SimulatedCluster::start(Plan { members: 5, ..NEARBY }).await;
+    let mut world = SimulatedCluster::start(Plan {
+        members: 5,
+        ..NEARBY
+    })
+    .await;
     let (leader, _) = world.leader().await;
     world.calm_down().await;
     let others: Vec<NodeId> = (1..=5).filter(|id| *id != leader).collect();
@@ -276,11 +349,19 @@ async fn measure_elections() {
     .into_iter()
     .enumerate()
     {
-        if only.as_ref().is_some_and(|only| !only.split(',').any(|wanted| wanted == row.to_string())) {
+        if only
+            .as_ref()
+            .is_some_and(|only| !only.split(',').any(|wanted| wanted == row.to_string()))
+        {
             continue;
         }
         let election = (ms(election.0), ms(election.1));
-        let plan = Plan { flush: ms(flush).max(MS), round_trip: ms(round_trip).max(MS), election, ..NEARBY };
+        let plan = Plan {
+            flush: ms(flush).max(MS),
+            round_trip: ms(round_trip).max(MS),
+            election,
+            ..NEARBY
+        };
         let mut world = SimulatedCluster::start(plan).await;
         let (mut took, mut refused) = (Vec::new(), 0);
         for _ in 0..20 {
@@ -288,6 +369,9 @@ async fn measure_elections() {
             refused += world.refusals(ms(1000)).await;
         }
         took.sort_unstable();
-        println!("{flush} ms, {round_trip} ms, {election:?}: {:?}, {:?}; {refused}", took[10], took[19]);
+        println!(
+            "{flush} ms, {round_trip} ms, {election:?}: {:?}, {:?}; {refused}",
+            took[10], took[19]
+        );
     }
 }

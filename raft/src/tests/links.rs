@@ -27,7 +27,12 @@ pub(super) struct Links {
 
 impl Links {
     pub(super) fn new(round_trip: Duration) -> Arc<Links> {
-        Arc::new(Links { round_trip, nodes: Mutex::default(), cut: Mutex::default(), attempts: Mutex::default() })
+        Arc::new(Links {
+            round_trip,
+            nodes: Mutex::default(),
+            cut: Mutex::default(),
+            attempts: Mutex::default(),
+        })
     }
 
     /// Attempts to connect since the last call.
@@ -38,7 +43,10 @@ impl Links {
     /// Cuts a member off from `others`. Data that is sent meanwhile arrives when the link is whole
     /// again, as with TCP.
     pub(super) fn cut(&self, id: NodeId, others: impl IntoIterator<Item = NodeId>) {
-        let pairs = others.into_iter().filter(|other| *other != id).map(|other| (id.min(other), id.max(other)));
+        let pairs = others
+            .into_iter()
+            .filter(|other| *other != id)
+            .map(|other| (id.min(other), id.max(other)));
         self.cut.lock().unwrap().extend(pairs);
     }
 
@@ -48,7 +56,12 @@ impl Links {
 
     /// Waits until two members reach each other.
     async fn healed(&self, (one, other): (NodeId, NodeId)) {
-        while self.cut.lock().unwrap().contains(&(one.min(other), one.max(other))) {
+        while self
+            .cut
+            .lock()
+            .unwrap()
+            .contains(&(one.min(other), one.max(other)))
+        {
             sleep(MS).await;
         }
     }
@@ -67,7 +80,13 @@ impl Connect for Dialer {
             *links.attempts.lock().unwrap().entry(ends).or_default() += 1;
             sleep(links.round_trip).await;
             links.healed(ends).await;
-            let raft = links.nodes.lock().unwrap().get(&ends.1).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
+            let raft = links
+                .nodes
+                .lock()
+                .unwrap()
+                .get(&ends.1)
+                .cloned()
+                .ok_or(io::ErrorKind::ConnectionRefused)?;
             let (here, mut there) = distant(links, ends);
             tokio::spawn(async move {
                 let mut preamble = [0; 5];
@@ -102,7 +121,10 @@ async fn carry(
     tokio::spawn(async move {
         let mut bytes = vec![0; 64 * 1024];
         while let Ok(read @ 1..) = from.read(&mut bytes).await {
-            if sent.send((Instant::now() + delay, bytes[..read].to_vec())).is_err() {
+            if sent
+                .send((Instant::now() + delay, bytes[..read].to_vec()))
+                .is_err()
+            {
                 return;
             }
         }

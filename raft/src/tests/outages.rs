@@ -24,7 +24,12 @@ enum Fault {
     Wiped,
 }
 
-const FAULTS: [Fault; 4] = [Fault::Dead, Fault::Frozen, Fault::OtherCluster, Fault::Wiped];
+const FAULTS: [Fault; 4] = [
+    Fault::Dead,
+    Fault::Frozen,
+    Fault::OtherCluster,
+    Fault::Wiped,
+];
 
 struct LineRecorder(Arc<Mutex<Vec<&'static str>>>);
 
@@ -37,7 +42,9 @@ impl<S: Subscriber> Layer<S> for LineRecorder {
 /// Sources of the lines that this thread logs during `work`, at the levels that the program shows.
 async fn lines_during(work: impl Future<Output = ()>) -> Vec<&'static str> {
     let lines = Arc::new(Mutex::default());
-    let recorder = Registry::default().with(EnvFilter::new("info,openraft=error")).with(LineRecorder(lines.clone()));
+    let recorder = Registry::default()
+        .with(EnvFilter::new("info,openraft=error"))
+        .with(LineRecorder(lines.clone()));
     // With a single dispatcher, tracing lets the threads of other tests turn a line off for all.
     let _second = Dispatch::new(Registry::default().with(EnvFilter::new("off")));
     let _default = tracing::subscriber::set_default(recorder);
@@ -56,7 +63,12 @@ async fn founded() -> SimulatedCluster {
 /// Takes a member away. Returns the process that runs in its place, if any.
 async fn inflict(world: &mut SimulatedCluster, id: NodeId, fault: Fault) -> Option<Raft> {
     world.stop(id).await;
-    let mut stranger = Settings { nonce: 100 + id, join: true, founders: [].into(), ..world.settings(id, "empty") };
+    let mut stranger = Settings {
+        nonce: 100 + id,
+        join: true,
+        founders: [].into(),
+        ..world.settings(id, "empty")
+    };
     match fault {
         Fault::Dead => return None,
         Fault::Frozen => {
@@ -76,7 +88,11 @@ async fn check_attempts(world: &SimulatedCluster, away: &[NodeId], fault: Fault,
         let raft = raft.clone();
         tokio::spawn(async move {
             loop {
-                let _ = tokio::join!(raft.read_index(), raft.propose(Bytes::from_static(b"x")), raft.absentees());
+                let _ = tokio::join!(
+                    raft.read_index(),
+                    raft.propose(Bytes::from_static(b"x")),
+                    raft.absentees()
+                );
                 sleep(Duration::from_millis(100)).await;
             }
         })
@@ -87,7 +103,12 @@ async fn check_attempts(world: &SimulatedCluster, away: &[NodeId], fault: Fault,
     let mut attempts = world.links.take_attempts();
     attempts.retain(|(_, to), _| away.contains(to));
     assert!(!attempts.is_empty(), "{fault:?}: the members keep trying");
-    assert!(attempts.values().all(|count| *count <= ATTEMPTS_MAX * seconds), "{fault:?}: {attempts:?}");
+    assert!(
+        attempts
+            .values()
+            .all(|count| *count <= ATTEMPTS_MAX * seconds),
+        "{fault:?}: {attempts:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,13 +120,19 @@ async fn a_member_that_stays_away_costs_few_attempts_and_one_line() {
         world.calm_down().await;
         let lines = lines_during(check_attempts(&world, &[away], fault, 10)).await;
         let processes = world.links.nodes.lock().unwrap().len();
-        assert!((1..=processes).contains(&lines.len()), "{fault:?}: {lines:?}");
+        assert!(
+            (1..=processes).contains(&lines.len()),
+            "{fault:?}: {lines:?}"
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_member_without_a_majority_makes_few_attempts_and_logs_each_absentee_once() {
-    for (fault, leader_stays) in FAULTS.into_iter().flat_map(|fault| [(fault, true), (fault, false)]) {
+    for (fault, leader_stays) in FAULTS
+        .into_iter()
+        .flat_map(|fault| [(fault, true), (fault, false)])
+    {
         let mut world = founded().await;
         let (leader, _) = world.leader().await;
         let stays = if leader_stays { leader } else { leader % 3 + 1 };
@@ -127,12 +154,23 @@ async fn a_member_that_returns_is_taken_back_before_it_stands_for_election() {
     let (away, term) = (leader % 3 + 1, world.term());
     for outage in [10, 1030, 5060, 10_090] {
         world.stop(away).await;
-        let missed = world.nodes[&leader].propose(Bytes::from_static(b"x")).await.unwrap().index;
+        let missed = world.nodes[&leader]
+            .propose(Bytes::from_static(b"x"))
+            .await
+            .unwrap()
+            .index;
         sleep(Duration::from_millis(outage)).await;
         world.start_one(away).await;
         let returned = Instant::now();
-        world.nodes[&away].wait_applied(missed, Duration::from_secs(5)).await.unwrap();
-        assert!(returned.elapsed() < Duration::from_millis(200), "{:?} after {outage} ms", returned.elapsed());
+        world.nodes[&away]
+            .wait_applied(missed, Duration::from_secs(5))
+            .await
+            .unwrap();
+        assert!(
+            returned.elapsed() < Duration::from_millis(200),
+            "{:?} after {outage} ms",
+            returned.elapsed()
+        );
         sleep(Duration::from_secs(1)).await;
     }
     assert_eq!(world.term(), term);

@@ -10,16 +10,25 @@ use crate::register::set;
 
 /// Whether no node leads for more than two of the longest election timeouts.
 async fn nobody_leads(cluster: &Cluster, ids: &[u64]) -> bool {
-    let mut offices: Vec<_> = ids.iter().map(|id| cluster.raft(*id).leadership()).collect();
-    let anyone = offices.iter_mut().map(|office| Box::pin(office.wait_for(Option::is_some)));
+    let mut offices: Vec<_> = ids
+        .iter()
+        .map(|id| cluster.raft(*id).leadership())
+        .collect();
+    let anyone = offices
+        .iter_mut()
+        .map(|office| Box::pin(office.wait_for(Option::is_some)));
     let limit = scaled(Duration::from_millis(1500));
-    tokio::time::timeout(limit, futures_util::future::select_all(anyone)).await.is_err()
+    tokio::time::timeout(limit, futures_util::future::select_all(anyone))
+        .await
+        .is_err()
 }
 
 async fn shut_out(cluster: &Cluster, id: u64) -> String {
-    until("the node is shut out", || match cluster.raft(id).status().standing {
-        Standing::ShutOut(why) => Some(why),
-        _ => None,
+    until("the node is shut out", || {
+        match cluster.raft(id).status().standing {
+            Standing::ShutOut(why) => Some(why),
+            _ => None,
+        }
     })
     .await
 }
@@ -29,7 +38,10 @@ async fn waits_for_every_founder() {
     let mut cluster = Cluster::new(1..=3);
     cluster.start(1).await;
     cluster.start(2).await;
-    assert!(nobody_leads(&cluster, &[1, 2]).await, "two of three founders don't begin");
+    assert!(
+        nobody_leads(&cluster, &[1, 2]).await,
+        "two of three founders don't begin"
+    );
     assert_eq!(cluster.raft(1).status().standing, Standing::Founding);
     cluster.start(3).await;
     cluster.leader().await;
@@ -41,7 +53,11 @@ async fn waits_for_every_founder() {
         .await;
     }
     let members = cluster.raft(1).status().members;
-    assert!(members.iter().all(|member| member.role == MemberRole::Voter));
+    assert!(
+        members
+            .iter()
+            .all(|member| member.role == MemberRole::Voter)
+    );
     assert_eq!(members[2].addresses, addresses(3));
 }
 
@@ -78,7 +94,8 @@ async fn lose_directory(cluster: &mut Cluster, id: u64) {
 /// leads for a while.
 async fn gets_nothing_done(cluster: &Cluster, id: u64) -> bool {
     let raft = cluster.raft(id);
-    let proposed = tokio::time::timeout(Duration::from_millis(1500), raft.propose(set("x", "lost"))).await;
+    let proposed =
+        tokio::time::timeout(Duration::from_millis(1500), raft.propose(set("x", "lost"))).await;
     !matches!(proposed, Ok(Ok(_)))
 }
 
@@ -130,5 +147,13 @@ async fn a_joining_node_waits() {
     cluster.start(4).await;
     assert_eq!(cluster.raft(4).status().standing, Standing::Joining);
     assert!(nobody_leads(&cluster, &[4]).await);
-    assert_eq!(cluster.raft(4).propose(set("x", "1")).await.unwrap_err().applied(), ProposalEffect::No);
+    assert_eq!(
+        cluster
+            .raft(4)
+            .propose(set("x", "1"))
+            .await
+            .unwrap_err()
+            .applied(),
+        ProposalEffect::No
+    );
 }

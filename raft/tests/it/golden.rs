@@ -11,7 +11,9 @@ use switchboard_raft::LogEngine;
 use crate::harness::{Cluster, copy_all};
 
 fn kept(engine: LogEngine) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("data-{engine}-1"))
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/golden")
+        .join(format!("data-{engine}-1"))
 }
 
 async fn start(engine: LogEngine, cluster: &mut Cluster) {
@@ -42,8 +44,16 @@ async fn read(engine: LogEngine) {
     copy_all(&kept(engine), &cluster.data_dir(1));
     start(engine, &mut cluster).await;
     cluster.set("now", "3").await;
-    for (name, value) in [("before the snapshot", b"1"), ("after the snapshot", b"2"), ("now", b"3")] {
-        assert_eq!(cluster.machine(1).get(name).as_deref(), Some(&value[..]), "{name}");
+    for (name, value) in [
+        ("before the snapshot", b"1"),
+        ("after the snapshot", b"2"),
+        ("now", b"3"),
+    ] {
+        assert_eq!(
+            cluster.machine(1).get(name).as_deref(),
+            Some(&value[..]),
+            "{name}"
+        );
     }
     assert_eq!(cluster.machine(1).restored(), 1, "the snapshot was read");
 }

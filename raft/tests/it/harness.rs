@@ -62,17 +62,28 @@ impl Network {
 
     /// Resets streams to a node after these numbers of bytes, one after the other.
     pub(crate) fn break_streams(&self, to: u64, after: impl IntoIterator<Item = usize>) {
-        self.breaks.lock().unwrap().entry(name(to)).or_default().extend(after);
+        self.breaks
+            .lock()
+            .unwrap()
+            .entry(name(to))
+            .or_default()
+            .extend(after);
     }
 
     /// Number of streams to a node that are still to be reset.
     pub(crate) fn breaks_left(&self, to: u64) -> usize {
-        self.breaks.lock().unwrap().get(&name(to)).map_or(0, VecDeque::len)
+        self.breaks
+            .lock()
+            .unwrap()
+            .get(&name(to))
+            .map_or(0, VecDeque::len)
     }
 
     fn breaks(&self, to: &str, sent: usize) -> bool {
         let mut breaks = self.breaks.lock().unwrap();
-        let due = breaks.get_mut(to).filter(|of_node| of_node.front().is_some_and(|after| sent >= *after));
+        let due = breaks
+            .get_mut(to)
+            .filter(|of_node| of_node.front().is_some_and(|after| sent >= *after));
         due.and_then(VecDeque::pop_front).is_some()
     }
 
@@ -95,7 +106,10 @@ pub(crate) fn name(id: u64) -> String {
 }
 
 pub(crate) fn addresses(id: u64) -> Addresses {
-    Addresses { peer: name(id), api: format!("api-{id}") }
+    Addresses {
+        peer: name(id),
+        api: format!("api-{id}"),
+    }
 }
 
 pub(crate) struct Dialer {
@@ -113,8 +127,14 @@ impl Connect for Dialer {
             let stream = TcpStream::connect(place.ok_or(io::ErrorKind::ConnectionRefused)?).await?;
             stream.set_nodelay(true)?;
             let link = (self.from, address.to_owned());
-            let stream =
-                FaultyStream { stream, network: self.network.clone(), link, dead: false, sent: 0, pause: None };
+            let stream = FaultyStream {
+                stream,
+                network: self.network.clone(),
+                link,
+                dead: false,
+                sent: 0,
+                pause: None,
+            };
             Ok(Box::new(stream) as Box<dyn Stream>)
         })
     }
@@ -139,7 +159,11 @@ impl FaultyStream {
 }
 
 impl AsyncRead for FaultyStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if self.is_dead() {
             return Poll::Pending;
         }
@@ -148,7 +172,11 @@ impl AsyncRead for FaultyStream {
 }
 
 impl AsyncWrite for FaultyStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.is_dead() {
             return Poll::Ready(Ok(buf.len()));
         }
@@ -202,7 +230,10 @@ impl Cluster {
     pub(crate) fn new(founders: impl IntoIterator<Item = u64>) -> Cluster {
         // `RAFT_TEST_LOG=info` shows the logs of the nodes.
         if let Ok(filter) = std::env::var("RAFT_TEST_LOG") {
-            let _ = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr).try_init();
+            let _ = tracing_subscriber::fmt()
+                .with_env_filter(filter)
+                .with_writer(io::stderr)
+                .try_init();
         }
         Cluster {
             network: Arc::default(),
@@ -227,10 +258,19 @@ impl Cluster {
     }
 
     pub(crate) fn settings(&self, id: u64) -> Settings {
-        let mut settings = Settings::new(id, "test", self.data_dir(id), RandomState::new().hash_one(id));
+        let mut settings = Settings::new(
+            id,
+            "test",
+            self.data_dir(id),
+            RandomState::new().hash_one(id),
+        );
         // A node that is no founder waits to be added.
         settings.join = !self.founders.contains_key(&id);
-        settings.founders = if settings.join { BTreeMap::new() } else { self.founders.clone() };
+        settings.founders = if settings.join {
+            BTreeMap::new()
+        } else {
+            self.founders.clone()
+        };
         settings.advertise = addresses(id);
         // On a slow machine a leader is late more often, and must not be replaced for that.
         settings.election = (scaled(settings.election.0), scaled(settings.election.1));
@@ -262,13 +302,24 @@ impl Cluster {
     pub(crate) async fn start_with(&mut self, settings: Settings) -> Result<(), StartError> {
         let id = settings.id;
         let machine = Arc::new(Registers::default());
-        let dialer = Arc::new(Dialer { network: self.network.clone(), from: id });
+        let dialer = Arc::new(Dialer {
+            network: self.network.clone(),
+            from: id,
+        });
         let raft = Raft::start(settings, machine.clone(), dialer).await?;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let place = listener.local_addr().unwrap();
         self.network.places.lock().unwrap().insert(name(id), place);
         let listener = tokio::spawn(listen(listener, raft.clone()));
-        self.nodes.insert(id, Node { raft, machine, place, listener });
+        self.nodes.insert(
+            id,
+            Node {
+                raft,
+                machine,
+                place,
+                listener,
+            },
+        );
         Ok(())
     }
 
@@ -296,12 +347,19 @@ impl Cluster {
 
     /// Waits for a node that holds a leadership.
     pub(crate) async fn leader(&self) -> u64 {
-        self.leader_among(&self.nodes.keys().copied().collect::<Vec<_>>()).await
+        self.leader_among(&self.nodes.keys().copied().collect::<Vec<_>>())
+            .await
     }
 
     pub(crate) async fn leader_among(&self, ids: &[u64]) -> u64 {
         let leads = |id: &&u64| self.nodes[*id].raft.leadership().borrow().is_some();
-        until("a node leads", || ids.iter().filter(leads).max_by_key(|id| self.raft(**id).status().term).copied()).await
+        until("a node leads", || {
+            ids.iter()
+                .filter(leads)
+                .max_by_key(|id| self.raft(**id).status().term)
+                .copied()
+        })
+        .await
     }
 
     /// Sets a register, on the node that leads by then.
@@ -324,7 +382,8 @@ impl Cluster {
         for from in (0..count).step_by(100) {
             let names = (from..count.min(from + 100)).map(|i| format!("f{}", i % wrap));
             let value = &value;
-            let set = join_all(names.map(|name| async move { self.set(&name, value).await.index })).await;
+            let set =
+                join_all(names.map(|name| async move { self.set(&name, value).await.index })).await;
             last = set.into_iter().max().unwrap_or(last).max(last);
         }
         last
@@ -334,14 +393,20 @@ impl Cluster {
     pub(crate) fn bytes_on_disk(&self, id: u64) -> u64 {
         let folders = ["log", "snapshots"].map(|folder| self.data_dir(id).join(folder));
         // A file may be gone before its length is read.
-        let files = folders.into_iter().flat_map(|folder| std::fs::read_dir(folder).unwrap());
-        files.map(|file| file.unwrap().metadata().map_or(0, |found| found.len())).sum()
+        let files = folders
+            .into_iter()
+            .flat_map(|folder| std::fs::read_dir(folder).unwrap());
+        files
+            .map(|file| file.unwrap().metadata().map_or(0, |found| found.len()))
+            .sum()
     }
 
     /// Names of the files in a node's folder of snapshots.
     pub(crate) fn snapshot_files(&self, id: u64) -> Vec<String> {
         let files = std::fs::read_dir(self.data_dir(id).join("snapshots")).unwrap();
-        files.map(|file| file.unwrap().file_name().into_string().unwrap()).collect()
+        files
+            .map(|file| file.unwrap().file_name().into_string().unwrap())
+            .collect()
     }
 
     /// Asks the current leader, again and again, until a leader has decided.
@@ -354,7 +419,10 @@ impl Cluster {
             let leader = self.leader().await;
             match change(self.raft(leader)).await {
                 Err(
-                    ChangeError::NotLeader { .. } | ChangeError::NoQuorum | ChangeError::Unknown | ChangeError::Busy,
+                    ChangeError::NotLeader { .. }
+                    | ChangeError::NoQuorum
+                    | ChangeError::Unknown
+                    | ChangeError::Busy,
                 ) if Instant::now() < deadline => {}
                 outcome => return outcome,
             }
@@ -365,26 +433,38 @@ impl Cluster {
     /// Starts a node that joins, and adds it as a learner.
     pub(crate) async fn join(&mut self, id: u64) {
         self.start(id).await;
-        self.change(|raft| async move { raft.add_learner(id, &name(id)).await }).await.unwrap();
+        self.change(|raft| async move { raft.add_learner(id, &name(id)).await })
+            .await
+            .unwrap();
     }
 
     pub(crate) async fn promote(&self, id: u64) {
-        self.change(|raft| async move { raft.promote(id).await }).await.unwrap();
+        self.change(|raft| async move { raft.promote(id).await })
+            .await
+            .unwrap();
     }
 
     pub(crate) async fn remove(&self, id: u64) {
-        self.change(|raft| async move { raft.remove(id).await }).await.unwrap();
+        self.change(|raft| async move { raft.remove(id).await })
+            .await
+            .unwrap();
     }
 
     /// Waits until a node has applied an index.
     pub(crate) async fn reaches(&self, id: u64, index: u64) {
-        self.nodes[&id].raft.wait_applied(index, patience()).await.unwrap();
+        self.nodes[&id]
+            .raft
+            .wait_applied(index, patience())
+            .await
+            .unwrap();
     }
 
     pub(crate) fn log_bytes_on_disk(&self, id: u64) -> u64 {
         let files = std::fs::read_dir(self.data_dir(id).join("log")).unwrap();
         // A purged file may be gone before its length is read.
-        files.map(|file| file.unwrap().metadata().map_or(0, |found| found.len())).sum()
+        files
+            .map(|file| file.unwrap().metadata().map_or(0, |found| found.len()))
+            .sum()
     }
 }
 

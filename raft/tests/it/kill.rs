@@ -32,7 +32,9 @@ fn settings(mut settings: Settings) -> Settings {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "started by the test below"]
 async fn victim() {
-    let (Ok(dir), Ok(round)) = (std::env::var(DIR), std::env::var(ROUND)) else { return };
+    let (Ok(dir), Ok(round)) = (std::env::var(DIR), std::env::var(ROUND)) else {
+        return;
+    };
     let mut cluster = Cluster::new([1]);
     cluster.engine = std::env::var(ENGINE).unwrap().parse().unwrap();
     let mut here = settings(cluster.settings(1));
@@ -59,7 +61,13 @@ async fn victim() {
 /// Runs the victim for a while and kills it. Returns what it acknowledged.
 fn run_and_kill(dir: &std::path::Path, engine: LogEngine, round: u64) -> Vec<String> {
     let mut child = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", "kill::victim", "--ignored", "--nocapture", "--test-threads=1"])
+        .args([
+            "--exact",
+            "kill::victim",
+            "--ignored",
+            "--nocapture",
+            "--test-threads=1",
+        ])
         .env(DIR, dir)
         .env(ROUND, round.to_string())
         .env(ENGINE, engine.to_string())
@@ -72,12 +80,19 @@ fn run_and_kill(dir: &std::path::Path, engine: LogEngine, round: u64) -> Vec<Str
     // and purges.
     let enough = 50 + (round * 397) as usize % 1500;
     while names.len() < enough {
-        let line = lines.next().expect("the victim runs until it is killed").unwrap();
+        let line = lines
+            .next()
+            .expect("the victim runs until it is killed")
+            .unwrap();
         names.extend(line.strip_prefix("ack ").map(str::to_owned));
     }
     child.kill().unwrap();
     child.wait().unwrap();
-    names.extend(lines.map_while(Result::ok).filter_map(|line| line.strip_prefix("ack ").map(str::to_owned)));
+    names.extend(
+        lines
+            .map_while(Result::ok)
+            .filter_map(|line| line.strip_prefix("ack ").map(str::to_owned)),
+    );
     // The kill may have cut the last line.
     names.pop();
     names
@@ -100,13 +115,26 @@ async fn survives_kills(engine: LogEngine) {
     let mut acknowledged = HashSet::new();
     for round in 0..ROUNDS {
         let dir = dir.clone();
-        let names = tokio::task::spawn_blocking(move || run_and_kill(&dir, engine, round)).await.unwrap();
+        let names = tokio::task::spawn_blocking(move || run_and_kill(&dir, engine, round))
+            .await
+            .unwrap();
         acknowledged.extend(names);
-        cluster.start_with(settings(cluster.settings(1))).await.unwrap();
+        cluster
+            .start_with(settings(cluster.settings(1)))
+            .await
+            .unwrap();
         cluster.leader().await;
         let map = cluster.machine(1).map();
-        let lost = acknowledged.iter().filter(|name| !map.contains_key(name.as_bytes())).count();
-        assert_eq!(lost, 0, "of {} acknowledged in {round} rounds", acknowledged.len());
+        let lost = acknowledged
+            .iter()
+            .filter(|name| !map.contains_key(name.as_bytes()))
+            .count();
+        assert_eq!(
+            lost,
+            0,
+            "of {} acknowledged in {round} rounds",
+            acknowledged.len()
+        );
         cluster.stop(1).await;
     }
 }

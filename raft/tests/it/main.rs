@@ -1,7 +1,10 @@
 //! Tests of the replica through its public interface: clusters on loopback sockets, with registers
 //! as the application.
 
-#![expect(clippy::unwrap_used, reason = "a test that can not go on fails right there")]
+#![expect(
+    clippy::unwrap_used,
+    reason = "a test that can not go on fails right there"
+)]
 
 mod cluster;
 mod disk;

@@ -34,7 +34,13 @@ async fn measure(engine: LogEngine, callers: usize, data_bytes: usize) {
     for id in 1..=3 {
         // Other work on the machine must not end a measurement by an election.
         let election = (Duration::from_secs(1), Duration::from_secs(2));
-        cluster.start_with(Settings { election, ..cluster.settings(id) }).await.unwrap();
+        cluster
+            .start_with(Settings {
+                election,
+                ..cluster.settings(id)
+            })
+            .await
+            .unwrap();
     }
     let leader = cluster.leader().await;
     let raft = cluster.raft(leader);
@@ -52,7 +58,11 @@ async fn measure(engine: LogEngine, callers: usize, data_bytes: usize) {
             took
         })
     });
-    let mut took: Vec<Duration> = join_all(calls).await.into_iter().flat_map(Result::unwrap).collect();
+    let mut took: Vec<Duration> = join_all(calls)
+        .await
+        .into_iter()
+        .flat_map(Result::unwrap)
+        .collect();
     took.sort_unstable();
     let (after, written) = (raft.counters(), bytes_written() - written_before);
     let entries = after.entries_written - before.entries_written;
@@ -76,7 +86,12 @@ async fn measure(engine: LogEngine, callers: usize, data_bytes: usize) {
 /// Bytes that this process caused to be written to disk.
 fn bytes_written() -> u64 {
     let counts = std::fs::read_to_string("/proc/self/io").unwrap();
-    counts.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap().parse().unwrap()
+    counts
+        .lines()
+        .find_map(|line| line.strip_prefix("write_bytes: "))
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,5 +127,8 @@ async fn measure_reads_and_fail_over() {
         cluster.reaches(leader, index).await;
     }
     gaps.sort_unstable();
-    println!("from the stop of a leader to the next success: median {:?}, worst of 20 {:?}", gaps[10], gaps[19]);
+    println!(
+        "from the stop of a leader to the next success: median {:?}, worst of 20 {:?}",
+        gaps[10], gaps[19]
+    );
 }

@@ -13,7 +13,14 @@ async fn roles(cluster: &Cluster) -> (Vec<u64>, Vec<u64>) {
         (!status.joint).then_some(status)
     })
     .await;
-    let of = |role| status.members.iter().filter(move |m| m.role == role).map(|m| m.id).collect();
+    let of = |role| {
+        status
+            .members
+            .iter()
+            .filter(move |m| m.role == role)
+            .map(|m| m.id)
+            .collect()
+    };
     (of(MemberRole::Voter), of(MemberRole::Learner))
 }
 
@@ -61,7 +68,9 @@ async fn a_repeated_request_changes_nothing_more() {
     let mut cluster = Cluster::of_three().await;
     cluster.join(4).await;
     let before = cluster.raft(cluster.leader().await).status().last_log;
-    let again = cluster.change(|raft| async move { raft.add_learner(4, &name(4)).await }).await;
+    let again = cluster
+        .change(|raft| async move { raft.add_learner(4, &name(4)).await })
+        .await;
     assert!(again.is_ok(), "{again:?}");
     cluster.promote(4).await;
     cluster.promote(4).await;
@@ -70,27 +79,45 @@ async fn a_repeated_request_changes_nothing_more() {
     let leader = cluster.leader().await;
     cluster.raft(leader).transfer_leader(leader).await.unwrap();
     let appended = cluster.raft(leader).status().last_log.unwrap() - before.unwrap();
-    assert!(appended <= 4, "two entries for each change of the voters, none for a repetition: {appended}");
+    assert!(
+        appended <= 4,
+        "two entries for each change of the voters, none for a repetition: {appended}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whoever_can_not_be_added_is_refused_with_the_reason() {
     let mut cluster = Cluster::of_three().await;
     let add = async |cluster: &Cluster, id: u64, at: u64| {
-        cluster.change(|raft| async move { raft.add_learner(id, &name(at)).await }).await.unwrap_err()
+        cluster
+            .change(|raft| async move { raft.add_learner(id, &name(at)).await })
+            .await
+            .unwrap_err()
     };
     let nobody = add(&cluster, 4, 4).await;
-    assert!(matches!(nobody, ChangeError::NobodyThere { id: 4, .. }) && nobody.to_string().contains("--join"));
+    assert!(
+        matches!(nobody, ChangeError::NobodyThere { id: 4, .. })
+            && nobody.to_string().contains("--join")
+    );
     let other = add(&cluster, 4, 3).await;
-    assert!(matches!(other, ChangeError::WrongNewcomer { .. }) && other.to_string().contains("node 3 answers"));
+    assert!(
+        matches!(other, ChangeError::WrongNewcomer { .. })
+            && other.to_string().contains("node 3 answers")
+    );
     let moved = add(&cluster, 3, 2).await;
-    assert!(matches!(moved, ChangeError::Elsewhere { id: 3, .. }), "{moved}");
+    assert!(
+        matches!(moved, ChangeError::Elsewhere { id: 3, .. }),
+        "{moved}"
+    );
 
     let mut elsewhere = cluster.settings(5);
     elsewhere.cluster = "other".to_owned();
     cluster.start_with(elsewhere).await.unwrap();
     let named_otherwise = add(&cluster, 5, 5).await;
-    assert!(named_otherwise.to_string().contains("cluster \"other\""), "{named_otherwise}");
+    assert!(
+        named_otherwise.to_string().contains("cluster \"other\""),
+        "{named_otherwise}"
+    );
 
     let mut founder = cluster.settings(6);
     founder.join = false;
@@ -106,7 +133,12 @@ async fn whoever_can_not_be_added_is_refused_with_the_reason() {
     cluster.leader_among(&[8]).await;
     let founded = cluster.raft(1).add_learner(8, &name(8)).await;
     let founded = match founded {
-        Err(ChangeError::NotLeader { leader }) => cluster.raft(leader.unwrap().0).add_learner(8, &name(8)).await,
+        Err(ChangeError::NotLeader { leader }) => {
+            cluster
+                .raft(leader.unwrap().0)
+                .add_learner(8, &name(8))
+                .await
+        }
         told => told,
     };
     assert!(founded.unwrap_err().to_string().contains("not empty"));
@@ -118,21 +150,39 @@ async fn no_request_succeeds_for_a_member_that_has_lost_its_directory() {
     cluster.join(4).await;
     let leader = cluster.leader().await;
     let (voter, learner) = (leader % 3 + 1, 4);
-    let add =
-        async |cluster: &Cluster, id| cluster.change(|raft| async move { raft.add_learner(id, &name(id)).await }).await;
-    let promote = async |cluster: &Cluster, id| cluster.change(|raft| async move { raft.promote(id).await }).await;
+    let add = async |cluster: &Cluster, id| {
+        cluster
+            .change(|raft| async move { raft.add_learner(id, &name(id)).await })
+            .await
+    };
+    let promote = async |cluster: &Cluster, id| {
+        cluster
+            .change(|raft| async move { raft.promote(id).await })
+            .await
+    };
     cluster.stop(voter).await;
-    assert!(matches!(add(&cluster, voter).await, Err(ChangeError::NobodyThere { .. })));
-    assert!(promote(&cluster, voter).await.is_ok(), "a voter that is down is still a voter");
+    assert!(matches!(
+        add(&cluster, voter).await,
+        Err(ChangeError::NobodyThere { .. })
+    ));
+    assert!(
+        promote(&cluster, voter).await.is_ok(),
+        "a voter that is down is still a voter"
+    );
     // The voter comes back as a founder, and the learner as a newcomer.
     cluster.stop(learner).await;
     for id in [voter, learner] {
         std::fs::remove_dir_all(cluster.data_dir(id)).unwrap();
         cluster.start(id).await;
         assert_eq!(add(&cluster, id).await, Err(ChangeError::IdUsed(id)));
-        assert_eq!(promote(&cluster, id).await, Err(ChangeError::DirectoryLost(id)));
+        assert_eq!(
+            promote(&cluster, id).await,
+            Err(ChangeError::DirectoryLost(id))
+        );
     }
-    let transferred = cluster.change(|raft| async move { raft.transfer_leader(voter).await }).await;
+    let transferred = cluster
+        .change(|raft| async move { raft.transfer_leader(voter).await })
+        .await;
     assert_eq!(transferred, Err(ChangeError::DirectoryLost(voter)));
 }
 
@@ -140,16 +190,22 @@ async fn no_request_succeeds_for_a_member_that_has_lost_its_directory() {
 async fn an_id_that_was_used_is_never_used_again() {
     let mut cluster = Cluster::of_three().await;
     // A member loses its directory, and comes back under its id as a newcomer.
-    let lost = (1..=3).find(|id| cluster.raft(*id).leadership().borrow().is_none()).unwrap();
+    let lost = (1..=3)
+        .find(|id| cluster.raft(*id).leadership().borrow().is_none())
+        .unwrap();
     cluster.stop(lost).await;
     std::fs::remove_dir_all(cluster.data_dir(lost)).unwrap();
     cluster.founders.remove(&lost);
     cluster.start(lost).await;
-    let again = cluster.change(|raft| async move { raft.add_learner(lost, &name(lost)).await }).await;
+    let again = cluster
+        .change(|raft| async move { raft.add_learner(lost, &name(lost)).await })
+        .await;
     assert_eq!(again.unwrap_err(), ChangeError::IdUsed(lost));
-    let why = until("it is told", || match cluster.raft(lost).status().standing {
-        Standing::ShutOut(why) => Some(why),
-        _ => None,
+    let why = until("it is told", || {
+        match cluster.raft(lost).status().standing {
+            Standing::ShutOut(why) => Some(why),
+            _ => None,
+        }
     })
     .await;
     assert!(why.contains("new id"), "{why}");
@@ -157,7 +213,9 @@ async fn an_id_that_was_used_is_never_used_again() {
     // The id can't be used after the removal either, whatever the directory.
     cluster.remove(lost).await;
     cluster.start(lost).await;
-    let again = cluster.change(|raft| async move { raft.add_learner(lost, &name(lost)).await }).await;
+    let again = cluster
+        .change(|raft| async move { raft.add_learner(lost, &name(lost)).await })
+        .await;
     assert_eq!(again.unwrap_err(), ChangeError::IdUsed(lost));
     // All members remember the id, and so does a snapshot.
     let leader = cluster.leader().await;
@@ -168,7 +226,9 @@ async fn an_id_that_was_used_is_never_used_again() {
         cluster.start(id).await;
     }
     cluster.start(lost).await;
-    let again = cluster.change(|raft| async move { raft.add_learner(lost, &name(lost)).await }).await;
+    let again = cluster
+        .change(|raft| async move { raft.add_learner(lost, &name(lost)).await })
+        .await;
     assert_eq!(again.unwrap_err(), ChangeError::IdUsed(lost));
 }
 
@@ -187,16 +247,37 @@ async fn a_removed_member_is_told_disturbs_nobody_and_does_not_start_again() {
     if here != leader {
         is_removed(&cluster, here).await;
     }
-    let (leader, term) = (cluster.leader().await, cluster.raft(cluster.leader().await).status().term);
+    let (leader, term) = (
+        cluster.leader().await,
+        cluster.raft(cluster.leader().await).status().term,
+    );
     cluster.start(away).await;
     is_removed(&cluster, away).await;
-    assert_eq!(cluster.raft(away).propose(set("x", "1")).await.unwrap_err().applied(), ProposalEffect::No);
+    assert_eq!(
+        cluster
+            .raft(away)
+            .propose(set("x", "1"))
+            .await
+            .unwrap_err()
+            .applied(),
+        ProposalEffect::No
+    );
     assert!(cluster.raft(away).read_index().await.is_err());
     cluster.set("x", "2").await;
-    assert_eq!(cluster.raft(leader).status().term, term, "nobody had to be elected");
+    assert_eq!(
+        cluster.raft(leader).status().term,
+        term,
+        "nobody had to be elected"
+    );
     cluster.stop(away).await;
-    let refused = cluster.start_with(cluster.settings(away)).await.unwrap_err();
-    assert!(matches!(refused, StartError::Removed(_, id) if id == away), "{refused}");
+    let refused = cluster
+        .start_with(cluster.settings(away))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(refused, StartError::Removed(_, id) if id == away),
+        "{refused}"
+    );
     assert!(refused.to_string().contains("new id"), "{refused}");
 }
 
@@ -207,8 +288,20 @@ async fn no_change_takes_the_majority_away() {
     let (dead, alive) = (1 + leader % 3, 1 + (leader + 1) % 3);
     cluster.stop(dead).await;
     // Of the leader and the stopped node, only the leader would answer.
-    let refused = cluster.change(|raft| async move { raft.remove(alive).await }).await;
-    assert!(matches!(refused, Err(ChangeError::NoMajority { voters: 2, answering: 1, needed: 2 })), "{refused:?}");
+    let refused = cluster
+        .change(|raft| async move { raft.remove(alive).await })
+        .await;
+    assert!(
+        matches!(
+            refused,
+            Err(ChangeError::NoMajority {
+                voters: 2,
+                answering: 1,
+                needed: 2
+            })
+        ),
+        "{refused:?}"
+    );
     cluster.set("x", "1").await;
     // The stopped node goes first, then another one.
     cluster.remove(dead).await;
@@ -220,8 +313,14 @@ async fn no_change_takes_the_majority_away() {
     assert_eq!(roles(&cluster).await.0, left);
     cluster.remove(4).await;
     let last = cluster.leader().await;
-    assert_eq!(cluster.raft(last).remove(last).await.unwrap_err(), ChangeError::LastVoter(last));
-    assert_eq!(cluster.raft(last).remove(77).await.unwrap_err(), ChangeError::NoMember(77));
+    assert_eq!(
+        cluster.raft(last).remove(last).await.unwrap_err(),
+        ChangeError::LastVoter(last)
+    );
+    assert_eq!(
+        cluster.raft(last).remove(77).await.unwrap_err(),
+        ChangeError::NoMember(77)
+    );
     cluster.set("x", "2").await;
 }
 
@@ -229,15 +328,28 @@ async fn no_change_takes_the_majority_away() {
 async fn leadership_goes_where_it_is_sent_and_the_leader_can_be_removed() {
     let mut cluster = Cluster::of_three().await;
     cluster.join(4).await;
-    let learner = cluster.change(|raft| async move { raft.transfer_leader(4).await }).await;
+    let learner = cluster
+        .change(|raft| async move { raft.transfer_leader(4).await })
+        .await;
     assert_eq!(learner.unwrap_err(), ChangeError::NotVoter(4));
     for to in [1, 2, 3, 1] {
-        cluster.change(|raft| async move { raft.transfer_leader(to).await }).await.unwrap();
+        cluster
+            .change(|raft| async move { raft.transfer_leader(to).await })
+            .await
+            .unwrap();
         assert_eq!(cluster.leader_among(&[to]).await, to);
         cluster.set("x", "1").await;
     }
     let refused = cluster.raft(2).transfer_leader(3).await.unwrap_err();
-    assert!(matches!(refused, ChangeError::NotLeader { leader: Some((1, _)) }), "{refused:?}");
+    assert!(
+        matches!(
+            refused,
+            ChangeError::NotLeader {
+                leader: Some((1, _))
+            }
+        ),
+        "{refused:?}"
+    );
     // The leader hands over first, and the next one removes it.
     cluster.remove(1).await;
     is_removed(&cluster, 1).await;
@@ -252,11 +364,22 @@ async fn a_newcomer_that_needs_a_snapshot_catches_up_and_votes() {
     cluster.start(1).await;
     cluster.leader().await;
     for n in 0..200 {
-        cluster.raft(1).propose(set(&format!("r{n}"), "1")).await.unwrap();
+        cluster
+            .raft(1)
+            .propose(set(&format!("r{n}"), "1"))
+            .await
+            .unwrap();
     }
     // No other is due. One that is written while the newcomer joins would be sent, too.
     cluster.raft(1).trigger_snapshot().await.unwrap();
-    until("the log is cut", || cluster.raft(1).status().purged.filter(|purged| *purged > 50)).await;
+    until("the log is cut", || {
+        cluster
+            .raft(1)
+            .status()
+            .purged
+            .filter(|purged| *purged > 50)
+    })
+    .await;
     cluster.join(2).await;
     cluster.promote(2).await;
     assert_eq!(cluster.machine(2).restored(), 1);
@@ -281,7 +404,10 @@ async fn a_process_on_a_copied_directory_does_not_take_part() {
     cluster.start(3).await;
     let original = cluster.nodes.remove(&3).unwrap();
     let refused = cluster.start_with(settings.clone()).await.unwrap_err();
-    assert!(matches!(refused, StartError::Twin { id: 3, .. }), "{refused}");
+    assert!(
+        matches!(refused, StartError::Twin { id: 3, .. }),
+        "{refused}"
+    );
     assert!(refused.to_string().contains("copy"), "{refused}");
     cluster.nodes.insert(3, original);
     let written = cluster.set("x", "2").await;
@@ -289,11 +415,19 @@ async fn a_process_on_a_copied_directory_does_not_take_part() {
     // A copy that was started first ends when the original comes back.
     cluster.stop(3).await;
     let machine = std::sync::Arc::new(crate::register::Registers::default());
-    let dialer = std::sync::Arc::new(crate::harness::Dialer { network: cluster.network.clone(), from: 9 });
+    let dialer = std::sync::Arc::new(crate::harness::Dialer {
+        network: cluster.network.clone(),
+        from: 9,
+    });
     let twin = Raft::start(settings, machine, dialer).await.unwrap();
     cluster.start(3).await;
-    let ended = tokio::time::timeout(patience(), twin.stopped()).await.unwrap();
-    assert!(matches!(&ended, FatalReason::Twin(why) if why.contains("copy")), "{ended:?}");
+    let ended = tokio::time::timeout(patience(), twin.stopped())
+        .await
+        .unwrap();
+    assert!(
+        matches!(&ended, FatalReason::Twin(why) if why.contains("copy")),
+        "{ended:?}"
+    );
     twin.shutdown().await;
     cluster.set("x", "3").await;
 }

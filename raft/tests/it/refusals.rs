@@ -10,8 +10,24 @@ use crate::harness::{Cluster, patience};
 
 /// Hello as it is on the wire: its format, then cluster, sender and its nonce, receiver and its
 /// nonce, purpose, the versions that the sender speaks, and the formats that it reads and writes.
-fn hello_of(form: u8, cluster: &str, to: (u64, u64), purpose: u8, speaks: (u8, u8), writes: u8) -> Vec<u8> {
-    let fields = (cluster, 9u64, 1u64, to.0, to.1, purpose, speaks, (1u8, writes, writes));
+fn hello_of(
+    form: u8,
+    cluster: &str,
+    to: (u64, u64),
+    purpose: u8,
+    speaks: (u8, u8),
+    writes: u8,
+) -> Vec<u8> {
+    let fields = (
+        cluster,
+        9u64,
+        1u64,
+        to.0,
+        to.1,
+        purpose,
+        speaks,
+        (1u8, writes, writes),
+    );
     let mut bytes = vec![form];
     bytes.extend(postcard::to_allocvec(&fields).unwrap());
     bytes
@@ -53,7 +69,9 @@ impl Visitor {
             self.0.read_exact(&mut frame).await.ok()?;
             Some(frame)
         };
-        tokio::time::timeout(patience(), read).await.expect("an answer or the end of the stream")
+        tokio::time::timeout(patience(), read)
+            .await
+            .expect("an answer or the end of the stream")
     }
 
     async fn is_closed(&mut self) -> bool {
@@ -77,10 +95,26 @@ async fn strangers_are_refused_in_words() {
     cluster.start(1).await;
     cluster.set("x", "1").await;
     let cases = [
-        (b"no protocol at all, just some text".to_vec(), 0, "garbage in a frame"),
-        (hello_of(200, "test", (1, 0), FOUNDING, (1, 1), 1), 1, "another form of hello"),
-        (hello_of(FORM, "test", (1, 0), FOUNDING, (4, 9), 1), 2, "only newer versions"),
-        (hello_of(FORM, "test", (1, 0), APPEND, (1, 9), 2), 3, "entries that can't be read"),
+        (
+            b"no protocol at all, just some text".to_vec(),
+            0,
+            "garbage in a frame",
+        ),
+        (
+            hello_of(200, "test", (1, 0), FOUNDING, (1, 1), 1),
+            1,
+            "another form of hello",
+        ),
+        (
+            hello_of(FORM, "test", (1, 0), FOUNDING, (4, 9), 1),
+            2,
+            "only newer versions",
+        ),
+        (
+            hello_of(FORM, "test", (1, 0), APPEND, (1, 9), 2),
+            3,
+            "entries that can't be read",
+        ),
         (hello("other", 1, 0, FOUNDING), 4, "another cluster"),
         (hello("test", 2, 0, FOUNDING), 5, "another node"),
         (hello("test", 1, 12345, APPEND), 6, "another data directory"),
@@ -91,7 +125,10 @@ async fn strangers_are_refused_in_words() {
         visitor.send(&framed(greeting)).await;
         let answer = visitor.frame().await.expect(what);
         // Text begins with a byte that is no known format, which is another valid reason.
-        assert!(reason(&answer) == *expected || *expected == 0, "{what}: {answer:?}");
+        assert!(
+            reason(&answer) == *expected || *expected == 0,
+            "{what}: {answer:?}"
+        );
         assert!(visitor.is_closed().await, "{what}");
     }
     let mut silent = Visitor::to(&cluster, 1).await;
@@ -112,7 +149,13 @@ async fn oversized_frames_and_garbage_end_a_stream_and_nothing_else() {
     assert_eq!(reason(&answer), 0);
     // The last one is a valid request, and one byte more.
     let too_long = 100_000_000u32.to_le_bytes().to_vec();
-    for garbage in [[0xff; 64].to_vec(), framed(&[0xff; 64]), framed(&[]), too_long, framed(&[1, 1, 1, 0])] {
+    for garbage in [
+        [0xff; 64].to_vec(),
+        framed(&[0xff; 64]),
+        framed(&[]),
+        too_long,
+        framed(&[1, 1, 1, 0]),
+    ] {
         let mut greeted = Visitor::to(&cluster, 1).await;
         greeted.send(&framed(&hello("test", 1, 0, FOUNDING))).await;
         assert_eq!(greeted.frame().await.unwrap(), WELCOME);
@@ -122,7 +165,8 @@ async fn oversized_frames_and_garbage_end_a_stream_and_nothing_else() {
     assert_eq!(cluster.raft(1).counters().undecodable_frames, 5);
     // Half of a frame, and then the end of the stream.
     let mut half = Visitor::to(&cluster, 1).await;
-    half.send(&framed(&hello("test", 1, 0, FOUNDING))[..10]).await;
+    half.send(&framed(&hello("test", 1, 0, FOUNDING))[..10])
+        .await;
     drop(half);
     cluster.set("x", "2").await;
 }

@@ -65,7 +65,10 @@ impl StateMachine for Registers {
         let (name, value) = rest.split_at(usize::from(*length));
         assert_ne!(name, b"panic", "asked to");
         if name == b"unreadable" {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, format!("entry {index} can't be read")));
+            return Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                format!("entry {index} can't be read"),
+            ));
         }
         let before = state.map.insert(name.to_vec(), value.to_vec());
         if let Some(reply) = reply {
@@ -79,7 +82,10 @@ impl StateMachine for Registers {
     }
 
     fn freeze(&self) -> Box<dyn FrozenState> {
-        assert!(self.get("unfreezable").is_none(), "a machine that can't be frozen");
+        assert!(
+            self.get("unfreezable").is_none(),
+            "a machine that can't be frozen"
+        );
         Box::new(FrozenRegisters(self.map()))
     }
 
@@ -89,7 +95,11 @@ impl StateMachine for Registers {
         let map = postcard::from_bytes(&bytes).map_err(io::Error::other)?;
         let mut state = self.state.lock().unwrap();
         let restored = state.restored + 1;
-        *state = State { map, applied: Some(index), restored };
+        *state = State {
+            map,
+            applied: Some(index),
+            restored,
+        };
         Ok(())
     }
 }

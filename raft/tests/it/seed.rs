@@ -59,7 +59,10 @@ async fn a_backup_says_what_it_is_and_where_it_is_damaged() {
     let status = cluster.raft(1).status();
     let backup = Backup::open(&file).unwrap();
     let about = backup.about();
-    assert_eq!((about.index, about.cluster.as_str()), (status.applied, "test"));
+    assert_eq!(
+        (about.index, about.cluster.as_str()),
+        (status.applied, "test")
+    );
     assert_eq!(Some(about.cluster_id), status.cluster_id);
     assert_eq!(about.members.len(), 1);
     let machine = Registers::default();
@@ -67,7 +70,11 @@ async fn a_backup_says_what_it_is_and_where_it_is_damaged() {
     restore(&whole, &machine).unwrap();
     assert_eq!(machine.map(), cluster.machine(1).map());
     let again = save(&cluster).await;
-    assert_eq!(fs::read(again).unwrap(), whole, "equal states have equal backups");
+    assert_eq!(
+        fs::read(again).unwrap(),
+        whole,
+        "equal states have equal backups"
+    );
 
     for at in 0..whole.len() {
         let mut damaged = whole.clone();
@@ -90,7 +97,14 @@ async fn a_seed_becomes_a_cluster_of_its_own_above_every_index_of_the_old_one() 
     assert_eq!(cluster.machine(1).len(), 20);
     let first = cluster.set("more", "x").await.index;
     assert!((BASE + 1..BASE + 10).contains(&first), "{first}");
-    assert_eq!(status.members.iter().map(|member| member.id).collect::<Vec<_>>(), [1]);
+    assert_eq!(
+        status
+            .members
+            .iter()
+            .map(|member| member.id)
+            .collect::<Vec<_>>(),
+        [1]
+    );
     assert!(!cluster.data_dir(1).join("seed").exists());
     for round in 0..3 {
         cluster.raft(1).trigger_snapshot().await.unwrap();
@@ -153,7 +167,11 @@ async fn a_start_on_a_seed_that_was_interrupted_anywhere_begins_again() {
         cluster.stop(1).await;
         cluster.start(1).await;
         cluster.leader().await;
-        assert_eq!(cluster.machine(1).len(), 21, "{step}, and started once more");
+        assert_eq!(
+            cluster.machine(1).len(),
+            21,
+            "{step}, and started once more"
+        );
     }
 
     // Only the removal of the seed was left to do, so everything written since stays.
@@ -170,12 +188,24 @@ async fn a_seed_grows_only_where_it_was_meant_to() {
     let refused = async |cluster: &mut Cluster, change: &dyn Fn(&mut Settings), why: &str| {
         let mut settings = cluster.settings(1);
         change(&mut settings);
-        let error = cluster.start_with(settings).await.expect_err("it must not start");
-        assert!(matches!(&error, StartError::Seed(what) if what.contains(why)), "{error}");
+        let error = cluster
+            .start_with(settings)
+            .await
+            .expect_err("it must not start");
+        assert!(
+            matches!(&error, StartError::Seed(what) if what.contains(why)),
+            "{error}"
+        );
     };
-    let joins = |settings: &mut Settings| (settings.join, settings.founders) = (true, Default::default());
+    let joins =
+        |settings: &mut Settings| (settings.join, settings.founders) = (true, Default::default());
     refused(&mut cluster, &joins, "--peers").await;
-    refused(&mut cluster, &|settings| settings.cluster = "other".to_owned(), "\"test\"").await;
+    refused(
+        &mut cluster,
+        &|settings| settings.cluster = "other".to_owned(),
+        "\"test\"",
+    )
+    .await;
     let third = |settings: &mut Settings| {
         settings.id = 3;
         settings.founders = [2, 3].map(|id| (id, Addresses::default())).into();
@@ -185,7 +215,10 @@ async fn a_seed_grows_only_where_it_was_meant_to() {
     let seed = cluster.data_dir(1).join("seed");
     let whole = fs::read(&seed).unwrap();
     fs::write(&seed, &whole[..whole.len() - 1]).unwrap();
-    let cut = cluster.start_with(cluster.settings(1)).await.expect_err("it is not whole");
+    let cut = cluster
+        .start_with(cluster.settings(1))
+        .await
+        .expect_err("it is not whole");
     assert!(cut.to_string().contains("ends early"), "{cut}");
     fs::write(&seed, &whole).unwrap();
     cluster.start(1).await;
@@ -199,6 +232,15 @@ async fn a_seed_grows_only_where_it_was_meant_to() {
     fs::remove_file(other.data_dir(1).join("seed")).unwrap();
     other.start(1).await;
     other.leader().await;
-    let again = write_seed(&other.data_dir(1), "test", NEW_ID, BASE, &*Registers::default().freeze());
-    assert_eq!(again.unwrap_err().kind(), std::io::ErrorKind::DirectoryNotEmpty);
+    let again = write_seed(
+        &other.data_dir(1),
+        "test",
+        NEW_ID,
+        BASE,
+        &*Registers::default().freeze(),
+    );
+    assert_eq!(
+        again.unwrap_err().kind(),
+        std::io::ErrorKind::DirectoryNotEmpty
+    );
 }

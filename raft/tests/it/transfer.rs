@@ -13,7 +13,11 @@ const CHUNK: usize = 64 * 1024;
 async fn with_one_away() -> (Cluster, u64, u64) {
     let mut cluster = Cluster::new(1..=3);
     // Snapshots are taken when the test asks for them.
-    cluster.limits = Limits { snapshot_every_entries: 1_000_000, entries_kept_after_snapshot: 0, ..small() };
+    cluster.limits = Limits {
+        snapshot_every_entries: 1_000_000,
+        entries_kept_after_snapshot: 0,
+        ..small()
+    };
     cluster.start_all().await;
     let leader = cluster.leader().await;
     let away = (1..=3).find(|id| *id != leader).unwrap();
@@ -25,14 +29,20 @@ async fn with_one_away() -> (Cluster, u64, u64) {
         cluster.reaches(*id, last).await;
         cluster.raft(*id).trigger_snapshot().await.unwrap();
         let raft = cluster.raft(*id);
-        until("the log is purged", || raft.status().purged.filter(|purged| *purged >= last)).await;
+        until("the log is purged", || {
+            raft.status().purged.filter(|purged| *purged >= last)
+        })
+        .await;
     }
     (cluster, away, last)
 }
 
 /// Whether a node has received a part of a snapshot.
 fn receives(cluster: &Cluster, id: u64) -> bool {
-    cluster.snapshot_files(id).iter().any(|name| name.ends_with(".tmp"))
+    cluster
+        .snapshot_files(id)
+        .iter()
+        .any(|name| name.ends_with(".tmp"))
 }
 
 /// Checks that the node has caught up with the leader by one snapshot, and that nothing else is
@@ -43,14 +53,24 @@ async fn assert_caught_up(cluster: &Cluster, away: u64, last: u64) {
     let index = cluster.set("after", "x").await.index;
     cluster.reaches(away, index).await;
     assert_eq!(cluster.machine(away).map(), cluster.machine(leader).map());
-    assert_eq!(cluster.machine(away).restored(), 1, "only a whole snapshot was ever installed");
-    until("nothing half is left", || (cluster.snapshot_files(away).len() == 1).then_some(())).await;
+    assert_eq!(
+        cluster.machine(away).restored(),
+        1,
+        "only a whole snapshot was ever installed"
+    );
+    until("nothing half is left", || {
+        (cluster.snapshot_files(away).len() == 1).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transfer_that_is_cut_off_begins_again_and_installs_nothing_in_part() {
     let (mut cluster, away, last) = with_one_away().await;
-    cluster.network.break_streams(away, [0, 1, 3, 7, 12].map(|chunks| chunks * CHUNK + CHUNK / 2));
+    cluster.network.break_streams(
+        away,
+        [0, 1, 3, 7, 12].map(|chunks| chunks * CHUNK + CHUNK / 2),
+    );
     cluster.start(away).await;
     while cluster.network.breaks_left(away) > 0 {
         // The others serve requests meanwhile.
@@ -120,15 +140,24 @@ async fn a_slow_member_that_answers_is_sent_entries_and_no_snapshots() {
         // The leader checks only now and then whether to take a snapshot. A fast machine writes
         // everything between two checks.
         let built = || cluster.raft(leader).counters().snapshots_built.count;
-        until("the leader takes a snapshot meanwhile", || (built() >= taken).then_some(())).await;
+        until("the leader takes a snapshot meanwhile", || {
+            (built() >= taken).then_some(())
+        })
+        .await;
     }
     cluster.reaches(slow, last).await;
     // A new leader begins a new stream, behind entries that may be purged by then.
     let led_on = cluster.raft(leader).status().term == term;
-    assert!(cluster.machine(slow).restored() <= u64::from(!led_on), "what it needs was kept");
+    assert!(
+        cluster.machine(slow).restored() <= u64::from(!led_on),
+        "what it needs was kept"
+    );
     // Afterwards the log is purged, too.
     let raft = cluster.raft(cluster.leader().await);
-    until("the log is purged", || raft.status().purged.filter(|purged| *purged + 500 > last)).await;
+    until("the log is purged", || {
+        raft.status().purged.filter(|purged| *purged + 500 > last)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -153,42 +182,68 @@ async fn what_is_kept_for_a_slow_member_has_a_limit() {
     cluster.reaches(slow, last).await;
     let installed = cluster.machine(slow).restored();
     assert!((1..=6).contains(&installed), "{installed} snapshots");
-    until("the log is small", || (cluster.log_bytes_on_disk(leader) < 2 * held).then_some(())).await;
+    until("the log is small", || {
+        (cluster.log_bytes_on_disk(leader) < 2 * held).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_large_state_waits_for_a_log_of_half_its_size() {
     let mut cluster = Cluster::new([1]);
     let every = 100;
-    cluster.limits =
-        Limits { snapshot_every_entries: every, entries_kept_after_snapshot: 0, large_snapshot_bytes: 0, ..small() };
+    cluster.limits = Limits {
+        snapshot_every_entries: every,
+        entries_kept_after_snapshot: 0,
+        large_snapshot_bytes: 0,
+        ..small()
+    };
     cluster.start_all().await;
     let raft = cluster.raft(cluster.leader().await);
     // The state has 4 MiB. Up to 99 large entries may follow a snapshot that the node takes itself.
     cluster.fill(128, 32 << 10, 128).await;
     raft.trigger_snapshot().await.unwrap();
-    until("the log is small", || (cluster.log_bytes_on_disk(1) < 2 << 20).then_some(())).await;
+    until("the log is small", || {
+        (cluster.log_bytes_on_disk(1) < 2 << 20).then_some(())
+    })
+    .await;
     let built = raft.counters().snapshots_built.count;
     for _ in 0..10 * every {
         cluster.set("small", "x").await;
     }
-    assert!(raft.counters().snapshots_built.count <= built + 1, "a thousand small entries are worth no snapshot");
+    assert!(
+        raft.counters().snapshots_built.count <= built + 1,
+        "a thousand small entries are worth no snapshot"
+    );
     let last = cluster.fill(every as usize, 32 << 10, 128).await;
-    until("large entries are", || raft.status().snapshot.filter(|index| *index + every > last)).await;
+    until("large entries are", || {
+        raft.status().snapshot.filter(|index| *index + every > last)
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_take_their_large_snapshots_one_after_the_other() {
     let mut cluster = Cluster::new(1..=3);
-    cluster.limits = Limits { snapshot_every_entries: 800, large_snapshot_bytes: 0, ..small() };
+    cluster.limits = Limits {
+        snapshot_every_entries: 800,
+        large_snapshot_bytes: 0,
+        ..small()
+    };
     cluster.start_all().await;
     for (entries, turn) in [(650, 3), (100, 2), (100, 1)] {
         let last = cluster.fill(entries, 8, 10).await;
         for id in 1..=3 {
             cluster.reaches(id, last).await;
         }
-        until("a member takes its snapshot", || cluster.raft(turn).status().snapshot).await;
-        assert!((1..turn).all(|id| cluster.raft(id).status().snapshot.is_none()), "the others wait");
+        until("a member takes its snapshot", || {
+            cluster.raft(turn).status().snapshot
+        })
+        .await;
+        assert!(
+            (1..turn).all(|id| cluster.raft(id).status().snapshot.is_none()),
+            "the others wait"
+        );
     }
 }
 
@@ -199,7 +254,12 @@ async fn a_snapshot_that_travels_slowly_is_followed_by_entries() {
     // From now on snapshots are frequent: five would be taken while one of them travels. A busy
     // machine must not be taken for a broken stream.
     let answer_within = patience();
-    cluster.limits = Limits { snapshot_every_entries: 200, entries_kept_after_snapshot: 10, answer_within, ..small() };
+    cluster.limits = Limits {
+        snapshot_every_entries: 200,
+        entries_kept_after_snapshot: 10,
+        answer_within,
+        ..small()
+    };
     let others: Vec<u64> = (1..=3).filter(|id| *id != away).collect();
     for id in &others {
         cluster.start(*id).await;
@@ -213,13 +273,19 @@ async fn a_snapshot_that_travels_slowly_is_followed_by_entries() {
     cluster.reaches(away, last).await;
     // A new leader sends its own snapshot.
     let led_on = cluster.raft(leader).status().term == term;
-    assert!(cluster.machine(away).restored() <= 1 + u64::from(!led_on), "one was enough");
+    assert!(
+        cluster.machine(away).restored() <= 1 + u64::from(!led_on),
+        "one was enough"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_disk_stays_bounded_over_many_snapshots() {
     let mut cluster = Cluster::new([1]);
-    cluster.limits = Limits { snapshot_every_entries: 200, ..small() };
+    cluster.limits = Limits {
+        snapshot_every_entries: 200,
+        ..small()
+    };
     cluster.start_all().await;
     let mut most = 0;
     for _ in 0..15 {
@@ -231,5 +297,8 @@ async fn the_disk_stays_bounded_over_many_snapshots() {
     assert!(cluster.raft(1).counters().snapshots_built.count >= 15);
     assert!(most < 2 * 1024 * 1024, "{most} bytes");
     // The node takes snapshots by itself, too, and may just be writing one.
-    until("one file is left", || (cluster.snapshot_files(1).len() == 1).then_some(())).await;
+    until("one file is left", || {
+        (cluster.snapshot_files(1).len() == 1).then_some(())
+    })
+    .await;
 }

@@ -8,10 +8,22 @@ use tokio::time::timeout;
 use crate::harness::{Cluster, patience};
 use crate::register::set;
 
-const OLD: Formats = Formats { oldest: 1, newest: 1, writes: 1 };
+const OLD: Formats = Formats {
+    oldest: 1,
+    newest: 1,
+    writes: 1,
+};
 /// Reads the new format, but still writes the old one.
-const BETWEEN: Formats = Formats { oldest: 1, newest: 2, writes: 1 };
-const NEW: Formats = Formats { oldest: 1, newest: 2, writes: 2 };
+const BETWEEN: Formats = Formats {
+    oldest: 1,
+    newest: 2,
+    writes: 1,
+};
+const NEW: Formats = Formats {
+    oldest: 1,
+    newest: 2,
+    writes: 2,
+};
 
 async fn start_as(cluster: &mut Cluster, id: u64, formats: Formats) {
     let mut settings = cluster.settings(id);
@@ -37,7 +49,10 @@ async fn releases_that_follow_each_other_are_replaced_one_member_at_a_time() {
             written = cluster.machine(id).len();
         }
     }
-    assert_eq!(written, 7, "every register is on the last member that came back");
+    assert_eq!(
+        written, 7,
+        "every register is on the last member that came back"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -58,7 +73,10 @@ async fn a_member_is_never_led_by_one_whose_entries_it_cannot_read() {
         while cluster.raft(left).counters().peers_refused == refused {
             cluster.leader_among(&[left]).await;
             cluster.raft(left).hand_over(Duration::from_secs(1)).await;
-            assert!(cluster.raft(3).leadership().borrow().is_none(), "it leads nobody");
+            assert!(
+                cluster.raft(3).leadership().borrow().is_none(),
+                "it leads nobody"
+            );
         }
     };
     // Node 3 was asked to take over, and was refused the one vote that it needs.
@@ -78,12 +96,22 @@ async fn an_entry_that_cannot_be_read_ends_the_member_at_that_entry() {
         let raft = raft.clone();
         async move { raft.propose(set("unreadable", "1")).await }
     });
-    let FatalReason::Storage(why) = raft.stopped().await else { panic!("it ends for what it has stored") };
-    assert!(why.contains(&format!("entry {} can't be read", last.index + 1)), "{why}");
+    let FatalReason::Storage(why) = raft.stopped().await else {
+        panic!("it ends for what it has stored")
+    };
+    assert!(
+        why.contains(&format!("entry {} can't be read", last.index + 1)),
+        "{why}"
+    );
     assert!(unreadable.await.unwrap().is_err());
     assert_eq!(raft.applied(), last.index, "nothing was applied after it");
     // The member does not start again either, because the entry is still there.
     cluster.stop(1).await;
     let refused = cluster.start_with(cluster.settings(1)).await;
-    assert!(refused.as_ref().is_err_and(|e| e.to_string().contains("can't be read")), "{refused:?}");
+    assert!(
+        refused
+            .as_ref()
+            .is_err_and(|e| e.to_string().contains("can't be read")),
+        "{refused:?}"
+    );
 }

@@ -39,19 +39,34 @@ impl PostError {
     /// # Errors
     /// Its refusal, or the failure of the request.
     pub fn check(answer: Result<Response, ClientError>) -> Result<(), Self> {
-        let refused = |error: String, retry_after| Err(Self::Refused(Refusal { error: error.into(), retry_after }));
+        let refused = |error: String, retry_after| {
+            Err(Self::Refused(Refusal {
+                error: error.into(),
+                retry_after,
+            }))
+        };
         match answer {
             Ok(answer) if answer.status.is_success() => Ok(()),
-            Ok(answer) if answer.status == StatusCode::GONE => Err(Self::Gone(describe(&answer).into())),
-            Ok(answer) => refused(describe(&answer), retry_after(&answer.headers, clock::wall_ms())),
-            Err(error @ ClientError::Forbidden { .. }) => refused(error.to_string(), FORBIDDEN_PAUSE),
+            Ok(answer) if answer.status == StatusCode::GONE => {
+                Err(Self::Gone(describe(&answer).into()))
+            }
+            Ok(answer) => refused(
+                describe(&answer),
+                retry_after(&answer.headers, clock::wall_ms()),
+            ),
+            Err(error @ ClientError::Forbidden { .. }) => {
+                refused(error.to_string(), FORBIDDEN_PAUSE)
+            }
             Err(error) => refused(error.to_string(), Duration::ZERO),
         }
     }
 
     /// Refusal that asks for no pause.
     pub fn refused(error: &str) -> Self {
-        Self::Refused(Refusal { error: error.into(), retry_after: Duration::ZERO })
+        Self::Refused(Refusal {
+            error: error.into(),
+            retry_after: Duration::ZERO,
+        })
     }
 }
 
@@ -59,14 +74,29 @@ impl PostError {
 fn describe(answer: &Response) -> String {
     let text = String::from_utf8_lossy(&answer.body);
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let text: String = text.chars().filter(|c| !c.is_control()).take(SHOWN_CHARS_MAX).collect();
-    if text.is_empty() { format!("answered {}", answer.status) } else { format!("answered {}: {text}", answer.status) }
+    let text: String = text
+        .chars()
+        .filter(|c| !c.is_control())
+        .take(SHOWN_CHARS_MAX)
+        .collect();
+    if text.is_empty() {
+        format!("answered {}", answer.status)
+    } else {
+        format!("answered {}: {text}", answer.status)
+    }
 }
 
 /// Pause that the receiver asks for, in seconds or until a date.
 fn retry_after(headers: &HeaderMap, now_ms: u64) -> Duration {
-    let text = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).unwrap_or_default().trim();
-    let until = || clock::wall_ms_of_http_date(text).map(|until| Duration::from_millis(until.saturating_sub(now_ms)));
+    let text = headers
+        .get(RETRY_AFTER)
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default()
+        .trim();
+    let until = || {
+        clock::wall_ms_of_http_date(text)
+            .map(|until| Duration::from_millis(until.saturating_sub(now_ms)))
+    };
     let asked = text.parse().ok().map(Duration::from_secs).or_else(until);
     asked.unwrap_or_default().min(RETRY_AFTER_MAX)
 }
@@ -77,7 +107,10 @@ const GONE: &str = "answered 410 ";
 /// Whether the receiver has ended the webhook with a 410. The answer is recorded like other errors,
 /// in a format that every release can read.
 pub fn is_over(report: &WebhookReport) -> bool {
-    report.failing.as_ref().is_some_and(|failing| failing.error.starts_with(GONE))
+    report
+        .failing
+        .as_ref()
+        .is_some_and(|failing| failing.error.starts_with(GONE))
 }
 
 #[cfg(test)]
@@ -95,7 +128,14 @@ mod tests {
         };
         assert_eq!((asked("7"), asked(" 0 "), asked("86400")), (7, 0, 600));
         assert_eq!(asked("Sun, 06 Nov 1994 08:49:47 GMT"), 10);
-        assert_eq!((asked("Sun, 06 Nov 1994 08:49:27 GMT"), asked("soon"), asked("-1")), (0, 0, 0));
+        assert_eq!(
+            (
+                asked("Sun, 06 Nov 1994 08:49:27 GMT"),
+                asked("soon"),
+                asked("-1")
+            ),
+            (0, 0, 0)
+        );
         assert_eq!(retry_after(&HeaderMap::new(), 0), Duration::ZERO);
     }
 
@@ -103,10 +143,20 @@ mod tests {
     fn a_refusal_is_told_in_one_line() {
         let describe = |body: &'static str| {
             let (status, headers) = (StatusCode::BAD_REQUEST, HeaderMap::new());
-            describe(&Response { status, headers, body: Bytes::from_static(body.as_bytes()) })
+            describe(&Response {
+                status,
+                headers,
+                body: Bytes::from_static(body.as_bytes()),
+            })
         };
         assert_eq!(describe(""), "answered 400 Bad Request");
-        assert_eq!(describe("no such\n  type\u{7}\n"), "answered 400 Bad Request: no such type");
-        assert_eq!(describe(&"é".repeat(1000).leak()[..]).chars().count(), "answered 400 Bad Request: ".len() + 200);
+        assert_eq!(
+            describe("no such\n  type\u{7}\n"),
+            "answered 400 Bad Request: no such type"
+        );
+        assert_eq!(
+            describe(&"é".repeat(1000).leak()[..]).chars().count(),
+            "answered 400 Bad Request: ".len() + 200
+        );
     }
 }

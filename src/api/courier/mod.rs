@@ -149,7 +149,11 @@ impl<R: Route> Courier<R> {
                 }
                 self.route.note(CourierNews::Waiting(self.queues.waiting()));
             }
-            let due = self.pace.held_until(now).or(self.queues.due()).filter(|_| goes_on);
+            let due = self
+                .pace
+                .held_until(now)
+                .or(self.queues.due())
+                .filter(|_| goes_on);
             tokio::select! {
                 Some(done) = under_way.next() => match done {
                     CourierEvent::Sent(batch, result) => self.settle(batch, result),
@@ -181,7 +185,10 @@ impl<R: Route> Courier<R> {
             return None;
         }
         let new_first = self.was_retry && self.pace.is_limited(now);
-        let batch = new_first.then(|| self.queues.next_new(now)).flatten().or_else(|| self.queues.next(now))?;
+        let batch = new_first
+            .then(|| self.queues.next_new(now))
+            .flatten()
+            .or_else(|| self.queues.next(now))?;
         self.pace.begin(now);
         self.was_retry = batch.is_retry;
         Some(batch)
@@ -213,11 +220,16 @@ impl<R: Route> Courier<R> {
                 self.queues.complete(batch, now);
             }
             Err(PostError::Gone(error)) => {
-                self.route.note(CourierNews::Refused(batch.events.len(), &error));
-                self.over.get_or_insert(Failing { since_ms: clock::wall_ms(), error });
+                self.route
+                    .note(CourierNews::Refused(batch.events.len(), &error));
+                self.over.get_or_insert(Failing {
+                    since_ms: clock::wall_ms(),
+                    error,
+                });
             }
             Err(PostError::Refused(refused)) => {
-                self.route.note(CourierNews::Refused(batch.events.len(), &refused.error));
+                self.route
+                    .note(CourierNews::Refused(batch.events.len(), &refused.error));
                 self.pace.fail(now);
                 self.queues.refuse(batch, &refused, now, clock::wall_ms());
             }
@@ -237,7 +249,13 @@ impl<R: Route> Courier<R> {
             report.failing = Some(over.clone());
         }
         self.reports_due += 1;
-        let WebhookReport { next, delivered, dead, failing, .. } = &self.recorded;
+        let WebhookReport {
+            next,
+            delivered,
+            dead,
+            failing,
+            ..
+        } = &self.recorded;
         let is_news = (report.delivered, report.dead) != (*delivered, *dead)
             || report.failing.is_some() != failing.is_some()
             || report.next.revision >= next.revision + R::PASSED_OVER_MAX

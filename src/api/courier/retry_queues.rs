@@ -16,7 +16,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use switchboard_directory::limits::WEBHOOK_BEHIND_MAX;
-use switchboard_directory::{DeadLetter, Failing, FeedPlace, Revision, WebhookReport, trim_letters};
+use switchboard_directory::{
+    DeadLetter, Failing, FeedPlace, Revision, WebhookReport, trim_letters,
+};
 use switchboard_runtime::keyed_queue::KeyedQueue;
 use switchboard_runtime::random::{self, Hashing};
 use tokio::time::Instant;
@@ -89,14 +91,26 @@ pub struct RetryPolicy {
 impl RetryPolicy {
     /// Policy with the usual pauses and batches.
     pub fn new(dead_after: Duration) -> Self {
-        Self { first: PAUSE_MIN, longest: PAUSE_MAX, dead_after, batch_max: (BATCH_EVENTS_MAX, BATCH_BYTES_MAX) }
+        Self {
+            first: PAUSE_MIN,
+            longest: PAUSE_MAX,
+            dead_after,
+            batch_max: (BATCH_EVENTS_MAX, BATCH_BYTES_MAX),
+        }
     }
 
     fn pause(&self, attempts: u32, refused_while_up: u32) -> Duration {
-        let doubled = self.first.saturating_mul(1_u32.checked_shl(attempts.saturating_sub(1)).unwrap_or(u32::MAX));
+        let doubled = self.first.saturating_mul(
+            1_u32
+                .checked_shl(attempts.saturating_sub(1))
+                .unwrap_or(u32::MAX),
+        );
         // Short pauses show soon whether a receiver that takes others refuses this one for good.
-        let longest =
-            if (1..BLOCKING_REFUSALS_MAX).contains(&refused_while_up) { PAUSE_MAX_WHILE_UP } else { self.longest };
+        let longest = if (1..BLOCKING_REFUSALS_MAX).contains(&refused_while_up) {
+            PAUSE_MAX_WHILE_UP
+        } else {
+            self.longest
+        };
         random::jittered(doubled.min(longest).min(self.longest), JITTER)
     }
 }
@@ -206,7 +220,13 @@ impl RetryQueues {
 
     /// Place to read from: that of the first change that the receiver lacks.
     pub(super) fn start_place(&self) -> FeedPlace {
-        self.progress.behind.iter().map(|(_, place)| *place).chain([self.progress.next]).min().expect("there is one")
+        self.progress
+            .behind
+            .iter()
+            .map(|(_, place)| *place)
+            .chain([self.progress.next])
+            .min()
+            .expect("there is one")
     }
 
     /// Adds the next change, unless the receiver got it from another leader.
@@ -220,7 +240,14 @@ impl RetryQueues {
     /// Adds a notice for the receiver that changes up to this revision are no longer retained.
     pub(super) fn push_compacted(&mut self, oldest: Revision) {
         let event = format!(r#"{{"type":"compacted","oldest_revision":{oldest}}}"#);
-        self.insert(None, FeedPlace { revision: oldest, n: u32::MAX }, event.into());
+        self.insert(
+            None,
+            FeedPlace {
+                revision: oldest,
+                n: u32::MAX,
+            },
+            event.into(),
+        );
     }
 
     fn insert(&mut self, key: QueueKey, place: FeedPlace, event: Bytes) {
@@ -258,9 +285,14 @@ impl RetryQueues {
             self.fill(&mut batch, key);
         } else {
             // Users share requests only if there are more of them than free slots for requests.
-            let users_per_request = self.changes.ready_count().div_ceil(IN_FLIGHT_MAX - self.in_flight);
+            let users_per_request = self
+                .changes
+                .ready_count()
+                .div_ceil(IN_FLIGHT_MAX - self.in_flight);
             for _ in 0..users_per_request {
-                let Some(key) = self.changes.begin_turn_if(|(_, event)| batch.has_room(event, self.policy.batch_max))
+                let Some(key) = self
+                    .changes
+                    .begin_turn_if(|(_, event)| batch.has_room(event, self.policy.batch_max))
                 else {
                     break;
                 };
@@ -277,7 +309,10 @@ impl RetryQueues {
     /// Adds the first changes of a queue to a request: as many as there is room for, or the same as
     /// in the first attempt.
     fn fill(&self, batch: &mut EventBatch, key: QueueKey) {
-        let limit = self.retry_states.get(&key).map_or(usize::MAX, |state| state.event_count);
+        let limit = self
+            .retry_states
+            .get(&key)
+            .map_or(usize::MAX, |state| state.event_count);
         let before = batch.events.len();
         for (_, event) in self.changes.items(&key).take(limit) {
             if !batch.has_room(event, self.policy.batch_max) {
@@ -315,7 +350,13 @@ impl RetryQueues {
 
     /// Schedules the retries of a request that the receiver refused, or whose outcome is unknown.
     /// `now_ms` is the wall clock.
-    pub(super) fn refuse(&mut self, batch: EventBatch, refusal: &Refusal, now: Instant, now_ms: u64) {
+    pub(super) fn refuse(
+        &mut self,
+        batch: EventBatch,
+        refusal: &Refusal,
+        now: Instant,
+        now_ms: u64,
+    ) {
         self.end_request(&batch);
         self.last_error = Arc::clone(&refusal.error);
         if !refusal.retry_after.is_zero() {
@@ -335,8 +376,18 @@ impl RetryQueues {
                 },
                 Some(before) => {
                     let was_up = self.last_success >= Some(before.last_attempt);
-                    let refused_while_up = if was_up { before.refused_while_up + 1 } else { 0 };
-                    RetryState { attempts: before.attempts + 1, last_attempt: now, refused_while_up, error, ..before }
+                    let refused_while_up = if was_up {
+                        before.refused_while_up + 1
+                    } else {
+                        0
+                    };
+                    RetryState {
+                        attempts: before.attempts + 1,
+                        last_attempt: now,
+                        refused_while_up,
+                        error,
+                        ..before
+                    }
                 }
             };
             let (attempts, refused_while_up) = (state.attempts, state.refused_while_up);
@@ -349,7 +400,11 @@ impl RetryQueues {
             // The last attempt is made at the deadline, not a long pause later.
             let pause = self.policy.pause(attempts, refused_while_up);
             let due = (now + pause).min(deadline).max(now + refusal.retry_after);
-            let (place, _) = self.changes.items(&key).next().expect("refused changes stay in the queue");
+            let (place, _) = self
+                .changes
+                .items(&key)
+                .next()
+                .expect("refused changes stay in the queue");
             self.retry_times.insert((due, *place), key.clone());
             self.retry_states.insert(key, state);
         }
@@ -362,7 +417,8 @@ impl RetryQueues {
         for ((due, place), key) in std::mem::take(&mut self.retry_times) {
             let was_down = self.retry_states[&key].refused_while_up == 0;
             let soon = now + Duration::from_millis(random::below(spread_ms.max(1)));
-            self.retry_times.insert((if was_down { due.min(soon) } else { due }, place), key);
+            self.retry_times
+                .insert((if was_down { due.min(soon) } else { due }, place), key);
         }
     }
 
@@ -372,14 +428,23 @@ impl RetryQueues {
         if self.has_room() {
             return;
         }
-        let is_blocking = |key: &QueueKey| self.retry_states[key].is_blocking(now, self.last_success);
-        let blocking: Vec<_> = self.retry_times.iter().filter(|(_, key)| is_blocking(key)).map(|(at, _)| *at).collect();
+        let is_blocking =
+            |key: &QueueKey| self.retry_states[key].is_blocking(now, self.last_success);
+        let blocking: Vec<_> = self
+            .retry_times
+            .iter()
+            .filter(|(_, key)| is_blocking(key))
+            .map(|(at, _)| *at)
+            .collect();
         for at in blocking {
             if self.waiting() <= WAITING_EVENTS_MAX / 2 && self.bytes <= WAITING_BYTES_MAX / 2 {
                 break;
             }
             let key = self.retry_times.remove(&at).expect("it was just seen");
-            let state = self.retry_states.remove(&key).expect("only refused changes are retried");
+            let state = self
+                .retry_states
+                .remove(&key)
+                .expect("only refused changes are retried");
             self.give_up(key, &state, now_ms);
         }
     }
@@ -409,7 +474,10 @@ impl RetryQueues {
     /// Takes the first changes of a user, which are completed, out of the queue.
     fn take_first(&mut self, key: &QueueKey, count: usize) -> Vec<(FeedPlace, Bytes)> {
         let completed = self.changes.take_first(key, count);
-        self.bytes -= completed.iter().map(|(_, event)| event.len()).sum::<usize>();
+        self.bytes -= completed
+            .iter()
+            .map(|(_, event)| event.len())
+            .sum::<usize>();
         self.first_places.remove(&completed[0].0);
         if let Some((place, _)) = self.changes.items(key).next() {
             self.first_places.insert(*place, key.clone());
@@ -423,13 +491,18 @@ impl RetryQueues {
         let mut behind = BTreeMap::new();
         if read < self.progress.next {
             // Some changes of users who were behind are not read yet.
-            let unread = self.progress.behind.iter().map(|(key, place)| (key.clone(), read.max(*place)));
+            let unread = self
+                .progress
+                .behind
+                .iter()
+                .map(|(key, place)| (key.clone(), read.max(*place)));
             behind.extend(unread);
         }
         let mut next = read.max(self.progress.next);
         // A source may hold back changes that come before some of those in the queues.
         for (place, key) in self.first_places.range(..next) {
-            let may_fall_behind = behind.len() < NEWLY_BEHIND_MAX && self.retry_states.contains_key(key);
+            let may_fall_behind =
+                behind.len() < NEWLY_BEHIND_MAX && self.retry_states.contains_key(key);
             if *place >= self.progress.next && !may_fall_behind {
                 next = *place;
                 break;
@@ -439,14 +512,21 @@ impl RetryQueues {
         self.progress.next = next;
         self.progress.behind = behind.into_iter().collect();
         let since_ms = self.retry_states.values().map(|state| state.since_ms).min();
-        self.progress.failing = since_ms.map(|since_ms| Failing { since_ms, error: Arc::clone(&self.last_error) });
+        self.progress.failing = since_ms.map(|since_ms| Failing {
+            since_ms,
+            error: Arc::clone(&self.last_error),
+        });
         (self.progress.clone(), self.dead_letters.clone())
     }
 
     /// Confirms that a report was recorded.
     pub(super) fn confirm(&mut self, report: &WebhookReport) {
-        self.dead_letters.retain(|letter| letter.number > report.dead);
-        while let Some((_, key)) = self.unrecorded.pop_front_if(|(dead, _)| *dead <= report.dead) {
+        self.dead_letters
+            .retain(|letter| letter.number > report.dead);
+        while let Some((_, key)) = self
+            .unrecorded
+            .pop_front_if(|(dead, _)| *dead <= report.dead)
+        {
             self.changes.end_turn(key);
         }
     }
@@ -456,7 +536,8 @@ impl RetryState {
     /// Whether the refused changes keep others from being read that the receiver would take.
     fn is_blocking(&self, now: Instant, last_success: Option<Instant>) -> bool {
         let was_up = last_success.is_some_and(|success| success >= self.since + PAUSE_MAX_WHILE_UP);
-        self.refused_while_up >= BLOCKING_REFUSALS_MAX || (was_up && now >= self.since + BLOCKING_TIME_MAX)
+        self.refused_while_up >= BLOCKING_REFUSALS_MAX
+            || (was_up && now >= self.since + BLOCKING_TIME_MAX)
     }
 }
 

@@ -43,7 +43,12 @@ pub(crate) struct JsonText {
 
 impl JsonText {
     pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
-        parse(utf8(&self.bytes)?, self.bytes_max, &self.unknown, self.budget.as_ref())
+        parse(
+            utf8(&self.bytes)?,
+            self.bytes_max,
+            &self.unknown,
+            self.budget.as_ref(),
+        )
     }
 }
 
@@ -59,16 +64,32 @@ pub(crate) fn json_text(
     bytes(request, bytes_max, limits).map(move |body| {
         let body = body?;
         // Every byte-order mark begins with such a byte.
-        let bytes = if body.first() >= Some(&0xef) { text(&body)?.into_owned().into() } else { body };
-        Ok(JsonText { bytes, bytes_max, unknown, budget })
+        let bytes = if body.first() >= Some(&0xef) {
+            text(&body)?.into_owned().into()
+        } else {
+            body
+        };
+        Ok(JsonText {
+            bytes,
+            bytes_max,
+            unknown,
+            budget,
+        })
     })
 }
 
 /// Like [`json`], for the operations of a session. Their number has a limit of its own, and the
 /// lists of other requests must not cost a session its lease.
-pub(crate) async fn json_of_session<T: DeserializeOwned>(request: Request, limits: &ApiLimits) -> Result<T, Error> {
+pub(crate) async fn json_of_session<T: DeserializeOwned>(
+    request: Request,
+    limits: &ApiLimits,
+) -> Result<T, Error> {
     let text = json_text(request, limits.batch_bytes_max, limits).await?;
-    JsonText { budget: None, ..text }.parse()
+    JsonText {
+        budget: None,
+        ..text
+    }
+    .parse()
 }
 
 /// Like [`json`], for an optional body.
@@ -80,23 +101,43 @@ pub(crate) async fn json_or_default<T: DeserializeOwned + Default>(
     let budget = ListBudget::of(request.extensions());
     let body = bytes(request, bytes_max, limits).await?;
     let text = text(&body)?;
-    if text.is_empty() { Ok(T::default()) } else { parse(&text, bytes_max, &unknown, budget.as_ref()) }
+    if text.is_empty() {
+        Ok(T::default())
+    } else {
+        parse(&text, bytes_max, &unknown, budget.as_ref())
+    }
 }
 
 /// Like [`json`], for a body that may name an app. The field is taken out first, because a
 /// flattened type would hide unknown fields.
-pub(crate) async fn json_in_app<T: DeserializeOwned>(request: Request, limits: &ApiLimits) -> Result<InApp<T>, Error> {
+pub(crate) async fn json_in_app<T: DeserializeOwned>(
+    request: Request,
+    limits: &ApiLimits,
+) -> Result<InApp<T>, Error> {
     let (unknown, bytes_max) = (unknown_names(&request), limits.body_bytes_max);
     let body = bytes(request, bytes_max, limits).await?;
     let text = text(&body)?;
     let mut fields: Map<String, Value> = serde_json::from_str(&text).unwrap_or_default();
-    let Some(app) = fields.remove("app") else { return Ok(InApp::new(None, parse(&text, bytes_max, &unknown, None)?)) };
+    let Some(app) = fields.remove("app") else {
+        return Ok(InApp::new(None, parse(&text, bytes_max, &unknown, None)?));
+    };
     let app = serde_json::from_value(app).map_err(|_| Error::bad_request("app: not a string"))?;
-    Ok(InApp { app, value: parse(&Value::Object(fields).to_string(), bytes_max, &unknown, None)? })
+    Ok(InApp {
+        app,
+        value: parse(
+            &Value::Object(fields).to_string(),
+            bytes_max,
+            &unknown,
+            None,
+        )?,
+    })
 }
 
 fn unknown_names(request: &Request) -> UnknownNames {
-    request.extensions().get::<Admitted>().map_or(UnknownNames::Refused, |admitted| admitted.unknown.clone())
+    request
+        .extensions()
+        .get::<Admitted>()
+        .map_or(UnknownNames::Refused, |admitted| admitted.unknown.clone())
 }
 
 /// Parses the text of a body, which must be a JSON object.
@@ -126,27 +167,43 @@ pub(crate) fn text(body: &[u8]) -> Result<Cow<'_, str>, Error> {
 
 fn utf8(text: &[u8]) -> Result<&str, Error> {
     let refused = |error: Utf8Error| {
-        Error::bad_request(format!("body: not UTF-8 from byte {} on; send JSON as UTF-8", error.valid_up_to()))
+        Error::bad_request(format!(
+            "body: not UTF-8 from byte {} on; send JSON as UTF-8",
+            error.valid_up_to()
+        ))
     };
     std::str::from_utf8(text).map_err(refused)
 }
 
 fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, Error> {
-    let refused = || Error::bad_request("body: begins with the mark of UTF-16 and is none; send JSON as UTF-8");
+    let refused = || {
+        Error::bad_request("body: begins with the mark of UTF-16 and is none; send JSON as UTF-8")
+    };
     let (pairs, rest) = text.as_chunks();
     let units = pairs.iter().map(|pair| unit(*pair));
     let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.ok().filter(|_| rest.is_empty()).map(Cow::Owned).ok_or_else(refused)
+    text.ok()
+        .filter(|_| rest.is_empty())
+        .map(Cow::Owned)
+        .ok_or_else(refused)
 }
 
 /// Reads a body of at most `bytes_max` bytes, which must not be compressed.
-fn bytes(request: Request, bytes_max: usize, limits: &ApiLimits) -> impl Future<Output = Result<Bytes, Error>> {
+fn bytes(
+    request: Request,
+    bytes_max: usize,
+    limits: &ApiLimits,
+) -> impl Future<Output = Result<Bytes, Error>> {
     let encoded = check_encoding(request.headers());
     read(request, encoded, bytes_max, limits)
 }
 
 /// Reads a body of at most `bytes_max` bytes unchanged, whatever the headers say about it.
-pub(crate) async fn raw(request: Request, bytes_max: usize, limits: &ApiLimits) -> Result<Bytes, Error> {
+pub(crate) async fn raw(
+    request: Request,
+    bytes_max: usize,
+    limits: &ApiLimits,
+) -> Result<Bytes, Error> {
     read(request, Ok(()), bytes_max, limits).await
 }
 
@@ -160,7 +217,10 @@ async fn read(
     let deadline = Deadline::after(limits.body_timeout);
     let asks_first = request.headers().contains_key(EXPECT);
     let (parts, mut body) = request.into_parts();
-    let size = body.size_hint().exact().and_then(|size| usize::try_from(size).ok());
+    let size = body
+        .size_hint()
+        .exact()
+        .and_then(|size| usize::try_from(size).ok());
     let refused = match accepted {
         Err(refused) => Some(refused),
         Ok(()) if body.size_hint().lower() > bytes_max as u64 => Some(too_large(bytes_max)),
@@ -178,21 +238,33 @@ async fn read(
     loop {
         let frame = match deadline.limit(body.frame()).await {
             Ok(Some(Ok(frame))) => frame,
-            Ok(Some(Err(error))) => return Err(Error::bad_request(format!("body: broke off: {error}"))),
+            Ok(Some(Err(error))) => {
+                return Err(Error::bad_request(format!("body: broke off: {error}")));
+            }
             Ok(None) => return Ok(read.freeze()),
             Err(_) => {
                 let within = limits.body_timeout.as_secs_f32();
-                let late = Error::new(ErrorCode::Timeout, format!("body: did not arrive within {within} s"));
+                let late = Error::new(
+                    ErrorCode::Timeout,
+                    format!("body: did not arrive within {within} s"),
+                );
                 return Err(late.status(StatusCode::REQUEST_TIMEOUT));
             }
         };
-        let Ok(data) = frame.into_data() else { continue };
+        let Ok(data) = frame.into_data() else {
+            continue;
+        };
         if read.len() + data.len() > bytes_max {
             drain(body, bytes_max, deadline).await;
             return Err(too_large(bytes_max));
         }
         if BodyShare::is_needed(read.len() + data.len())
-            && let Err(refused) = Box::pin(BodyShare::cover(&parts, size.unwrap_or(bytes_max), deadline)).await
+            && let Err(refused) = Box::pin(BodyShare::cover(
+                &parts,
+                size.unwrap_or(bytes_max),
+                deadline,
+            ))
+            .await
         {
             drain(body, bytes_max, Deadline::after(limits.body_timeout)).await;
             return Err(refused);
@@ -215,17 +287,27 @@ async fn drain(mut body: Body, bytes_max: usize, deadline: Deadline) {
 }
 
 fn too_large(bytes_max: usize) -> Error {
-    Error::too_large(format!("body: larger than {bytes_max} bytes, the limit of this route")).beyond("body_bytes")
+    Error::too_large(format!(
+        "body: larger than {bytes_max} bytes, the limit of this route"
+    ))
+    .beyond("body_bytes")
 }
 
 /// Refuses compressed bodies, because their expanded size has no limit.
 fn check_encoding(headers: &HeaderMap) -> Result<(), Error> {
-    let encodings = headers.get_all(CONTENT_ENCODING).iter().flat_map(|value| value.as_bytes().split(|b| *b == b','));
+    let encodings = headers
+        .get_all(CONTENT_ENCODING)
+        .iter()
+        .flat_map(|value| value.as_bytes().split(|b| *b == b','));
     let mut encodings = encodings.map(<[u8]>::trim_ascii);
-    let Some(other) = encodings.find(|name| !name.is_empty() && !name.eq_ignore_ascii_case(b"identity")) else {
+    let Some(other) =
+        encodings.find(|name| !name.is_empty() && !name.eq_ignore_ascii_case(b"identity"))
+    else {
         return Ok(());
     };
     let other = String::from_utf8_lossy(other);
-    let why = format!("Content-Encoding: {other:?} is not accepted; send the body as it is, without compression");
+    let why = format!(
+        "Content-Encoding: {other:?} is not accepted; send the body as it is, without compression"
+    );
     Err(Error::bad_request(why).status(StatusCode::UNSUPPORTED_MEDIA_TYPE))
 }

@@ -42,10 +42,18 @@ struct Permits {
 impl BodyShare {
     /// Adds the extension to a request that may need it. The result holds the parts.
     pub(crate) fn attach(api: &Api, request: &mut Request) -> Option<Self> {
-        if request.body().size_hint().upper().is_some_and(|bytes| bytes <= SMALL_BODY_BYTES) {
+        if request
+            .body()
+            .size_hint()
+            .upper()
+            .is_some_and(|bytes| bytes <= SMALL_BODY_BYTES)
+        {
             return None;
         }
-        let share = Self { api: api.clone(), permits: Arc::default() };
+        let share = Self {
+            api: api.clone(),
+            permits: Arc::default(),
+        };
         request.extensions_mut().insert(share.clone());
         Some(share)
     }
@@ -57,12 +65,26 @@ impl BodyShare {
 
     /// Waits for room for the whole body. Bodies that took their room piece by piece would wait for
     /// each other.
-    pub(crate) async fn cover(parts: &Parts, whole: usize, deadline: Deadline) -> Result<(), Error> {
-        let share = parts.extensions.get::<Self>().filter(|share| share.permits.lock().body.is_none());
-        let Some(Self { api, permits }) = share else { return Ok(()) };
+    pub(crate) async fn cover(
+        parts: &Parts,
+        whole: usize,
+        deadline: Deadline,
+    ) -> Result<(), Error> {
+        let share = parts
+            .extensions
+            .get::<Self>()
+            .filter(|share| share.permits.lock().body.is_none());
+        let Some(Self { api, permits }) = share else {
+            return Ok(());
+        };
 
-        let room = api.bodies.take(tenant_of(&parts.extensions).and_then(Tenant::app), whole);
-        let taken = deadline.limit(room).await.map_err(|_| no_room("large bodies", "bodies_bytes_max"))?;
+        let room = api
+            .bodies
+            .take(tenant_of(&parts.extensions).and_then(Tenant::app), whole);
+        let taken = deadline
+            .limit(room)
+            .await
+            .map_err(|_| no_room("large bodies", "bodies_bytes_max"))?;
         permits.lock().body = Some(taken);
         Ok(())
     }
@@ -83,49 +105,82 @@ impl ListBudget {
     /// Budget of a request; `None` if its body is too small to need one.
     pub(crate) fn of(extensions: &Extensions) -> Option<Self> {
         let share = extensions.get::<BodyShare>()?.clone();
-        Some(Self { share, tenant: tenant_of(extensions).cloned().unwrap_or_default() })
+        Some(Self {
+            share,
+            tenant: tenant_of(extensions).cloned().unwrap_or_default(),
+        })
     }
 
     /// Takes room for lists that were just parsed. A wait would keep their memory, too.
     pub(crate) fn cover(&self, bytes: usize) -> Result<(), Error> {
         if bytes > FREE_BYTES {
-            self.share.permits.lock().lists = Some(take_for_lists(&self.share.api, &self.tenant, bytes)?);
+            self.share.permits.lock().lists =
+                Some(take_for_lists(&self.share.api, &self.tenant, bytes)?);
         }
         Ok(())
     }
 }
 
 /// Takes room for parsed lists, or refuses their request.
-pub(crate) fn take_for_lists(api: &Api, tenant: &Tenant, bytes: usize) -> Result<SharePermit, Error> {
-    api.lists.try_take(tenant.app(), bytes).ok_or_else(|| no_room("long lists", "bodies_bytes_max"))
+pub(crate) fn take_for_lists(
+    api: &Api,
+    tenant: &Tenant,
+    bytes: usize,
+) -> Result<SharePermit, Error> {
+    api.lists
+        .try_take(tenant.app(), bytes)
+        .ok_or_else(|| no_room("long lists", "bodies_bytes_max"))
 }
 
 /// Waits for room for the pushes to a list of users.
-pub(crate) async fn take_for_pushes(api: &Api, tenant: &Tenant, users: usize) -> Result<Option<SharePermit>, Error> {
+pub(crate) async fn take_for_pushes(
+    api: &Api,
+    tenant: &Tenant,
+    users: usize,
+) -> Result<Option<SharePermit>, Error> {
     let bytes = users * PushRequest::OVERHEAD_BYTES;
     if bytes <= FREE_BYTES {
         return Ok(None);
     }
 
-    let room = Deadline::after(api.limits.body_timeout).limit(api.open_pushes.take(tenant.app(), bytes));
-    room.await.map(Some).map_err(|_| no_room("pushes", "open_pushes"))
+    let room =
+        Deadline::after(api.limits.body_timeout).limit(api.open_pushes.take(tenant.app(), bytes));
+    room.await
+        .map(Some)
+        .map_err(|_| no_room("pushes", "open_pushes"))
 }
 
 /// Counts a large answer to a read until it is written, or replaces it with a refusal.
 pub(crate) fn cover_response(api: &Api, tenant: &Tenant, response: Response) -> Response {
-    if response.body().size_hint().exact().is_none_or(|bytes| bytes <= FREE_BYTES as u64) {
+    if response
+        .body()
+        .size_hint()
+        .exact()
+        .is_none_or(|bytes| bytes <= FREE_BYTES as u64)
+    {
         return response;
     }
 
     let (head, body) = response.into_parts();
-    let bytes = axum::body::to_bytes(body, usize::MAX).now_or_never().and_then(Result::ok);
+    let bytes = axum::body::to_bytes(body, usize::MAX)
+        .now_or_never()
+        .and_then(Result::ok);
     let bytes = bytes.expect("a body of a known size is in memory");
 
     // An answer above the budget has room when it is the only one.
-    let Some(permit) = api.answers.try_take(tenant.app(), bytes.len().min(api.limits.answers_bytes_max())) else {
+    let Some(permit) = api.answers.try_take(
+        tenant.app(),
+        bytes.len().min(api.limits.answers_bytes_max()),
+    ) else {
         return no_room("large answers", "bodies_bytes_max").into_response();
     };
-    Response::from_parts(head, Body::from(Bytes::from_owner(CoveredAnswer { bytes, _permit: permit })))
+    Response::from_parts(
+        head,
+        Body::from(Bytes::from_owner(CoveredAnswer {
+            bytes,
+            _permit: permit,
+        })),
+    )
 }
 
 /// Answer that returns its part of the budget when the server has written and dropped it.
@@ -141,10 +196,15 @@ impl AsRef<[u8]> for CoveredAnswer {
 }
 
 fn tenant_of(extensions: &Extensions) -> Option<&Tenant> {
-    extensions.get::<Admitted>().map(|admitted| &admitted.caller.tenant).or(extensions.get())
+    extensions
+        .get::<Admitted>()
+        .map(|admitted| &admitted.caller.tenant)
+        .or(extensions.get())
 }
 
 fn no_room(what: &str, limit: &'static str) -> Error {
     let why = format!("too many {what} are in flight; nothing was done, try again");
-    Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond(limit)
+    Error::new(ErrorCode::RateLimited, why)
+        .applied(Applied::No)
+        .beyond(limit)
 }

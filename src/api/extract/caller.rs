@@ -31,7 +31,8 @@ pub(crate) struct Caller {
 
 impl Caller {
     pub(crate) fn new(key: Arc<ApiKey>) -> Self {
-        let parsed = |patterns: &[Arc<str>]| patterns.iter().map(|text| Pattern::new(text)).collect();
+        let parsed =
+            |patterns: &[Arc<str>]| patterns.iter().map(|text| Pattern::new(text)).collect();
         Self {
             users: parsed(&key.users),
             topics: parsed(&key.topics),
@@ -48,7 +49,9 @@ impl Caller {
 
     /// Whether the key belongs to another app than the default one.
     pub(crate) fn has_key_of_app(&self) -> bool {
-        self.key.as_ref().is_some_and(|key| scope::app_of(&key.name).is_some())
+        self.key
+            .as_ref()
+            .is_some_and(|key| scope::app_of(&key.name).is_some())
     }
 
     pub(crate) fn key(&self) -> Option<&Arc<ApiKey>> {
@@ -74,13 +77,20 @@ impl Caller {
         }
         let has: Vec<String> = key.roles.iter().map(ToString::to_string).collect();
         let name = scope::bare(&key.name);
-        let why = format!("this request needs the role `{role}`; the key {name:?} has: {}", has.join(", "));
+        let why = format!(
+            "this request needs the role `{role}`; the key {name:?} has: {}",
+            has.join(", ")
+        );
         Err(Error::new(ErrorCode::Forbidden, why).with("role", role.to_string()))
     }
 
     /// Whether the key reaches a user.
     pub(crate) fn reaches_user(&self, user: &str) -> bool {
-        self.users.is_empty() || self.users.iter().any(|pattern| pattern.fits(scope::bare(user)))
+        self.users.is_empty()
+            || self
+                .users
+                .iter()
+                .any(|pattern| pattern.fits(scope::bare(user)))
     }
 
     /// Checks that the key reaches a user.
@@ -93,17 +103,28 @@ impl Caller {
 
     /// Checks that the key reaches the user of a connection. The error does not name the user.
     pub(crate) fn check_owner(&self, connection: ConnectionId, user: &str) -> Result<(), Error> {
-        let refused = |_| self.refused(&format!("does not reach the user of the connection {connection}"));
+        let refused = |_| {
+            self.refused(&format!(
+                "does not reach the user of the connection {connection}"
+            ))
+        };
         self.check_user(user).map_err(refused)
     }
 
     /// Checks that the key reaches all users whose ids begin with `prefix`.
     pub(crate) fn check_prefix(&self, prefix: &str) -> Result<(), Error> {
         let prefix = scope::bare(prefix);
-        if self.users.is_empty() || self.users.iter().any(|pattern| pattern.fits_all_after(prefix)) {
+        if self.users.is_empty()
+            || self
+                .users
+                .iter()
+                .any(|pattern| pattern.fits_all_after(prefix))
+        {
             return Ok(());
         }
-        Err(self.refused(&format!("does not reach all users with the prefix {prefix:?}")))
+        Err(self.refused(&format!(
+            "does not reach all users with the prefix {prefix:?}"
+        )))
     }
 
     /// Checks that the key may subscribe its users to a topic.
@@ -143,7 +164,13 @@ impl Caller {
         let lists = key.map(|key| [list("users", &key.users), list("topics", &key.topics)]);
         let limits: Vec<String> = lists.into_iter().flatten().flatten().collect();
         let name = key.map_or("", |key| scope::bare(&key.name));
-        Error::new(ErrorCode::Forbidden, format!("the key {name:?} {why}; it is limited to {}", limits.join(" and ")))
+        Error::new(
+            ErrorCode::Forbidden,
+            format!(
+                "the key {name:?} {why}; it is limited to {}",
+                limits.join(" and ")
+            ),
+        )
     }
 }
 

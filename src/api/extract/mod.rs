@@ -29,8 +29,11 @@ impl Admitted {
     pub(crate) fn of(extensions: &Extensions) -> Result<&Self, Error> {
         extensions.get::<Self>().ok_or_else(|| {
             // The middleware has not seen the request. Then the request must not have all rights.
-            let why = "the caller of this request was not checked, which is a defect of this version";
-            Error::new(ErrorCode::Unavailable, why).temporary(false).status(StatusCode::INTERNAL_SERVER_ERROR)
+            let why =
+                "the caller of this request was not checked, which is a defect of this version";
+            Error::new(ErrorCode::Unavailable, why)
+                .temporary(false)
+                .status(StatusCode::INTERNAL_SERVER_ERROR)
         })
     }
 }

@@ -63,13 +63,20 @@ impl Freshness {
             Some("linearizable") => false,
             Some("cached") => true,
             Some(other) => {
-                return Err(Error::bad_request(format!("consistency: {other:?} is neither linearizable nor cached")));
+                return Err(Error::bad_request(format!(
+                    "consistency: {other:?} is neither linearizable nor cached"
+                )));
             }
         };
         let asked = query.millis("timeout_ms")?;
         if asked.is_some_and(|asked| asked.is_zero() || asked > limits.timeout_max) {
             let asked = asked.unwrap_or_default().as_millis();
-            return Err(not_within("timeout_ms", asked, 1, limits.timeout_max.as_millis()));
+            return Err(not_within(
+                "timeout_ms",
+                asked,
+                1,
+                limits.timeout_max.as_millis(),
+            ));
         }
         Ok(Self {
             cached,
@@ -99,9 +106,14 @@ impl Freshness {
     ) -> Result<(TopicSessions, RevisionHeaders), Error> {
         let look = async {
             let value = TopicSessions::find(view, topic).await;
-            Ok(AtRevision { revision: value.revision, value })
+            Ok(AtRevision {
+                revision: value.revision,
+                value,
+            })
         };
-        self.read_found(view, look).await.map(|(found, _, shows)| (found, shows))
+        self.read_found(view, look)
+            .await
+            .map(|(found, _, shows)| (found, shows))
     }
 
     /// Like [`Self::read`], if reading may involve another process.
@@ -112,15 +124,22 @@ impl Freshness {
     ) -> Result<(T, Revision, RevisionHeaders), Error> {
         self.freshen(view).await?;
         let found = Deadline::after(self.within).limit(look).await;
-        let AtRevision { value, revision } =
-            found.map_err(|_| Error::new(ErrorCode::Timeout, FreshnessError::Timeout.to_string()))??;
+        let AtRevision { value, revision } = found
+            .map_err(|_| Error::new(ErrorCode::Timeout, FreshnessError::Timeout.to_string()))??;
         if !self.cached {
             return Ok((value, revision, RevisionHeaders::revision(revision)));
         }
         // Measured after the read, so that the result can't be older than stated.
         let staleness = view.staleness();
         self.refuse_stale(staleness)?;
-        Ok((value, revision, RevisionHeaders { revision: Some(revision), staleness }))
+        Ok((
+            value,
+            revision,
+            RevisionHeaders {
+                revision: Some(revision),
+                staleness,
+            },
+        ))
     }
 
     /// Like [`Self::read_found`], for a read of all connections. `None` if the view does not hold
@@ -143,8 +162,14 @@ impl Freshness {
     }
 
     /// Waits until the view is fresh enough for these pushes, and tells them if it stays as it is.
-    pub(crate) async fn prepare(&self, view: &dyn View, pushes: &mut [PushRequest]) -> Result<(), Error> {
-        pushes.iter_mut().for_each(|push| push.is_cached = self.is_any_age_wanted || !self.cached);
+    pub(crate) async fn prepare(
+        &self,
+        view: &dyn View,
+        pushes: &mut [PushRequest],
+    ) -> Result<(), Error> {
+        pushes
+            .iter_mut()
+            .for_each(|push| push.is_cached = self.is_any_age_wanted || !self.cached);
         self.freshen(view).await
     }
 
@@ -153,7 +178,10 @@ impl Freshness {
         if !self.cached {
             self.linearize(view).await?;
         }
-        match self.min_revision.filter(|revision| view.revision() < *revision) {
+        match self
+            .min_revision
+            .filter(|revision| view.revision() < *revision)
+        {
             Some(revision) => self.reach(view, revision).await,
             None => Ok(()),
         }
@@ -165,19 +193,28 @@ impl Freshness {
             Ok(Err(stale)) => Err(stale.into()),
             Err(_) if view.obstacle() == FreshnessError::Stale => Err(FreshnessError::Stale.into()),
             Err(_) if self.asked.is_none() => Err(FreshnessError::Timeout.into()),
-            Err(_) => Err(Error::new(ErrorCode::Timeout, FreshnessError::Timeout.to_string())),
+            Err(_) => Err(Error::new(
+                ErrorCode::Timeout,
+                FreshnessError::Timeout.to_string(),
+            )),
         }
     }
 
     async fn reach(&self, view: &dyn View, revision: Revision) -> Result<(), Error> {
-        view.reach(revision, self.within).await.map_err(|stale| match stale {
-            FreshnessError::NoQuorum | FreshnessError::Stale | FreshnessError::TooMany => stale.into(),
-            FreshnessError::Timeout => {
-                let message =
-                    format!("revision {revision} was not reached in time; this process is at {}", view.revision());
-                Error::new(ErrorCode::Timeout, message)
-            }
-        })
+        view.reach(revision, self.within)
+            .await
+            .map_err(|stale| match stale {
+                FreshnessError::NoQuorum | FreshnessError::Stale | FreshnessError::TooMany => {
+                    stale.into()
+                }
+                FreshnessError::Timeout => {
+                    let message = format!(
+                        "revision {revision} was not reached in time; this process is at {}",
+                        view.revision()
+                    );
+                    Error::new(ErrorCode::Timeout, message)
+                }
+            })
     }
 
     fn refuse_stale(&self, staleness: Option<Duration>) -> Result<(), Error> {
@@ -195,11 +232,25 @@ impl Freshness {
 impl Api {
     /// Forwards a read to a directory node, if this process lacks the data.
     pub(crate) async fn pass_on(&self, uri: &Uri, fresh: &Freshness) -> Result<Response, Error> {
-        let path = uri.path_and_query().map_or(uri.path(), |path| path.as_str());
-        match Deadline::after(fresh.within()).limit(self.backend.pass_on(path)).await {
-            Ok(Ok(ForwardedResponse { status, headers, body })) => {
+        let path = uri
+            .path_and_query()
+            .map_or(uri.path(), |path| path.as_str());
+        match Deadline::after(fresh.within())
+            .limit(self.backend.pass_on(path))
+            .await
+        {
+            Ok(Ok(ForwardedResponse {
+                status,
+                headers,
+                body,
+            })) => {
                 let mut response = (status, body).into_response();
-                for name in [header::CONTENT_TYPE, answer::X_REVISION, answer::X_STALENESS, header::RETRY_AFTER] {
+                for name in [
+                    header::CONTENT_TYPE,
+                    answer::X_REVISION,
+                    answer::X_STALENESS,
+                    header::RETRY_AFTER,
+                ] {
                     if let Some(value) = headers.get(&name) {
                         response.headers_mut().insert(name, value.clone());
                     }
@@ -207,7 +258,10 @@ impl Api {
                 Ok(response)
             }
             Ok(Err(refused)) => Err(refused.into()),
-            Err(_) => Err(Error::new(ErrorCode::Timeout, "no directory node answered in time")),
+            Err(_) => Err(Error::new(
+                ErrorCode::Timeout,
+                "no directory node answered in time",
+            )),
         }
     }
 }

@@ -13,7 +13,9 @@ use axum::http::request::Parts;
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
-use switchboard_directory::limits::{NAME_BYTES_MAX, USER_BYTES_MAX, is_name, is_optional_name, is_user};
+use switchboard_directory::limits::{
+    NAME_BYTES_MAX, USER_BYTES_MAX, is_name, is_optional_name, is_user,
+};
 use switchboard_directory::{ConnectionId, Epoch, scope};
 use switchboard_push::trace::Trace;
 
@@ -21,7 +23,9 @@ use super::Admitted;
 use crate::spelling::start_of;
 use crate::{ApiLimits, Error};
 
-pub(crate) use super::body::{JsonText, json, json_in_app, json_of_session, json_or_default, json_text, raw};
+pub(crate) use super::body::{
+    JsonText, json, json_in_app, json_of_session, json_or_default, json_text, raw,
+};
 pub(crate) use super::strict::check;
 
 /// Parameter of a path, percent-decoded.
@@ -42,7 +46,10 @@ impl Segment {
         let start = route.bytes().position(|byte| byte == b'{');
         let start = start.ok_or_else(|| Error::bad_request("path: it names nothing"))?;
         let rest = &uri.path()[start..];
-        let encoded = &rest[..rest.bytes().position(|byte| byte == b'/').unwrap_or(rest.len())];
+        let encoded = &rest[..rest
+            .bytes()
+            .position(|byte| byte == b'/')
+            .unwrap_or(rest.len())];
         match percent_decode_str(encoded).decode_utf8() {
             // Browsers and proxies remove the segments `.` and `..`, also encoded ones. A tab
             // protects them, and is part of no name.
@@ -50,7 +57,9 @@ impl Segment {
             Ok(text) => Ok(Self(text.into_owned())),
             Err(_) => {
                 let name = route[start + 1..].split('}').next().unwrap_or_default();
-                Err(Error::bad_request(format!("path: Invalid URL: Invalid UTF-8 in `{name}`")))
+                Err(Error::bad_request(format!(
+                    "path: Invalid URL: Invalid UTF-8 in `{name}`"
+                )))
             }
         }
     }
@@ -70,7 +79,8 @@ impl Segment {
     /// names none.
     pub(crate) fn number(&self, prefix: &str) -> Option<u64> {
         let digits = self.0.strip_prefix(prefix)?;
-        let canonical = digits.bytes().all(|b| b.is_ascii_digit()) && (digits.len() == 1 || !digits.starts_with('0'));
+        let canonical = digits.bytes().all(|b| b.is_ascii_digit())
+            && (digits.len() == 1 || !digits.starts_with('0'));
         if canonical { digits.parse().ok() } else { None }
     }
 
@@ -82,7 +92,11 @@ impl Segment {
 
 /// Checks a name. `field` names its place in the request.
 pub(crate) fn name(field: impl Display, text: &str) -> Result<Arc<str>, Error> {
-    if is_name(text) { Ok(text.into()) } else { Err(no_name(field, text, 1..=NAME_BYTES_MAX)) }
+    if is_name(text) {
+        Ok(text.into())
+    } else {
+        Err(no_name(field, text, 1..=NAME_BYTES_MAX))
+    }
 }
 
 /// Error for an invalid name.
@@ -92,28 +106,49 @@ fn no_name(field: impl Display, text: &str, bytes: RangeInclusive<usize>) -> Err
         length if length > *bytes.end() => format!("{length} bytes"),
         _ => format!("{text:?} has a control character"),
     };
-    let rule = format!("{} to {} bytes of text without control characters", bytes.start(), bytes.end());
+    let rule = format!(
+        "{} to {} bytes of text without control characters",
+        bytes.start(),
+        bytes.end()
+    );
     Error::bad_request(format!("{field}: {why}; expected {rule}"))
 }
 
 /// Like [`name`], for a name that may be empty.
 pub(crate) fn optional_name(field: impl Display, text: &str) -> Result<Arc<str>, Error> {
-    if is_optional_name(text) { Ok(text.into()) } else { Err(no_name(field, text, 0..=NAME_BYTES_MAX)) }
+    if is_optional_name(text) {
+        Ok(text.into())
+    } else {
+        Err(no_name(field, text, 0..=NAME_BYTES_MAX))
+    }
 }
 
 /// Checks a topic of an app.
 pub(crate) fn check_topic(field: impl Display, app: Option<&str>, text: &str) -> Result<(), Error> {
-    if scope::is_topic(app, text) { Ok(()) } else { Err(no_name(field, text, 1..=scope::topic_bytes_max(app))) }
+    if scope::is_topic(app, text) {
+        Ok(())
+    } else {
+        Err(no_name(field, text, 1..=scope::topic_bytes_max(app)))
+    }
 }
 
 /// Checks a user id.
 pub(crate) fn check_user(field: impl Display, text: &str) -> Result<(), Error> {
-    if is_user(text) { Ok(()) } else { Err(no_name(field, text, 1..=USER_BYTES_MAX)) }
+    if is_user(text) {
+        Ok(())
+    } else {
+        Err(no_name(field, text, 1..=USER_BYTES_MAX))
+    }
 }
 
 /// Parses a session id in the field `name`.
 pub(crate) fn session(name: &str, id: &str) -> Result<Epoch, Error> {
-    let refused = || Error::bad_request(format!("{name}: {:?} is not a session id, such as s-812", start_of(id)));
+    let refused = || {
+        Error::bad_request(format!(
+            "{name}: {:?} is not a session id, such as s-812",
+            start_of(id)
+        ))
+    };
     Segment(id.to_owned()).session().ok_or_else(refused)
 }
 
@@ -121,7 +156,9 @@ pub(crate) fn session(name: &str, id: &str) -> Result<Epoch, Error> {
 pub(crate) fn connection(text: &str) -> Result<Option<ConnectionId>, Error> {
     if text.len() > NAME_BYTES_MAX {
         let bytes = text.len();
-        return Err(Error::bad_request(format!("connection: {bytes} bytes; an id has at most {NAME_BYTES_MAX}")));
+        return Err(Error::bad_request(format!(
+            "connection: {bytes} bytes; an id has at most {NAME_BYTES_MAX}"
+        )));
     }
     Ok(text.parse().ok())
 }
@@ -129,8 +166,12 @@ pub(crate) fn connection(text: &str) -> Result<Option<ConnectionId>, Error> {
 /// Parses the connection ids in the field `name`.
 pub(crate) fn connections(name: &str, ids: &[String]) -> Result<Vec<ConnectionId>, Error> {
     let id = |text: &String| {
-        let refused =
-            || Error::bad_request(format!("{name}: {:?} is not a connection id, such as c-812-7", start_of(text)));
+        let refused = || {
+            Error::bad_request(format!(
+                "{name}: {:?} is not a connection id, such as c-812-7",
+                start_of(text)
+            ))
+        };
         text.parse().map_err(|_| refused())
     };
     ids.iter().map(id).collect()
@@ -138,32 +179,56 @@ pub(crate) fn connections(name: &str, ids: &[String]) -> Result<Vec<ConnectionId
 
 /// Checks a list of devices.
 pub(crate) fn devices(devices: &[String]) -> Result<Vec<Arc<str>>, Error> {
-    let device = |(index, device): (usize, &String)| optional_name(format_args!("devices[{index}]"), device);
+    let device =
+        |(index, device): (usize, &String)| optional_name(format_args!("devices[{index}]"), device);
     devices.iter().enumerate().map(device).collect()
 }
 
 /// Parses `If-Match: "<number>"`; `None` for `*`, which matches any. `what` describes the number.
 pub(crate) fn if_match<T: FromStr>(headers: &HeaderMap, what: &str) -> Result<Option<T>, Error> {
-    let Some(value) = headers.get(IF_MATCH) else { return Ok(None) };
+    let Some(value) = headers.get(IF_MATCH) else {
+        return Ok(None);
+    };
     let text = value.to_str().unwrap_or_default().trim();
     if text == "*" {
         return Ok(None);
     }
-    let digits = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
-    let refused = || Error::bad_request(format!("If-Match: {text:?} is not the {what}, a number in quotes"));
+    let digits = text
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+        .unwrap_or(text);
+    let refused = || {
+        Error::bad_request(format!(
+            "If-Match: {text:?} is not the {what}, a number in quotes"
+        ))
+    };
     digits.parse().map(Some).map_err(|_| refused())
 }
 
 /// Wait from the request, or the default `otherwise`.
-pub(crate) fn wait(asked: Option<u64>, otherwise: Duration, limits: &ApiLimits) -> Result<Duration, Error> {
+pub(crate) fn wait(
+    asked: Option<u64>,
+    otherwise: Duration,
+    limits: &ApiLimits,
+) -> Result<Duration, Error> {
     match asked.map_or(otherwise, Duration::from_millis) {
         wait if wait <= limits.timeout_max => Ok(wait),
-        wait => Err(not_within("timeout_ms", wait.as_millis(), 0, limits.timeout_max.as_millis())),
+        wait => Err(not_within(
+            "timeout_ms",
+            wait.as_millis(),
+            0,
+            limits.timeout_max.as_millis(),
+        )),
     }
 }
 
 /// Error for a number outside its limits.
-pub(crate) fn not_within(field: &str, value: impl Display, min: impl Display, max: impl Display) -> Error {
+pub(crate) fn not_within(
+    field: &str,
+    value: impl Display,
+    min: impl Display,
+    max: impl Display,
+) -> Error {
     Error::bad_request(format!("{field}: {value} is not within {min} to {max}"))
 }
 
@@ -188,23 +253,37 @@ impl Query {
     pub(crate) fn of(uri: &Uri) -> Self {
         match uri.query() {
             None => Self::default(),
-            Some(query) if query.contains(['%', '+']) => {
-                Self { plain: None, decoded: form_urlencoded::parse(query.as_bytes()).into_owned().collect() }
-            }
-            Some(_) => Self { plain: uri.path_and_query().cloned(), decoded: Vec::new() },
+            Some(query) if query.contains(['%', '+']) => Self {
+                plain: None,
+                decoded: form_urlencoded::parse(query.as_bytes())
+                    .into_owned()
+                    .collect(),
+            },
+            Some(_) => Self {
+                plain: uri.path_and_query().cloned(),
+                decoded: Vec::new(),
+            },
         }
     }
 
     /// All names with their values.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
-        let plain = self.plain.iter().filter_map(PathAndQuery::query).flat_map(|query| query.split('&'));
-        let plain = plain.filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        let plain = self
+            .plain
+            .iter()
+            .filter_map(PathAndQuery::query)
+            .flat_map(|query| query.split('&'));
+        let plain = plain
+            .filter(|pair| !pair.is_empty())
+            .map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         plain.chain(self.decoded.iter().map(|(name, value)| (&**name, &**value)))
     }
 
     /// All values of `name`, also empty ones.
     pub(crate) fn values<'q>(&'q self, name: &str) -> impl Iterator<Item = &'q str> {
-        self.pairs().filter(move |(other, _)| *other == name).map(|(_, value)| value)
+        self.pairs()
+            .filter(move |(other, _)| *other == name)
+            .map(|(_, value)| value)
     }
 
     /// Value of `name`, unless it is absent or empty.
@@ -214,8 +293,12 @@ impl Query {
 
     /// Parsed value of `name`.
     pub(crate) fn parsed<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Error> {
-        let Some(text) = self.text(name) else { return Ok(None) };
-        text.parse().map(Some).map_err(|error| Error::bad_request(format!("{name}: {text:?} can't be used: {error}")))
+        let Some(text) = self.text(name) else {
+            return Ok(None);
+        };
+        text.parse()
+            .map(Some)
+            .map_err(|error| Error::bad_request(format!("{name}: {text:?} can't be used: {error}")))
     }
 
     /// Number of entries per page: the requested one, or `page`.
@@ -229,9 +312,17 @@ impl Query {
 
     /// Value of `name` in milliseconds.
     pub(crate) fn millis(&self, name: &str) -> Result<Option<Duration>, Error> {
-        let Some(text) = self.text(name) else { return Ok(None) };
-        let refused = || Error::bad_request(format!("{name}: {text:?} is not a whole number of milliseconds"));
-        text.parse().map(|ms| Some(Duration::from_millis(ms))).map_err(|_| refused())
+        let Some(text) = self.text(name) else {
+            return Ok(None);
+        };
+        let refused = || {
+            Error::bad_request(format!(
+                "{name}: {text:?} is not a whole number of milliseconds"
+            ))
+        };
+        text.parse()
+            .map(|ms| Some(Duration::from_millis(ms)))
+            .map_err(|_| refused())
     }
 }
 
@@ -241,7 +332,9 @@ pub(crate) struct RequestId(pub(crate) axum::http::HeaderValue);
 
 impl RequestId {
     pub(crate) fn text(&self) -> &str {
-        self.0.to_str().expect("an id has only visible ASCII characters")
+        self.0
+            .to_str()
+            .expect("an id has only visible ASCII characters")
     }
 }
 

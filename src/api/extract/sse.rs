@@ -13,7 +13,11 @@ pub(crate) fn is_asked_for(headers: &HeaderMap) -> bool {
 
 /// Whether an `Accept` header names the media type.
 pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
-    let names_it = |value: &HeaderValue| value.to_str().is_ok_and(|accept| accept.contains(media_type));
+    let names_it = |value: &HeaderValue| {
+        value
+            .to_str()
+            .is_ok_and(|accept| accept.contains(media_type))
+    };
     headers.get_all(header::ACCEPT).iter().any(names_it)
 }
 

@@ -11,8 +11,8 @@ use std::fmt::{self, Write};
 
 use serde::de::value::StrDeserializer;
 use serde::de::{
-    Deserialize, DeserializeSeed, Deserializer, Error as _, IgnoredAny, IntoDeserializer, MapAccess, SeqAccess,
-    Unexpected, Visitor,
+    Deserialize, DeserializeSeed, Deserializer, Error as _, IgnoredAny, IntoDeserializer,
+    MapAccess, SeqAccess, Unexpected, Visitor,
 };
 use serde_json::error::Category;
 
@@ -28,7 +28,8 @@ const LIST_BYTES_MIN: usize = 768 << 10;
 /// # Errors
 /// A sentence with the invalid field and the expected value.
 pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
-    parse_body(text, text.len(), &UnknownNames::Refused, None).map_err(|error| error.into_body().error.message)
+    parse_body(text, text.len(), &UnknownNames::Refused, None)
+        .map_err(|error| error.into_body().error.message)
 }
 
 /// Checks the example of a body.
@@ -46,9 +47,17 @@ pub(crate) fn parse_body<'a, T: Deserialize<'a>>(
 ) -> Result<T, Error> {
     let list_bytes_max = (bytes_max + bytes_max / 2).max(LIST_BYTES_MIN);
     let list_bytes_left = Cell::new(Some(list_bytes_max));
-    let fault = Fault { path: RefCell::default(), why: RefCell::default(), list_bytes_left, unknown: unknown.clone() };
+    let fault = Fault {
+        path: RefCell::default(),
+        why: RefCell::default(),
+        list_bytes_left,
+        unknown: unknown.clone(),
+    };
     let mut json = serde_json::Deserializer::from_str(body);
-    let parsed = T::deserialize(StrictDeserializer { inner: &mut json, fault: &fault });
+    let parsed = T::deserialize(StrictDeserializer {
+        inner: &mut json,
+        fault: &fault,
+    });
     let parsed = parsed.and_then(|parsed| json.end().map(|()| parsed));
 
     let Some(list_bytes_left) = fault.list_bytes_left.get() else {
@@ -108,7 +117,11 @@ impl Fault {
             };
             written.expect("writing to a string can't fail");
         }
-        if path.is_empty() { format!("body: {why}") } else { format!("{path}: {why}") }
+        if path.is_empty() {
+            format!("body: {why}")
+        } else {
+            format!("{path}: {why}")
+        }
     }
 }
 
@@ -165,11 +178,19 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_option(NestedVisitor { visitor, fault: self.fault, fields: None })
+        self.inner.deserialize_option(NestedVisitor {
+            visitor,
+            fault: self.fault,
+            fields: None,
+        })
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_any(NestedVisitor { visitor, fault: self.fault, fields: None })
+        self.inner.deserialize_any(NestedVisitor {
+            visitor,
+            fault: self.fault,
+            fields: None,
+        })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
@@ -178,7 +199,11 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_any(NestedVisitor { visitor, fault: self.fault, fields: Some(fields) })
+        self.inner.deserialize_any(NestedVisitor {
+            visitor,
+            fault: self.fault,
+            fields: Some(fields),
+        })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -189,7 +214,9 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
     ) -> Result<V::Value, D::Error> {
         let words = || format!("not one of `{}`", variants.join("`, `"));
         let fault = self.fault;
-        self.inner.deserialize_enum(name, variants, visitor).inspect_err(|_| fault.is_because(words))
+        self.inner
+            .deserialize_enum(name, variants, visitor)
+            .inspect_err(|_| fault.is_because(words))
     }
 }
 
@@ -213,7 +240,10 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NoText<V> {
     }
 
     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<V::Value, E> {
-        Err(E::invalid_type(Unexpected::Str(spelling::start_of(text)), &self))
+        Err(E::invalid_type(
+            Unexpected::Str(spelling::start_of(text)),
+            &self,
+        ))
     }
 }
 
@@ -229,7 +259,11 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.fields.is_some() { "a JSON object" } else { "a list" })
+        f.write_str(if self.fields.is_some() {
+            "a JSON object"
+        } else {
+            "a list"
+        })
     }
 
     fn visit_none<E: serde::de::Error>(self) -> Result<V::Value, E> {
@@ -237,11 +271,17 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<'_, V> {
     }
 
     fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<V::Value, E> {
-        Err(E::invalid_type(Unexpected::Str(spelling::start_of(text)), &self))
+        Err(E::invalid_type(
+            Unexpected::Str(spelling::start_of(text)),
+            &self,
+        ))
     }
 
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
-        self.visitor.visit_some(StrictDeserializer { inner, fault: self.fault })
+        self.visitor.visit_some(StrictDeserializer {
+            inner,
+            fault: self.fault,
+        })
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
@@ -249,12 +289,25 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<'_, V> {
             // serde would also accept a list with the values of the fields in order.
             return Err(A::Error::invalid_type(Unexpected::Seq, &self));
         }
-        self.visitor.visit_seq(Items { inner, fault: self.fault, index: 0 })
+        self.visitor.visit_seq(Items {
+            inner,
+            fault: self.fault,
+            index: 0,
+        })
     }
 
     fn visit_map<A: MapAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        let Some(fields) = self.fields else { return Err(A::Error::invalid_type(Unexpected::Map, &self)) };
-        self.visitor.visit_map(Fields { inner, fault: self.fault, fields, current: "", present: 0, missed: Vec::new() })
+        let Some(fields) = self.fields else {
+            return Err(A::Error::invalid_type(Unexpected::Map, &self));
+        };
+        self.visitor.visit_map(Fields {
+            inner,
+            fault: self.fault,
+            fields,
+            current: "",
+            present: 0,
+            missed: Vec::new(),
+        })
     }
 }
 
@@ -267,14 +320,27 @@ struct Items<'f, A> {
 impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Items<'_, A> {
     type Error = A::Error;
 
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<Option<S::Value>, A::Error> {
-        let Self { inner, fault, index } = self;
-        let next = inner.next_element_seed(Seed { seed, fault }).inspect_err(|_| fault.is_inside(Step::Index(*index)));
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, A::Error> {
+        let Self {
+            inner,
+            fault,
+            index,
+        } = self;
+        let next = inner
+            .next_element_seed(Seed { seed, fault })
+            .inspect_err(|_| fault.is_inside(Step::Index(*index)));
         *index += 1;
         if let Ok(Some(_)) = next {
-            fault.list_bytes_left.update(|left| left?.checked_sub(size_of::<S::Value>()));
+            fault
+                .list_bytes_left
+                .update(|left| left?.checked_sub(size_of::<S::Value>()));
             if fault.list_bytes_left.get().is_none() {
-                fault.is_because(|| String::from("the lists of this body have more entries than the route takes"));
+                fault.is_because(|| {
+                    String::from("the lists of this body have more entries than the route takes")
+                });
                 return Err(A::Error::custom("too many entries"));
             }
         }
@@ -300,15 +366,27 @@ impl<'de, A: MapAccess<'de>> Fields<'_, A> {
             self.fault.is_because(|| why);
             A::Error::custom("unknown field")
         };
-        let bit_of = |name: &str| self.fields.iter().position(|field| *field == name).map(|at| (at, 1_u64 << at));
+        let bit_of = |name: &str| {
+            self.fields
+                .iter()
+                .position(|field| *field == name)
+                .map(|at| (at, 1_u64 << at))
+        };
         while let Some(Name(name)) = self.inner.next_key()? {
             if let Some((at, bit)) = bit_of(&name) {
                 self.present |= bit;
                 return Ok(Some(self.fields[at]));
             }
-            let meant = self.fault.unknown.meet("field", &name, self.fields).map_err(refused)?;
-            if let Some(meant) = meant.filter(|meant| self.missed.iter().all(|(known, _)| known != meant)) {
-                self.missed.push((meant, spelling::start_of(&name).to_owned()));
+            let meant = self
+                .fault
+                .unknown
+                .meet("field", &name, self.fields)
+                .map_err(refused)?;
+            if let Some(meant) =
+                meant.filter(|meant| self.missed.iter().all(|(known, _)| known != meant))
+            {
+                self.missed
+                    .push((meant, spelling::start_of(&name).to_owned()));
             }
             self.inner.next_value::<IgnoredAny>()?;
         }
@@ -323,16 +401,28 @@ impl<'de, A: MapAccess<'de>> Fields<'_, A> {
 impl<'de, A: MapAccess<'de>> MapAccess<'de> for Fields<'_, A> {
     type Error = A::Error;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
-        let Some(known) = self.next_known()? else { return Ok(None) };
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, A::Error> {
+        let Some(known) = self.next_known()? else {
+            return Ok(None);
+        };
         self.current = known;
         let known: StrDeserializer<'_, A::Error> = known.into_deserializer();
         seed.deserialize(known).map(Some)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, A::Error> {
-        let Self { inner, fault, current, .. } = self;
-        inner.next_value_seed(Seed { seed, fault }).inspect_err(|_| fault.is_inside(Step::Field(current)))
+        let Self {
+            inner,
+            fault,
+            current,
+            ..
+        } = self;
+        inner
+            .next_value_seed(Seed { seed, fault })
+            .inspect_err(|_| fault.is_inside(Step::Field(current)))
     }
 }
 
@@ -345,7 +435,10 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Seed<'_, S> {
     type Value = S::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, inner: D) -> Result<S::Value, D::Error> {
-        self.seed.deserialize(StrictDeserializer { inner, fault: self.fault })
+        self.seed.deserialize(StrictDeserializer {
+            inner,
+            fault: self.fault,
+        })
     }
 }
 
@@ -387,35 +480,76 @@ mod tests {
 
     #[test]
     fn an_error_names_its_field_and_what_was_expected() {
-        assert_eq!(why::<BanBody>(r#"{"untill":"x"}"#), "body: unknown field `untill`; did you mean `until`?");
+        assert_eq!(
+            why::<BanBody>(r#"{"untill":"x"}"#),
+            "body: unknown field `untill`; did you mean `until`?"
+        );
         let unknown = why::<BanBody>(r#"{"colour":1}"#);
-        assert_eq!(unknown, "body: unknown field `colour`; there are `until`, `reason`, `timeout_ms`");
+        assert_eq!(
+            unknown,
+            "body: unknown field `colour`; there are `until`, `reason`, `timeout_ms`"
+        );
         assert_eq!(why::<BanBody>(r#"{"until":7}"#), "until: not a text");
         let wait = why::<BanBody>(r#"{"timeout_ms":"2s"}"#);
-        assert_eq!(wait, "timeout_ms: not a whole number from 0 to 18446744073709551615");
-        assert_eq!(why::<PushBody>(r#"{"data":1,"ack":"maybe"}"#), "ack: not one of `none`, `written`, `client`");
-        assert_eq!(why::<SubscribeBody>(r#"{"topics":["a",7]}"#), "topics[1]: not a text");
+        assert_eq!(
+            wait,
+            "timeout_ms: not a whole number from 0 to 18446744073709551615"
+        );
+        assert_eq!(
+            why::<PushBody>(r#"{"data":1,"ack":"maybe"}"#),
+            "ack: not one of `none`, `written`, `client`"
+        );
+        assert_eq!(
+            why::<SubscribeBody>(r#"{"topics":["a",7]}"#),
+            "topics[1]: not a text"
+        );
         assert!(why::<SubscribeBody>(r#"{"topics":"a"}"#).starts_with("topics: "));
         assert!(why::<SubscribeBody>("{}").contains("missing field `topics`"));
         let nested = why::<PushBatch>(r#"{"items":[{"user":"a","data":1},{"user":"a","date":1}]}"#);
-        assert_eq!(nested, "items[1]: unknown field `date`; did you mean `data`?");
-        assert_eq!(why::<BatchBody>(r#"{"ops":[{"op":"join","topics":[1]}]}"#), "ops[0].topics[0]: not a text");
+        assert_eq!(
+            nested,
+            "items[1]: unknown field `date`; did you mean `data`?"
+        );
+        assert_eq!(
+            why::<BatchBody>(r#"{"ops":[{"op":"join","topics":[1]}]}"#),
+            "ops[0].topics[0]: not a text"
+        );
         assert!(why::<BanBody>("{").starts_with("body: not JSON"));
         assert!(why::<BanBody>("{} {}").starts_with("body: not JSON"));
         for array in ["[]", r#"[null,"spam"]"#, r#"{"items":[[]]}"#] {
-            assert!(parse::<BanBody>(array).is_err() && parse::<PushBatch>(array).is_err(), "{array}");
+            assert!(
+                parse::<BanBody>(array).is_err() && parse::<PushBatch>(array).is_err(),
+                "{array}"
+            );
         }
     }
 
     #[test]
     fn what_is_well_formed_is_read_as_serde_reads_it() {
-        let push = r#"{"\u0064ata": {"z" :1.50}, "except":["c-1-2"], "ttl_ms":null, "event":"é\n"}"#;
+        let push =
+            r#"{"\u0064ata": {"z" :1.50}, "except":["c-1-2"], "ttl_ms":null, "event":"é\n"}"#;
         let parsed: PushBody = parse(push).unwrap();
         assert_eq!(parsed.data.unwrap().get(), r#"{"z" :1.50}"#, "as it came");
-        assert_eq!((parsed.except.len(), parsed.ttl_ms, parsed.event.as_deref()), (1, None, Some("é\n")));
-        assert_eq!(parse::<PushBody>(r#"{"data":null}"#).unwrap().data.unwrap().get(), "null");
-        assert_eq!(parse::<Box<RawValue>>(r#"{"any":{"thing":1}}"#).unwrap().get(), r#"{"any":{"thing":1}}"#);
-        let batch: BatchBody = parse(r#"{"seq":1,"ops":[{"op":"meta","serial":7,"meta":{"v":2}}]}"#).unwrap();
+        assert_eq!(
+            (parsed.except.len(), parsed.ttl_ms, parsed.event.as_deref()),
+            (1, None, Some("é\n"))
+        );
+        assert_eq!(
+            parse::<PushBody>(r#"{"data":null}"#)
+                .unwrap()
+                .data
+                .unwrap()
+                .get(),
+            "null"
+        );
+        assert_eq!(
+            parse::<Box<RawValue>>(r#"{"any":{"thing":1}}"#)
+                .unwrap()
+                .get(),
+            r#"{"any":{"thing":1}}"#
+        );
+        let batch: BatchBody =
+            parse(r#"{"seq":1,"ops":[{"op":"meta","serial":7,"meta":{"v":2}}]}"#).unwrap();
         assert_eq!(batch.ops[0].meta.as_ref().unwrap().get(), r#"{"v":2}"#);
     }
 }

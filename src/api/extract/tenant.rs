@@ -27,7 +27,9 @@ impl Tenant {
         if is_app_key(id) {
             return Ok(Self(Some(id.into())));
         }
-        Err(Error::bad_request(format!("app: {id:?} is no id; expected letters, digits, `_`, `-` and `.`")))
+        Err(Error::bad_request(format!(
+            "app: {id:?} is no id; expected letters, digits, `_`, `-` and `.`"
+        )))
     }
 
     /// App of a stored name.
@@ -52,7 +54,10 @@ impl Tenant {
 
     /// Stored form of a name that has no control characters.
     pub(crate) fn stored(&self, name: &str) -> Arc<str> {
-        debug_assert!(!name.contains(char::is_control), "names are checked before they get a scope");
+        debug_assert!(
+            !name.contains(char::is_control),
+            "names are checked before they get a scope"
+        );
         scope::stored(self.app(), name)
     }
 
@@ -77,7 +82,8 @@ impl Tenant {
     /// Like [`Self::topic`], for the field `topics`.
     pub(crate) fn topics(&self, texts: &[String]) -> Result<Vec<Arc<str>>, Error> {
         let topic = |(index, text): (usize, &String)| {
-            request::check_topic(format_args!("topics[{index}]"), self.app(), text).map(|()| self.stored(text))
+            request::check_topic(format_args!("topics[{index}]"), self.app(), text)
+                .map(|()| self.stored(text))
         };
         texts.iter().enumerate().map(topic).collect()
     }
@@ -86,25 +92,32 @@ impl Tenant {
     pub(crate) fn prefix(&self, text: Option<&str>) -> Result<Option<Arc<str>>, Error> {
         let text = text.unwrap_or_default();
         if text.contains(char::is_control) {
-            return Err(Error::bad_request(format!("prefix: {text:?} has a control character")));
+            return Err(Error::bad_request(format!(
+                "prefix: {text:?} has a control character"
+            )));
         }
         Ok(Some(self.stored(text)).filter(|prefix| !prefix.is_empty()))
     }
 
     /// Target of a broadcast. The topic without a name stands for all clients of an app.
     pub(crate) fn everybody(&self) -> Target {
-        self.app().map_or(Target::All, |app| Target::Topic(scope::scoped(app, "")))
+        self.app()
+            .map_or(Target::All, |app| Target::Topic(scope::scoped(app, "")))
     }
 
     /// Finds the app in the directory; `None` for the default app.
     pub(crate) async fn find(&self, api: &Api) -> Result<Option<Arc<App>>, Error> {
-        let Some(id) = self.app() else { return Ok(None) };
+        let Some(id) = self.app() else {
+            return Ok(None);
+        };
         let known = || api.backend.apps().get(id).cloned();
         if let Some(app) = known() {
             return Ok(Some(app));
         }
         catch_up(api).await?;
-        known().map(Some).ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no app {id}")))
+        known()
+            .map(Some)
+            .ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no app {id}")))
     }
 }
 
@@ -118,32 +131,52 @@ impl<S: Send + Sync> FromRequestParts<S> for Tenant {
 
 /// Waits until this process knows all apps that exist now.
 async fn catch_up(api: &Api) -> Result<(), Error> {
-    let confirmed = Deadline::after(api.limits.read_timeout).limit(api.backend.view().linearize()).await;
+    let confirmed = Deadline::after(api.limits.read_timeout)
+        .limit(api.backend.view().linearize())
+        .await;
     confirmed.map_err(|_| FreshnessError::Timeout)??;
     Ok(())
 }
 
 /// Gives the caller the app of its request, and checks that it may use the route in this app.
-pub(crate) async fn select(api: &Api, rule: &Rule, caller: &mut Caller, parts: &mut Parts) -> Result<(), Error> {
+pub(crate) async fn select(
+    api: &Api,
+    rule: &Rule,
+    caller: &mut Caller,
+    parts: &mut Parts,
+) -> Result<(), Error> {
     let forbidden = |why: String| Err(Error::new(ErrorCode::Forbidden, why));
     let (own, tenancy) = (&caller.tenant, rule.tenancy);
     match (tenancy, own.app()) {
         (Tenancy::Cluster | Tenancy::AllApps, Some(app)) => {
-            return forbidden(format!("this route concerns the whole cluster, and the key belongs to the app {app}"));
+            return forbidden(format!(
+                "this route concerns the whole cluster, and the key belongs to the app {app}"
+            ));
         }
         (Tenancy::Cluster, None)
-            if rule.access == Access::Role(Role::Gateway) && requested(api, parts).await?.app().is_some() =>
+            if rule.access == Access::Role(Role::Gateway)
+                && requested(api, parts).await?.app().is_some() =>
         {
-            return Err(Error::bad_request("app: these routes serve only the default app; open a session stream"));
+            return Err(Error::bad_request(
+                "app: these routes serve only the default app; open a session stream",
+            ));
         }
         (Tenancy::Cluster | Tenancy::Process, _) => return Ok(()),
         (Tenancy::App | Tenancy::AllApps, _) => {}
     }
-    let tenant = Some(requested(api, parts).await?).filter(Tenant::is_named).unwrap_or_else(|| own.clone());
+    let tenant = Some(requested(api, parts).await?)
+        .filter(Tenant::is_named)
+        .unwrap_or_else(|| own.clone());
     match own.app() {
         app if app == tenant.app() => {}
-        Some(app) => return forbidden(format!("the key belongs to the app {app}, and reaches no other one")),
-        None => caller.check_role(Role::Admin).and_then(|()| caller.check_all())?,
+        Some(app) => {
+            return forbidden(format!(
+                "the key belongs to the app {app}, and reaches no other one"
+            ));
+        }
+        None => caller
+            .check_role(Role::Admin)
+            .and_then(|()| caller.check_all())?,
     }
 
     if tenancy == Tenancy::App {
@@ -152,7 +185,9 @@ pub(crate) async fn select(api: &Api, rule: &Rule, caller: &mut Caller, parts: &
             return forbidden(format!("the app {} is disabled", app.id));
         }
     } else {
-        caller.app = tenant.app().and_then(|id| api.backend.apps().get(id).cloned());
+        caller.app = tenant
+            .app()
+            .and_then(|id| api.backend.apps().get(id).cloned());
     }
 
     if let Some(id) = &tenant.0 {
@@ -187,16 +222,26 @@ async fn requested(api: &Api, parts: &mut Parts) -> Result<Tenant, Error> {
         .iter()
         .map(|value| String::from_utf8_lossy(value.as_bytes()));
     let mut ids = of_headers.chain(query.values("app").map(Into::into));
-    let Some(id) = ids.next() else { return Ok(Tenant::default()) };
+    let Some(id) = ids.next() else {
+        return Ok(Tenant::default());
+    };
     if ids.any(|other| other != id) {
-        return Err(Error::bad_request("app, Switchboard-App: they name different apps; send one"));
+        return Err(Error::bad_request(
+            "app, Switchboard-App: they name different apps; send one",
+        ));
     }
     Tenant::named(&id)
 }
 
 /// Names the app in the query, because a forwarded read has neither the key nor the headers.
 fn add_to_query(parts: &mut Parts, id: &str) -> Result<(), Error> {
-    let target = format!("{}?app={id}&{}", parts.uri.path(), parts.uri.query().unwrap_or_default());
-    parts.uri = target.parse().map_err(|_| Error::bad_request("query: too long"))?;
+    let target = format!(
+        "{}?app={id}&{}",
+        parts.uri.path(),
+        parts.uri.query().unwrap_or_default()
+    );
+    parts.uri = target
+        .parse()
+        .map_err(|_| Error::bad_request("query: too long"))?;
     Ok(())
 }

@@ -27,12 +27,20 @@ pub(crate) enum UnknownNames {
 impl UnknownNames {
     /// Treatment that a request asks for: `Prefer: handling=strict` (RFC 7240) refuses all.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
-        let lines =
-            headers.get_all(const { HeaderName::from_static("prefer") }).iter().filter_map(|line| line.to_str().ok());
+        let lines = headers
+            .get_all(const { HeaderName::from_static("prefer") })
+            .iter()
+            .filter_map(|line| line.to_str().ok());
         let mut preferences = lines.flat_map(|line| line.split([',', ';']));
-        let is_strict =
-            preferences.any(|text| text.replace([' ', '\t', '"'], "").eq_ignore_ascii_case("handling=strict"));
-        if is_strict { Self::Refused } else { Self::Reported(Arc::default()) }
+        let is_strict = preferences.any(|text| {
+            text.replace([' ', '\t', '"'], "")
+                .eq_ignore_ascii_case("handling=strict")
+        });
+        if is_strict {
+            Self::Refused
+        } else {
+            Self::Reported(Arc::default())
+        }
     }
 
     /// Treats an unknown name. Returns the known name that the request must have, too, if `name` is
@@ -40,7 +48,12 @@ impl UnknownNames {
     ///
     /// # Errors
     /// A sentence, if the name is refused in any case.
-    pub(crate) fn meet<'k>(&self, kind: &str, name: &str, known: &[&'k str]) -> Result<Option<&'k str>, String> {
+    pub(crate) fn meet<'k>(
+        &self,
+        kind: &str,
+        name: &str,
+        known: &[&'k str],
+    ) -> Result<Option<&'k str>, String> {
         let warnings = match self {
             Self::Refused => return Err(spelling::unknown(kind, name, known)),
             Self::Ignored => return Ok(None),
@@ -58,7 +71,10 @@ impl UnknownNames {
     /// Adds the warnings to an answer.
     pub(crate) fn report(&self, headers: &mut HeaderMap) {
         if let Self::Reported(warnings) = self {
-            warnings.lock().iter().for_each(|warning| warn(headers, warning));
+            warnings
+                .lock()
+                .iter()
+                .for_each(|warning| warn(headers, warning));
         }
     }
 }
@@ -66,6 +82,12 @@ impl UnknownNames {
 /// Adds a warning in the format of RFC 7234, as Kubernetes does.
 pub(crate) fn warn(headers: &mut HeaderMap, text: &str) {
     let is_plain = |c: &char| (' '..='~').contains(c) && !['"', '\\'].contains(c);
-    let plain: String = text.chars().map(|c| Some(c).filter(is_plain).unwrap_or('?')).collect();
-    headers.append(WARNING, HeaderValue::try_from(format!("299 - \"{plain}\"")).expect("the text is visible ASCII"));
+    let plain: String = text
+        .chars()
+        .map(|c| Some(c).filter(is_plain).unwrap_or('?'))
+        .collect();
+    headers.append(
+        WARNING,
+        HeaderValue::try_from(format!("299 - \"{plain}\"")).expect("the text is visible ASCII"),
+    );
 }

@@ -32,12 +32,18 @@ pub(crate) struct Validity {
 
 impl Validity {
     pub(crate) fn of(caller: &Caller) -> Self {
-        Self { key: caller.key().cloned(), app: caller.app.clone() }
+        Self {
+            key: caller.key().cloned(),
+            app: caller.app.clone(),
+        }
     }
 
     /// Validity of a request that is signed with the secret of an app.
     pub(crate) fn of_app(app: &Arc<App>) -> Self {
-        Self { key: None, app: Some(Arc::clone(app)) }
+        Self {
+            key: None,
+            app: Some(Arc::clone(app)),
+        }
     }
 
     /// Whether the request has a key or an app, and so can lose it.
@@ -46,7 +52,11 @@ impl Validity {
     }
 
     /// Runs `work` until the end. The end is looked for before each of its steps.
-    pub(crate) async fn limit<T>(&self, backend: &dyn Backend, work: impl Future<Output = T>) -> Result<T, Error> {
+    pub(crate) async fn limit<T>(
+        &self,
+        backend: &dyn Backend,
+        work: impl Future<Output = T>,
+    ) -> Result<T, Error> {
         tokio::select! {
             biased;
             refusal = self.end(backend) => Err(refusal),
@@ -91,7 +101,9 @@ impl Validity {
                 return refusal;
             }
 
-            let changed = changes.changed().map(|open| open.expect("a backend keeps the sender"));
+            let changed = changes
+                .changed()
+                .map(|open| open.expect("a backend keeps the sender"));
             if let Some(next_check) = self.next_expiry_check() {
                 // Either outcome leads to the next check.
                 let _ = Box::pin(next_check.limit(changed)).await;
@@ -112,25 +124,46 @@ impl Validity {
             check_expiry(key)?;
             // A node that runs alone has admitted the request with a key from its disk.
             if backend.key(&key.hash).is_ok_and(|known| known.is_none()) {
-                let why = format!("the key {:?} was revoked during this request", scope::bare(&key.name));
+                let why = format!(
+                    "the key {:?} was revoked during this request",
+                    scope::bare(&key.name)
+                );
                 return Err(Error::new(ErrorCode::Unauthorized, why));
             }
         }
 
-        let Some(admitted) = &self.app else { return Ok(()) };
-        let fate = match backend.apps().get(&admitted.id).filter(|app| app.continues(admitted)) {
+        let Some(admitted) = &self.app else {
+            return Ok(());
+        };
+        let fate = match backend
+            .apps()
+            .get(&admitted.id)
+            .filter(|app| app.continues(admitted))
+        {
             None => "removed",
             Some(app) if admitted.settings.enabled && !app.settings.enabled => "disabled",
             Some(_) => return Ok(()),
         };
-        Err(Error::new(ErrorCode::Forbidden, format!("the app {} was {fate} during this request", admitted.id)))
+        Err(Error::new(
+            ErrorCode::Forbidden,
+            format!("the app {} was {fate} during this request", admitted.id),
+        ))
     }
 }
 
 /// Refuses a key whose time is over.
 pub(crate) fn check_expiry(key: &ApiKey) -> Result<(), Error> {
-    let Some(until_ms) = key.until_ms.filter(|until_ms| *until_ms <= clock::wall_ms()) else { return Ok(()) };
-    let why = format!("the key {:?} expired at {}", scope::bare(&key.name), clock::rfc3339(until_ms));
+    let Some(until_ms) = key
+        .until_ms
+        .filter(|until_ms| *until_ms <= clock::wall_ms())
+    else {
+        return Ok(());
+    };
+    let why = format!(
+        "the key {:?} expired at {}",
+        scope::bare(&key.name),
+        clock::rfc3339(until_ms)
+    );
     Err(Error::new(ErrorCode::Unauthorized, why))
 }
 
@@ -144,7 +177,8 @@ mod tests {
     #[tokio::test]
     async fn a_download_breaks_off_when_its_app_is_gone() {
         let backend: Arc<dyn Backend> = TestBackend::new();
-        let download = Body::from_stream(stream::iter([Ok::<_, io::Error>("part")])).into_response();
+        let download =
+            Body::from_stream(stream::iter([Ok::<_, io::Error>("part")])).into_response();
         let removed = Validity::of_app(&App::new("shop", "key", "secret", 0).into());
 
         let body = removed.limit_body(&backend, download).into_body();

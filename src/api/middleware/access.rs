@@ -54,7 +54,9 @@ pub(crate) async fn check(
         let unrouted = |()| unrouted::no_path(table, &parts.method, &parts.uri);
         return check_process(api, &parts).map(unrouted).into_response();
     };
-    let Some(route) = routes.with(&parts.method) else { return unrouted::no_method(table, routes, &parts) };
+    let Some(route) = routes.with(&parts.method) else {
+        return unrouted::no_method(table, routes, &parts);
+    };
     let rule = &route.rule;
     if let Err(refused) = browsers::check(&api.limits, &parts) {
         return refused.into_response();
@@ -62,24 +64,49 @@ pub(crate) async fn check(
     if !rule.action.is_empty() {
         parts.extensions.insert(id.clone());
     }
-    let is_needed =
-        !rule.action.is_empty() || rule.reach == Reach::Connection || api.limits.access.keys != KeyPolicy::Ignored;
-    let segment = (is_needed && route.path.contains('{')).then(|| Segment::of(route.path, &parts.uri).ok()).flatten();
+    let is_needed = !rule.action.is_empty()
+        || rule.reach == Reach::Connection
+        || api.limits.access.keys != KeyPolicy::Ignored;
+    let segment = (is_needed && route.path.contains('{'))
+        .then(|| Segment::of(route.path, &parts.uri).ok())
+        .flatten();
     let caller = identify(api, rule, &parts);
-    let entry = AuditedRequest::new(api, rule, caller.as_ref().ok(), segment.as_ref(), &mut parts);
+    let entry = AuditedRequest::new(
+        api,
+        rule,
+        caller.as_ref().ok(),
+        segment.as_ref(),
+        &mut parts,
+    );
     let permitted = match caller {
         Ok(caller) => permit(api, rule, caller, segment.as_ref(), &mut parts).await,
         Err(refused) => Err(refused),
     };
-    let permitted = permitted.map_err(|refused| if parts.method.is_safe() { refused } else { refused.repeatable() });
-    let reader = permitted.as_ref().ok().filter(|_| rule.access == Access::Role(Role::Read));
+    let permitted = permitted.map_err(|refused| {
+        if parts.method.is_safe() {
+            refused
+        } else {
+            refused.repeatable()
+        }
+    });
+    let reader = permitted
+        .as_ref()
+        .ok()
+        .filter(|_| rule.access == Access::Role(Role::Read));
     let reader = reader.map(|caller| caller.tenant.clone());
     let answer = permitted.and_then(|caller| {
         check_process(api, &parts)?;
         let unknown = parameters::check(table, route, &parts)?;
         let validity = Validity::of(&caller);
-        parts.extensions.insert(Admitted { route: route.path, caller, unknown: unknown.clone() });
-        Ok((unknown, handle(api, route, validity, Request::from_parts(parts, body))))
+        parts.extensions.insert(Admitted {
+            route: route.path,
+            caller,
+            unknown: unknown.clone(),
+        });
+        Ok((
+            unknown,
+            handle(api, route, validity, Request::from_parts(parts, body)),
+        ))
     });
     let response = match entry {
         Some(entry) => Box::pin(entry.report(api.clone(), run(answer))).await,
@@ -93,7 +120,12 @@ pub(crate) async fn check(
 }
 
 /// Runs the handler of a route for as long as the key and the app of the request are valid.
-fn handle(api: &Api, route: &Route, validity: Validity, request: Request) -> BoxFuture<'static, Response> {
+fn handle(
+    api: &Api,
+    route: &Route,
+    validity: Validity,
+    request: Request,
+) -> BoxFuture<'static, Response> {
     let is_read = matches!(*request.method(), Method::GET | Method::HEAD);
     let answer = (route.handler)(request, api.clone());
     if !validity.can_end() || route.rule.minds_its_end {
@@ -118,7 +150,9 @@ fn check_process(api: &Api, parts: &Parts) -> Result<(), Error> {
         && !sse::is_watch(parts)
         && let Some(why) = api.backend.shut_out()
     {
-        return Err(Error::new(ErrorCode::Unavailable, why).temporary(false).applied(Applied::No));
+        return Err(Error::new(ErrorCode::Unavailable, why)
+            .temporary(false)
+            .applied(Applied::No));
     }
     Ok(())
 }
@@ -136,7 +170,11 @@ async fn run(answer: Result<(UnknownNames, BoxFuture<'static, Response>), Error>
 
 /// Finds the caller of a request by its key.
 fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
-    let AccessPolicy { keys, open_health, open_metrics } = api.limits.access;
+    let AccessPolicy {
+        keys,
+        open_health,
+        open_metrics,
+    } = api.limits.access;
     let is_open = match rule.access {
         Access::Open | Access::Pusher => true,
         Access::Health => open_health,
@@ -178,18 +216,33 @@ async fn permit(
         let _ = api.backend.view().refresh(LINEARIZE_MAX).await;
     }
 
-    check_reach(api, rule, &caller, segment).await.map(|()| caller)
+    check_reach(api, rule, &caller, segment)
+        .await
+        .map(|()| caller)
 }
 
 /// Counts one request against the rate limit of the caller's key.
 pub(crate) fn check_rate(api: &Api, caller: &Caller) -> Result<(), Error> {
-    let Some(key) = caller.key().filter(|key| !api.rates.take(&key.hash, key.rate_per_s, 1)) else { return Ok(()) };
+    let Some(key) = caller
+        .key()
+        .filter(|key| !api.rates.take(&key.hash, key.rate_per_s, 1))
+    else {
+        return Ok(());
+    };
     let name = scope::bare(&key.name);
-    let why = format!("the key {name:?} may send {} requests a second to this process", key.rate_per_s);
+    let why = format!(
+        "the key {name:?} may send {} requests a second to this process",
+        key.rate_per_s
+    );
     Err(Error::new(ErrorCode::RateLimited, why).beyond("rate_per_second"))
 }
 
-async fn check_reach(api: &Api, rule: &Rule, caller: &Caller, segment: Option<&Segment>) -> Result<(), Error> {
+async fn check_reach(
+    api: &Api,
+    rule: &Rule,
+    caller: &Caller,
+    segment: Option<&Segment>,
+) -> Result<(), Error> {
     match (rule.reach, segment) {
         (Reach::All, _) => caller.check_all(),
         // A path that can't be decoded names nothing. The handler says so.
@@ -197,13 +250,23 @@ async fn check_reach(api: &Api, rule: &Rule, caller: &Caller, segment: Option<&S
         (Reach::User, Some(user)) => caller.check_user(user.text()),
         (Reach::Topic, Some(topic)) => caller.check_subscribers(topic.text()),
         // A lookup checks the app of its result, so a cached one needs no majority.
-        (Reach::Connection, _) if rule.access == Access::Role(Role::Read) && !caller.is_limited_to_users() => Ok(()),
+        (Reach::Connection, _)
+            if rule.access == Access::Role(Role::Read) && !caller.is_limited_to_users() =>
+        {
+            Ok(())
+        }
         (Reach::Connection, Some(connection)) => {
-            let Some(id) = request::connection(connection.text())? else { return Ok(()) };
+            let Some(id) = request::connection(connection.text())? else {
+                return Ok(());
+            };
             if check_connection(api, caller, id).await? {
                 return Ok(());
             }
-            Err(connections::missing(connection.text(), rule.access, api.backend.view()))
+            Err(connections::missing(
+                connection.text(),
+                rule.access,
+                api.backend.view(),
+            ))
         }
     }
 }

@@ -19,9 +19,22 @@ pub(crate) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
         return None;
     }
     let layer = CorsLayer::new()
-        .allow_methods([Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
+        .allow_methods([
+            Method::GET,
+            Method::HEAD,
+            Method::POST,
+            Method::PUT,
+            Method::PATCH,
+            Method::DELETE,
+        ])
         .allow_headers(AllowHeaders::mirror_request())
-        .expose_headers([X_REVISION, X_STALENESS, X_REQUEST_ID, header::RETRY_AFTER, header::WARNING])
+        .expose_headers([
+            X_REVISION,
+            X_STALENESS,
+            X_REQUEST_ID,
+            header::RETRY_AFTER,
+            header::WARNING,
+        ])
         .max_age(REMEMBERED);
     let one = |origin: &Origin| match origin {
         Origin::Any => None,
@@ -42,12 +55,27 @@ mod tests {
     #[test]
     fn an_origin_is_a_scheme_a_host_and_perhaps_a_port() {
         assert_eq!("*".parse(), Ok(Origin::Any));
-        for good in ["https://app.example.com", "http://localhost:3000", "https://[2001:db8::1]"] {
-            assert_eq!(good.parse(), Ok(Origin::One(HeaderValue::from_static(good))));
+        for good in [
+            "https://app.example.com",
+            "http://localhost:3000",
+            "https://[2001:db8::1]",
+        ] {
+            assert_eq!(
+                good.parse(),
+                Ok(Origin::One(HeaderValue::from_static(good)))
+            );
         }
-        for bad in
-            ["", "app.example.com", "https://a/", "https://a/b", "ftp://a", "https://u@a", "https://", "null", "a b"]
-        {
+        for bad in [
+            "",
+            "app.example.com",
+            "https://a/",
+            "https://a/b",
+            "ftp://a",
+            "https://u@a",
+            "https://",
+            "null",
+            "a b",
+        ] {
             assert!(bad.parse::<Origin>().is_err(), "{bad}");
         }
     }

@@ -25,7 +25,8 @@ const NO_ROUTE: &str = "none";
 /// Middleware for routes without further steps.
 pub(crate) async fn observe(State(api): State<Api>, mut request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().cloned();
-    let observation = Observation::begin(&api, route.as_ref().map(MatchedPath::as_str), &mut request);
+    let observation =
+        Observation::begin(&api, route.as_ref().map(MatchedPath::as_str), &mut request);
     request.extensions_mut().insert(observation.id.clone());
     observation.end(&api, next.run(request).await)
 }
@@ -48,7 +49,8 @@ pub(crate) struct Observation<'r> {
 impl<'r> Observation<'r> {
     pub(crate) fn begin(api: &Api, route: Option<&'r str>, request: &mut Request) -> Self {
         let (began, id) = (Instant::now(), RequestId(request_id(request.headers())));
-        let trace = trace::of_headers(request.headers()).map(|trace| Arc::new(trace.or_request_id(id.text())));
+        let trace = trace::of_headers(request.headers())
+            .map(|trace| Arc::new(trace.or_request_id(id.text())));
         if let Some(trace) = &trace {
             request.extensions_mut().insert(Arc::clone(trace));
         }
@@ -56,21 +58,37 @@ impl<'r> Observation<'r> {
             // Without the query, which may contain secrets. So may a path without a route: anything
             // can be pasted into a URL by mistake.
             let path = route.is_some().then(|| request.uri().path().to_owned());
-            let from = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
+            let from = request
+                .extensions()
+                .get::<ConnectInfo<SocketAddr>>()
+                .map(|info| info.0);
             Box::new((request.method().clone(), path, from))
         });
-        Self { began, id, trace, route, logged, _share: BodyShare::attach(api, request) }
+        Self {
+            began,
+            id,
+            trace,
+            route,
+            logged,
+            _share: BodyShare::attach(api, request),
+        }
     }
 
     pub(crate) fn end(self, api: &Api, mut response: Response) -> Response {
         let route = self.route.unwrap_or(NO_ROUTE);
         let (status, took) = (response.status().as_u16(), self.began.elapsed());
         api.metrics.http_request(route, status, took);
-        if let Some(Error { limit: Some(limit), .. }) = response.extensions().get() {
+        if let Some(Error {
+            limit: Some(limit), ..
+        }) = response.extensions().get()
+        {
             telemetry::limit_exceeded(&api.process, limit);
         }
         if let Some((method, path, from)) = self.logged.as_deref() {
-            let (request_id, trace_id) = (self.id.text(), self.trace.as_deref().and_then(Trace::trace_id));
+            let (request_id, trace_id) = (
+                self.id.text(),
+                self.trace.as_deref().and_then(Trace::trace_id),
+            );
             tracing::debug!(%method, path, route, status, ?took, ?from, request_id, trace_id, "request");
         }
         if let Some(trace) = &self.trace {
@@ -99,8 +117,12 @@ fn instruct_proxies(response: &mut Response) {
 
 /// Request id of the caller if it consists of visible ASCII characters, otherwise a new one.
 fn request_id(headers: &HeaderMap) -> HeaderValue {
-    match headers.get(X_REQUEST_ID).filter(|id| is_request_id(id.as_bytes())) {
+    match headers
+        .get(X_REQUEST_ID)
+        .filter(|id| is_request_id(id.as_bytes()))
+    {
         Some(id) => id.clone(),
-        None => HeaderValue::from_maybe_shared(Bytes::from(random::nonce())).expect("letters and digits"),
+        None => HeaderValue::from_maybe_shared(Bytes::from(random::nonce()))
+            .expect("letters and digits"),
     }
 }

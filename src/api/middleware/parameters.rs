@@ -16,23 +16,37 @@ use crate::{Error, spelling};
 type Names<'a> = SmallVec<[&'a str; 8]>;
 
 /// Checks the parameters of a request. The result collects the warnings for its answer.
-pub(super) fn check(table: &RouteTable, route: &Route, request: &Parts) -> Result<UnknownNames, Error> {
+pub(super) fn check(
+    table: &RouteTable,
+    route: &Route,
+    request: &Parts,
+) -> Result<UnknownNames, Error> {
     let unknown = UnknownNames::of(&request.headers);
     if request.uri.query().is_some() && !is_goim_path(route.path) {
         let is_read = matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
         let takes_app = route.rule.takes_app() && request.extensions.get::<IgnoredApp>().is_none();
-        let (query, own) = (Query::of(&request.uri), route.query().collect::<Names<'_>>());
-        let names: Names<'_> =
-            query.pairs().map(|(name, _)| name).filter(|name| !takes_app || *name != "app").collect();
+        let (query, own) = (
+            Query::of(&request.uri),
+            route.query().collect::<Names<'_>>(),
+        );
+        let names: Names<'_> = query
+            .pairs()
+            .map(|(name, _)| name)
+            .filter(|name| !takes_app || *name != "app")
+            .collect();
         let known = if is_read { &*table.of_reads } else { &*own };
-        check_names(&names, known, &unknown).map_err(|why| Error::bad_request(format!("query: {why}")))?;
+        check_names(&names, known, &unknown)
+            .map_err(|why| Error::bad_request(format!("query: {why}")))?;
     }
     Ok(unknown)
 }
 
 fn check_names(names: &[&str], known: &[&str], unknown: &UnknownNames) -> Result<(), String> {
     for name in names.iter().filter(|name| !known.contains(name)) {
-        if unknown.meet("parameter", name, known)?.is_some_and(|meant| !names.contains(&meant)) {
+        if unknown
+            .meet("parameter", name, known)?
+            .is_some_and(|meant| !names.contains(&meant))
+        {
             return Err(spelling::unknown("parameter", name, known));
         }
     }
@@ -45,18 +59,51 @@ mod tests {
 
     #[test]
     fn only_a_near_miss_of_an_absent_parameter_is_refused() {
-        let check = |names: &[&str], known| check_names(names, known, &UnknownNames::Reported(Default::default()));
-        let table =
-            RouteTable::new(&crate::catalog::GROUPS.iter().flat_map(crate::route::Group::routes).collect::<Vec<_>>());
-        let of_delete: Vec<_> = table.at("/v1/connections/c").unwrap().with(&Method::DELETE).unwrap().query().collect();
+        let check = |names: &[&str], known| {
+            check_names(names, known, &UnknownNames::Reported(Default::default()))
+        };
+        let table = RouteTable::new(
+            &crate::catalog::GROUPS
+                .iter()
+                .flat_map(crate::route::Group::routes)
+                .collect::<Vec<_>>(),
+        );
+        let of_delete: Vec<_> = table
+            .at("/v1/connections/c")
+            .unwrap()
+            .with(&Method::DELETE)
+            .unwrap()
+            .query()
+            .collect();
         let (of_delete, of_reads) = (&*of_delete, &*table.of_reads);
         assert_eq!(check(&["code", "cod", "trace"], of_delete), Ok(()));
-        assert_eq!(check(&["cod"], of_delete).unwrap_err(), "unknown parameter `cod`; did you mean `code`?");
-        for foreign in ["_", "lastEventId", "utm_source", "x", "pretty", "access_token", "user_agent"] {
+        assert_eq!(
+            check(&["cod"], of_delete).unwrap_err(),
+            "unknown parameter `cod`; did you mean `code`?"
+        );
+        for foreign in [
+            "_",
+            "lastEventId",
+            "utm_source",
+            "x",
+            "pretty",
+            "access_token",
+            "user_agent",
+        ] {
             assert_eq!(check(&[foreign], of_reads), Ok(()), "{foreign}");
-            assert!(check_names(&[foreign], of_reads, &UnknownNames::Refused).is_err(), "{foreign}");
+            assert!(
+                check_names(&[foreign], of_reads, &UnknownNames::Refused).is_err(),
+                "{foreign}"
+            );
         }
-        for misspelt in ["from_revison", "consistancy", "timeout", "type", "users", "offline_after"] {
+        for misspelt in [
+            "from_revison",
+            "consistancy",
+            "timeout",
+            "type",
+            "users",
+            "offline_after",
+        ] {
             assert!(check(&[misspelt], of_reads).is_err(), "{misspelt}");
         }
     }

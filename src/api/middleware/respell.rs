@@ -53,8 +53,13 @@ fn decode(path: &str) -> String {
     while let Some(at) = rest.find('%') {
         decoded.push_str(&rest[..at]);
         let escape = rest.get(at..at + 3).unwrap_or(&rest[at..]);
-        let byte = escape.get(1..).and_then(|digits| u8::from_str_radix(digits, 16).ok()).filter(|_| escape.len() == 3);
-        match byte.filter(|byte| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(byte)) {
+        let byte = escape
+            .get(1..)
+            .and_then(|digits| u8::from_str_radix(digits, 16).ok())
+            .filter(|_| escape.len() == 3);
+        match byte
+            .filter(|byte| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(byte))
+        {
             Some(byte) => decoded.push(byte.into()),
             None => decoded.push_str(escape),
         }
@@ -69,7 +74,8 @@ mod tests {
 
     #[test]
     fn a_path_has_one_usual_spelling_and_names_keep_theirs() {
-        let respelt = |path: &str| usual_spelling(&path.parse().unwrap()).map(|uri| uri.to_string());
+        let respelt =
+            |path: &str| usual_spelling(&path.parse().unwrap()).map(|uri| uri.to_string());
         for [path, usual] in [
             ["/v1/users%3Alookup", "/v1/users:lookup"],
             ["/v1/users%3alookup/?a=%3A", "/v1/users:lookup?a=%3A"],
@@ -79,7 +85,16 @@ mod tests {
         ] {
             assert_eq!(respelt(path).as_deref(), Some(usual), "{path}");
         }
-        for path in ["/v1/users//push", "/goim/push/all/", "/goim/", "/v1/nothing", "/v1/%", "/v1/%4", "/v1/%+1", "/"] {
+        for path in [
+            "/v1/users//push",
+            "/goim/push/all/",
+            "/goim/",
+            "/v1/nothing",
+            "/v1/%",
+            "/v1/%4",
+            "/v1/%+1",
+            "/",
+        ] {
             assert_eq!(respelt(path), None, "{path}");
         }
     }

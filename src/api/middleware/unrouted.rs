@@ -12,11 +12,19 @@ use crate::rule::is_goim_path;
 pub(crate) fn no_path(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
     match is_goim_path(uri.path()) {
         true => as_goim(table, method, uri),
-        false => Error::new(ErrorCode::NotFound, format!("there is no route {}", uri.path())).into_response(),
+        false => Error::new(
+            ErrorCode::NotFound,
+            format!("there is no route {}", uri.path()),
+        )
+        .into_response(),
     }
 }
 
-pub(crate) fn no_method(table: &RouteTable, routes: &PathRoutes, Parts { method, uri, .. }: &Parts) -> Response {
+pub(crate) fn no_method(
+    table: &RouteTable,
+    routes: &PathRoutes,
+    Parts { method, uri, .. }: &Parts,
+) -> Response {
     let allowed = [(header::ALLOW, routes.allowed())];
     match is_goim_path(uri.path()) {
         true => (allowed, as_goim(table, method, uri)).into_response(),
@@ -27,15 +35,27 @@ pub(crate) fn no_method(table: &RouteTable, routes: &PathRoutes, Parts { method,
 /// Answer for another method or path, as gin gives it: a route with a slash at its end leads to the
 /// route.
 fn as_goim(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
-    let is_route = |path: &&str| table.at(path).is_some_and(|routes| routes.with(method).is_some());
+    let is_route = |path: &&str| {
+        table
+            .at(path)
+            .is_some_and(|routes| routes.with(method).is_some())
+    };
     let Some(path) = uri.path().strip_suffix('/').filter(is_route) else {
-        return (StatusCode::NOT_FOUND, [(header::CONTENT_TYPE, "text/plain")], "404 page not found").into_response();
+        return (
+            StatusCode::NOT_FOUND,
+            [(header::CONTENT_TYPE, "text/plain")],
+            "404 page not found",
+        )
+            .into_response();
     };
     // After a 301, clients would send a POST as a GET.
     let status = match *method {
         Method::GET => StatusCode::MOVED_PERMANENTLY,
         _ => StatusCode::TEMPORARY_REDIRECT,
     };
-    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = uri
+        .query()
+        .map(|query| format!("?{query}"))
+        .unwrap_or_default();
     (status, [(header::LOCATION, format!("{path}{query}"))]).into_response()
 }

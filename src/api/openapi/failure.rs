@@ -5,7 +5,9 @@ use switchboard_wire::http::ErrorBody;
 
 use super::Components;
 use crate::compat::goim::envelope::EnvelopedError;
-use crate::route::failure::{BAD_REQUEST, Failure, LARGE_HEADERS, LONG_TARGET, RATE_LIMITED, UNAVAILABLE};
+use crate::route::failure::{
+    BAD_REQUEST, Failure, LARGE_HEADERS, LONG_TARGET, RATE_LIMITED, UNAVAILABLE,
+};
 
 impl Failure {
     /// Whether the listener answers before any handler sees the request.
@@ -16,7 +18,11 @@ impl Failure {
 
 /// Reference to the response for failures with one status. The response is added to the components
 /// if it is new.
-pub(super) fn response(failures: &[Failure], is_for_goim: bool, components: &mut Components<'_>) -> Value {
+pub(super) fn response(
+    failures: &[Failure],
+    is_for_goim: bool,
+    components: &mut Components<'_>,
+) -> Value {
     let is_of_listener = failures.iter().any(|failure| failure.is_of_listener());
     let is_enveloped = is_for_goim && !is_of_listener;
     let codes: Vec<Value> = failures.iter().map(|failure| json!(failure.code)).collect();
@@ -39,7 +45,8 @@ pub(super) fn response(failures: &[Failure], is_for_goim: bool, components: &mut
             response["content"] = content;
         }
         if failures.contains(&RATE_LIMITED) || failures.contains(&UNAVAILABLE) {
-            response["headers"] = json!({"Retry-After": {"$ref": "#/components/headers/Retry-After"}});
+            response["headers"] =
+                json!({"Retry-After": {"$ref": "#/components/headers/Retry-After"}});
         }
         components.responses.insert(name.clone(), response);
     }
@@ -50,7 +57,8 @@ pub(super) fn response(failures: &[Failure], is_for_goim: bool, components: &mut
 /// path fits no route.
 pub(super) fn as_sentence(failures: &[Failure]) -> Value {
     let meanings: Vec<&str> = failures.iter().map(|failure| failure.meaning).collect();
-    let content = json!({"text/plain": {"schema": {"type": "string"}}, "application/json": {"schema": {}}});
+    let content =
+        json!({"text/plain": {"schema": {"type": "string"}}, "application/json": {"schema": {}}});
     json!({"description": meanings.join(" "), "content": content})
 }
 

@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
 use switchboard_directory::limits::{
-    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, DRAIN_TARGETS_MAX, KEY_PATTERNS_MAX,
-    NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT,
-    TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
+    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, DRAIN_TARGETS_MAX,
+    KEY_PATTERNS_MAX, NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, RETAINED_AGE_S,
+    RETAINED_BYTES, RETAINED_COUNT, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
 };
 use switchboard_directory::{Retention, Role};
 use switchboard_peer::lease;
@@ -19,7 +19,10 @@ use crate::routes::watch;
 fn limits_of_pushes(limits: &ApiLimits) -> Vec<(&'static str, Value)> {
     vec![
         ("event", text(0, NAME_BYTES_MAX)),
-        ("timeout_ms", json!({"minimum": 1, "maximum": limits.timeout_max.as_millis()})),
+        (
+            "timeout_ms",
+            json!({"minimum": 1, "maximum": limits.timeout_max.as_millis()}),
+        ),
         ("devices", json!({"items": text(0, NAME_BYTES_MAX)})),
         ("rate_per_s", json!({"maximum": u32::MAX})),
     ]
@@ -28,19 +31,39 @@ fn limits_of_pushes(limits: &ApiLimits) -> Vec<(&'static str, Value)> {
 /// Limits of the fields in a body that names users, topics or gateways.
 fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Value)> {
     let wait = json!({"minimum": 0, "maximum": limits.timeout_max.as_millis()});
-    let users = |most: usize| ("users", json!({"items": text(1, USER_BYTES_MAX), "maxItems": most}));
+    let users = |most: usize| {
+        (
+            "users",
+            json!({"items": text(1, USER_BYTES_MAX), "maxItems": most}),
+        )
+    };
     match schema {
         "PushBody" => limits_of_pushes(limits),
-        "PushItem" => [limits_of_pushes(limits), vec![("user", text(1, USER_BYTES_MAX)), ("topic", topic())]].concat(),
+        "PushItem" => [
+            limits_of_pushes(limits),
+            vec![("user", text(1, USER_BYTES_MAX)), ("topic", topic())],
+        ]
+        .concat(),
         "UsersPushBody" => {
-            let of_push = limits_of_pushes(limits).into_iter().filter(|(field, _)| *field != "rate_per_s");
+            let of_push = limits_of_pushes(limits)
+                .into_iter()
+                .filter(|(field, _)| *field != "rate_per_s");
             of_push.chain([users(limits.push_users_max)]).collect()
         }
         "TopicsPushBody" => {
-            let of_push = limits_of_pushes(limits).into_iter().filter(|(field, _)| *field != "rate_per_s");
-            of_push.chain([("topics", json!({"items": topic(), "minItems": 1, "maxItems": OP_TOPICS_MAX}))]).collect()
+            let of_push = limits_of_pushes(limits)
+                .into_iter()
+                .filter(|(field, _)| *field != "rate_per_s");
+            of_push
+                .chain([(
+                    "topics",
+                    json!({"items": topic(), "minItems": 1, "maxItems": OP_TOPICS_MAX}),
+                )])
+                .collect()
         }
-        "PushBatch" => ["items", "independent"].map(|list| (list, json!({"maxItems": limits.push_items_max}))).into(),
+        "PushBatch" => ["items", "independent"]
+            .map(|list| (list, json!({"maxItems": limits.push_items_max})))
+            .into(),
         "UsersQuery" => vec![users(limits.lookup_users_max)],
         "DisconnectBody" => vec![
             ("code", json!({"minimum": 4000, "maximum": 4999})),
@@ -49,10 +72,19 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
             ("timeout_ms", wait),
         ],
         "BanBody" => vec![("reason", text(0, TEXT_BYTES_MAX)), ("timeout_ms", wait)],
-        "SubscribeBody" => vec![("topics", json!({"items": topic(), "minItems": 1, "maxItems": OP_TOPICS_MAX}))],
+        "SubscribeBody" => vec![(
+            "topics",
+            json!({"items": topic(), "minItems": 1, "maxItems": OP_TOPICS_MAX}),
+        )],
         "DrainBody" => vec![
-            ("deadline_ms", json!({"minimum": 1, "maximum": 24 * 60 * 60 * 1000})),
-            ("redirect_to", json!({"items": name(), "maxItems": DRAIN_TARGETS_MAX})),
+            (
+                "deadline_ms",
+                json!({"minimum": 1, "maximum": 24 * 60 * 60 * 1000}),
+            ),
+            (
+                "redirect_to",
+                json!({"items": name(), "maxItems": DRAIN_TARGETS_MAX}),
+            ),
         ],
         "WebhookBody" => vec![
             ("url", json!({"format": "uri", "maxLength": TEXT_BYTES_MAX})),
@@ -60,15 +92,24 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
             ("user", text(1, USER_BYTES_MAX)),
             ("prefix", text(1, USER_BYTES_MAX)),
             ("offline_after_ms", json!({"maximum": OFFLINE_AFTER_MS_MAX})),
-            ("secret", json!({"minLength": 1, "maxLength": WEBHOOK_SECRET_BYTES_MAX})),
+            (
+                "secret",
+                json!({"minLength": 1, "maxLength": WEBHOOK_SECRET_BYTES_MAX}),
+            ),
         ],
         "KeyBody" => vec![
             ("name", name()),
             ("roles", json!({"items": role(), "minItems": 1})),
             users(KEY_PATTERNS_MAX),
-            ("topics", json!({"items": text(1, USER_BYTES_MAX), "maxItems": KEY_PATTERNS_MAX})),
+            (
+                "topics",
+                json!({"items": text(1, USER_BYTES_MAX), "maxItems": KEY_PATTERNS_MAX}),
+            ),
         ],
-        "AddMemberBody" => vec![("id", json!({"minimum": 1})), ("peer", json!({"maxLength": TEXT_BYTES_MAX}))],
+        "AddMemberBody" => vec![
+            ("id", json!({"minimum": 1})),
+            ("peer", json!({"maxLength": TEXT_BYTES_MAX})),
+        ],
         "TransferLeaderBody" => vec![("to", json!({"minimum": 1}))],
         _ => Vec::new(),
     }
@@ -77,12 +118,18 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
 /// Limits of the fields in a body of a custom gateway.
 fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
     let of_gateway = || {
-        let (shortest, longest) = (lease::LEASES.start().as_millis(), lease::LEASES.end().as_millis());
+        let (shortest, longest) = (
+            lease::LEASES.start().as_millis(),
+            lease::LEASES.end().as_millis(),
+        );
         vec![
             ("gateway", name()),
             ("nonce", name()),
             ("lease_ms", json!({"minimum": shortest, "maximum": longest})),
-            ("deliver_url", json!({"format": "uri", "maxLength": TEXT_BYTES_MAX})),
+            (
+                "deliver_url",
+                json!({"format": "uri", "maxLength": TEXT_BYTES_MAX}),
+            ),
         ]
     };
     let ops = ("ops", json!({"maxItems": BATCH_OPS_MAX}));
@@ -91,12 +138,21 @@ fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
         "SyncBody" => [of_gateway(), vec![ops]].concat(),
         "BatchBody" => vec![ops],
         "OpBody" => vec![
-            ("op", json!({"enum": ["register", "unregister", "meta", "join", "leave"]})),
-            ("policy", json!({"enum": ["multi", "newest_wins", "oldest_wins"]})),
+            (
+                "op",
+                json!({"enum": ["register", "unregister", "meta", "join", "leave"]}),
+            ),
+            (
+                "policy",
+                json!({"enum": ["multi", "newest_wins", "oldest_wins"]}),
+            ),
             ("per", json!({"enum": ["user", "device"]})),
             ("handover", json!({"enum": ["wait", "immediate"]})),
             ("max", json!({"minimum": 1})),
-            ("meta", json!({"type": "object", "additionalProperties": true})),
+            (
+                "meta",
+                json!({"type": "object", "additionalProperties": true}),
+            ),
             ("topics", json!({"maxItems": OP_TOPICS_MAX})),
         ],
         _ => Vec::new(),
@@ -105,7 +161,8 @@ fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
 
 /// Limits of the fields in a body that changes an app.
 fn limits_of_apps(schema: &str) -> Vec<(&'static str, Value)> {
-    let within = |range: RangeInclusive<u32>| json!({"minimum": range.start(), "maximum": range.end()});
+    let within =
+        |range: RangeInclusive<u32>| json!({"minimum": range.start(), "maximum": range.end()});
     let word = |bytes_max: usize| json!({"maxLength": bytes_max, "pattern": "^[A-Za-z0-9_-][A-Za-z0-9_.-]*$"});
     let secret = ("secret", text(1, APP_SECRET_BYTES_MAX));
     match schema {
@@ -123,7 +180,13 @@ fn limits_of_apps(schema: &str) -> Vec<(&'static str, Value)> {
             ("url", json!({"format": "uri", "maxLength": TEXT_BYTES_MAX})),
             ("channel_prefix", text(0, NAME_BYTES_MAX)),
         ],
-        "RotateBody" => vec![secret, ("grace_ms", json!({"maximum": fields::ROTATION_GRACE_MS_MAX}))],
+        "RotateBody" => vec![
+            secret,
+            (
+                "grace_ms",
+                json!({"maximum": fields::ROTATION_GRACE_MS_MAX}),
+            ),
+        ],
         _ => Vec::new(),
     }
 }
@@ -150,18 +213,38 @@ fn values_of_answers(schema: &str) -> Vec<(&'static str, Value)> {
     let object = json!({"type": "object", "additionalProperties": true});
     match schema {
         "UserPushed" => {
-            let words =
-                ["delivered", "partial", "failed", "accepted", "offline", "unavailable", "timeout", "forbidden"];
+            let words = [
+                "delivered",
+                "partial",
+                "failed",
+                "accepted",
+                "offline",
+                "unavailable",
+                "timeout",
+                "forbidden",
+            ];
             vec![("outcome", json!({"enum": words}))]
         }
         "KeyDetails" | "KeyCreated" => vec![("roles", json!({"items": role()}))],
         "Member" => vec![
             // Without a title, generators would name the type like the schema `MemberRole`.
-            ("role", json!({"enum": ["voter", "learner"], "title": "Suffrage"})),
-            ("state", json!({"enum": ["leader", "follower", "candidate", "learner", "unknown"]})),
+            (
+                "role",
+                json!({"enum": ["voter", "learner"], "title": "Suffrage"}),
+            ),
+            (
+                "state",
+                json!({"enum": ["leader", "follower", "candidate", "learner", "unknown"]}),
+            ),
         ],
         "Info" => vec![("role", json!({"enum": ["directory", "gateway"]}))],
-        "Event" => vec![("type", json!({"enum": ([&watch::TYPES[..], &["progress"]].concat())})), ("meta", object)],
+        "Event" => vec![
+            (
+                "type",
+                json!({"enum": ([&watch::TYPES[..], &["progress"]].concat())}),
+            ),
+            ("meta", object),
+        ],
         "ConnectionBody" => vec![("meta", object)],
         _ => Vec::new(),
     }
@@ -195,8 +278,12 @@ fn add(property: &mut Value, limit: Value) {
     if !property.is_object() {
         *property = json!({});
     }
-    let (Value::Object(property), Value::Object(limit)) = (property, limit) else { return };
-    let can_be_null = property.get("type").is_some_and(|kinds| kinds.as_array().is_some());
+    let (Value::Object(property), Value::Object(limit)) = (property, limit) else {
+        return;
+    };
+    let can_be_null = property
+        .get("type")
+        .is_some_and(|kinds| kinds.as_array().is_some());
     for (key, mut value) in limit {
         if key == "type" && property.contains_key("type") {
             continue;

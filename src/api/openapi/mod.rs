@@ -29,17 +29,26 @@ struct Components<'l> {
 
 /// Description of the API with these limits.
 pub(crate) fn description(groups: &[Group], limits: &ApiLimits) -> Value {
-    let mut components = Components { limits, schemas: Schemas::default(), responses: Map::new() };
+    let mut components = Components {
+        limits,
+        schemas: Schemas::default(),
+        responses: Map::new(),
+    };
     let mut paths = Map::new();
     for group in groups {
         for operation in group.routes() {
             let path = paths.entry(operation.path).or_insert_with(|| json!({}));
-            path[operation.method.to_ascii_lowercase()] = operation.describe(group.name, &mut components);
+            path[operation.method.to_ascii_lowercase()] =
+                operation.describe(group.name, &mut components);
         }
     }
-    let tags: Vec<Value> =
-        groups.iter().map(|group| json!({"name": group.name, "description": group.description})).collect();
-    let Components { schemas, responses, .. } = components;
+    let tags: Vec<Value> = groups
+        .iter()
+        .map(|group| json!({"name": group.name, "description": group.description}))
+        .collect();
+    let Components {
+        schemas, responses, ..
+    } = components;
     json!({
         "openapi": "3.1.0",
         "info": {

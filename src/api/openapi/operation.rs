@@ -29,7 +29,9 @@ impl Route {
         }
         let app = self.rule.takes_app().then_some(&parameter::APP);
         let parameters = self.parameters().chain(app);
-        let parameters: Vec<Value> = parameters.map(|parameter| parameter.describe(components.limits)).collect();
+        let parameters: Vec<Value> = parameters
+            .map(|parameter| parameter.describe(components.limits))
+            .collect();
         if !parameters.is_empty() {
             operation["parameters"] = json!(parameters);
         }
@@ -43,7 +45,12 @@ impl Route {
         let mut responses: Map<String, Value> = self
             .answers
             .iter()
-            .map(|answer| (answer.status.to_string(), answer.describe(self.path, components)))
+            .map(|answer| {
+                (
+                    answer.status.to_string(),
+                    answer.describe(self.path, components),
+                )
+            })
             .collect();
         let mut failures: BTreeMap<u16, Vec<Failure>> = BTreeMap::new();
         for failure in self.all_failures(components.limits) {
@@ -54,7 +61,9 @@ impl Route {
         }
         for (status, failures) in failures {
             let mut response = response(&failures, is_goim_path(self.path), components);
-            if self.rule.access == Access::Pusher && !failures.iter().any(|failure| failure.is_of_listener()) {
+            if self.rule.access == Access::Pusher
+                && !failures.iter().any(|failure| failure.is_of_listener())
+            {
                 response = as_sentence(&failures);
             } else if self.method == "HEAD" {
                 // The headers are those of the error, and there is no body.
@@ -67,9 +76,17 @@ impl Route {
 
     /// Failures of this operation, with those that all similar operations have.
     pub(super) fn all_failures(&self, limits: &ApiLimits) -> Vec<Failure> {
-        let mut all = vec![failure::LONG_TARGET, failure::LARGE_HEADERS, failure::BAD_REQUEST];
+        let mut all = vec![
+            failure::LONG_TARGET,
+            failure::LARGE_HEADERS,
+            failure::BAD_REQUEST,
+        ];
         if role(self.rule.access, limits) != "none" {
-            all.extend([failure::UNAUTHORIZED, failure::RATE_LIMITED, failure::UNAVAILABLE]);
+            all.extend([
+                failure::UNAUTHORIZED,
+                failure::RATE_LIMITED,
+                failure::UNAVAILABLE,
+            ]);
         }
         if matches!(self.rule.access, Access::Role(_)) {
             all.push(failure::FORBIDDEN);
@@ -116,7 +133,11 @@ impl Content {
         let Some(schema) = self.schema else {
             return json!({"required": self.is_required, "content": {BYTES: {"schema": plain_schema(BYTES)}}});
         };
-        debug_assert_eq!((self.parse)(self.example), Ok(()), "handlers accept the example");
+        debug_assert_eq!(
+            (self.parse)(self.example),
+            Ok(()),
+            "handlers accept the example"
+        );
         let example: Value = serde_json::from_str(self.example).expect("an example is JSON");
         let content = json!({"schema": components.schemas.add(schema), "example": example});
         json!({"required": self.is_required, "content": {JSON: content}})
@@ -127,13 +148,21 @@ impl Success {
     fn describe(&self, path: &str, components: &mut Components<'_>) -> Value {
         let mut answer = json!({"description": self.description});
         if path.starts_with("/v1/") {
-            let header = |name: &str| (name.to_owned(), json!({"$ref": format!("#/components/headers/{name}")}));
+            let header = |name: &str| {
+                (
+                    name.to_owned(),
+                    json!({"$ref": format!("#/components/headers/{name}")}),
+                )
+            };
             answer["headers"] = Map::from_iter(["X-Revision", "X-Staleness-Ms"].map(header)).into();
         }
         let schema = self.schema.map(|schema| components.schemas.add(schema));
         if !self.media_types.is_empty() {
             let of_type = |name: &&str| {
-                ((*name).to_owned(), json!({"schema": schema.clone().unwrap_or_else(|| plain_schema(name))}))
+                (
+                    (*name).to_owned(),
+                    json!({"schema": schema.clone().unwrap_or_else(|| plain_schema(name))}),
+                )
             };
             answer["content"] = Map::from_iter(self.media_types.iter().map(of_type)).into();
         }

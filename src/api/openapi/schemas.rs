@@ -11,8 +11,16 @@ use crate::route::SchemaOf;
 /// Optional texts in answers, which the released structs can't get without breaking their users:
 /// schema, field and description.
 const LATER_FIELDS: [(&str, &str, &str); 4] = [
-    ("OwnerBody", "url", "URL at which clients connect to its gateway, if the session has one."),
-    ("Gateway", "carrier", "Gateway that carries the session stream of this process, if it has one."),
+    (
+        "OwnerBody",
+        "url",
+        "URL at which clients connect to its gateway, if the session has one.",
+    ),
+    (
+        "Gateway",
+        "carrier",
+        "Gateway that carries the session stream of this process, if it has one.",
+    ),
     ("SessionBody", "warning", SHARED_URL),
     ("SyncAnswer", "warning", SHARED_URL),
 ];
@@ -28,8 +36,10 @@ pub(super) struct Schemas {
 
 impl Default for Schemas {
     fn default() -> Self {
-        let settings =
-            || SchemaSettings::draft2020_12().with(|with| with.definitions_path = "/components/schemas".into());
+        let settings = || {
+            SchemaSettings::draft2020_12()
+                .with(|with| with.definitions_path = "/components/schemas".into())
+        };
         Self {
             requests: settings().for_deserialize().into_generator(),
             answers: settings().for_serialize().into_generator(),
@@ -40,7 +50,11 @@ impl Default for Schemas {
 impl Schemas {
     /// Adds a schema, and returns a reference to it.
     pub(super) fn add(&mut self, schema: SchemaOf) -> Value {
-        let generator = if schema.is_request { &mut self.requests } else { &mut self.answers };
+        let generator = if schema.is_request {
+            &mut self.requests
+        } else {
+            &mut self.answers
+        };
         (schema.make)(generator).to_value()
     }
 
@@ -51,21 +65,40 @@ impl Schemas {
 
     /// All schemas by name.
     pub(super) fn finish(mut self, limits: &ApiLimits) -> Map<String, Value> {
-        let (mut requests, mut answers) = (self.requests.take_definitions(true), self.answers.take_definitions(true));
+        let (mut requests, mut answers) = (
+            self.requests.take_definitions(true),
+            self.answers.take_definitions(true),
+        );
         for (schema, field, description) in LATER_FIELDS {
-            answers[schema]["properties"][field] = json!({"description": description, "type": "string"});
+            answers[schema]["properties"][field] =
+                json!({"description": description, "type": "string"});
         }
         limits::apply(&mut requests, limits);
         limits::apply(&mut answers, limits);
-        requests.values_mut().for_each(|schema| visit(schema, &allow_unknown_fields));
-        answers.values_mut().for_each(|schema| visit(schema, &tell_no_null));
+        requests
+            .values_mut()
+            .for_each(|schema| visit(schema, &allow_unknown_fields));
+        answers
+            .values_mut()
+            .for_each(|schema| visit(schema, &tell_no_null));
         for (name, schema) in answers {
-            let same = requests.entry(name.clone()).or_insert_with(|| schema.clone());
-            assert_eq!(*same, schema, "requests and answers have different types with the name {name}");
+            let same = requests
+                .entry(name.clone())
+                .or_insert_with(|| schema.clone());
+            assert_eq!(
+                *same, schema,
+                "requests and answers have different types with the name {name}"
+            );
         }
-        requests.values_mut().for_each(|schema| visit(schema, &plain_text));
-        requests.values_mut().for_each(|schema| visit(schema, &list_words));
-        requests.values_mut().for_each(|schema| visit(schema, &omit_default));
+        requests
+            .values_mut()
+            .for_each(|schema| visit(schema, &plain_text));
+        requests
+            .values_mut()
+            .for_each(|schema| visit(schema, &list_words));
+        requests
+            .values_mut()
+            .for_each(|schema| visit(schema, &omit_default));
         requests
     }
 }
@@ -91,13 +124,27 @@ fn allow_unknown_fields(schema: &mut Map<String, Value>) {
 
 /// An answer leaves out a field without a value, unless the field is required.
 fn tell_no_null(schema: &mut Map<String, Value>) {
-    let required = schema.get("required").and_then(Value::as_array).cloned().unwrap_or_default();
-    let Some(Value::Object(properties)) = schema.get_mut("properties") else { return };
-    for (_, property) in properties.iter_mut().filter(|(name, _)| !required.contains(&json!(name))) {
-        let Some(property) = property.as_object_mut() else { continue };
-        let is_null = |schema: &Value| *schema == json!("null") || *schema == json!({"type": "null"});
+    let required = schema
+        .get("required")
+        .and_then(Value::as_array)
+        .cloned()
+        .unwrap_or_default();
+    let Some(Value::Object(properties)) = schema.get_mut("properties") else {
+        return;
+    };
+    for (_, property) in properties
+        .iter_mut()
+        .filter(|(name, _)| !required.contains(&json!(name)))
+    {
+        let Some(property) = property.as_object_mut() else {
+            continue;
+        };
+        let is_null =
+            |schema: &Value| *schema == json!("null") || *schema == json!({"type": "null"});
         for variants in ["type", "anyOf"] {
-            let Some(Value::Array(kinds)) = property.get_mut(variants) else { continue };
+            let Some(Value::Array(kinds)) = property.get_mut(variants) else {
+                continue;
+            };
             kinds.retain(|kind| !is_null(kind));
             if let [only] = &kinds[..] {
                 let only = only.clone();
@@ -113,15 +160,23 @@ fn tell_no_null(schema: &mut Map<String, Value>) {
 
 /// Turns variants that are single words into a list of words, which more generators read.
 fn list_words(schema: &mut Map<String, Value>) {
-    let Some(Value::Array(variants)) = schema.get("oneOf") else { return };
-    let words: Option<Vec<Value>> = variants.iter().map(|variant| variant.get("const").cloned()).collect();
+    let Some(Value::Array(variants)) = schema.get("oneOf") else {
+        return;
+    };
+    let words: Option<Vec<Value>> = variants
+        .iter()
+        .map(|variant| variant.get("const").cloned())
+        .collect();
     let Some(words) = words else { return };
     let meaning = |variant: &Value| {
         let (word, meaning) = (variant["const"].as_str()?, variant["description"].as_str()?);
         Some(format!("\n- `{word}`: {meaning}"))
     };
     let meanings: String = variants.iter().filter_map(meaning).collect();
-    let description = schema.get("description").and_then(Value::as_str).unwrap_or_default();
+    let description = schema
+        .get("description")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
     let description = format!("{description}\n{meanings}");
     schema.remove("oneOf");
     schema.extend([
@@ -142,6 +197,9 @@ fn omit_default(schema: &mut Map<String, Value>) {
 /// Turns comments of the source into descriptions: one line, without links.
 fn plain_text(schema: &mut Map<String, Value>) {
     if let Some(Value::String(text)) = schema.get_mut("description") {
-        *text = text.replace('\n', " ").replace("[`", "`").replace("`]", "`");
+        *text = text
+            .replace('\n', " ")
+            .replace("[`", "`")
+            .replace("`]", "`");
     }
 }

@@ -30,18 +30,30 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) async fn remember(backend: &dyn Backend, pushes: &[PushRequest]) {
     let mut last = BTreeMap::new();
     // A message for some devices is not for every new subscriber.
-    for PushRequest { target, message, .. } in pushes.iter().filter(|push| push.devices.is_empty()) {
+    for PushRequest {
+        target, message, ..
+    } in pushes.iter().filter(|push| push.devices.is_empty())
+    {
         if let Target::Topic(topic) = target
             && let (Some(_), channel) = scope::split(topic)
             && is_cache(channel)
         {
-            last.insert(topic, CachedEvent { message: Arc::clone(message), at_ms: clock::wall_ms() });
+            last.insert(
+                topic,
+                CachedEvent {
+                    message: Arc::clone(message),
+                    at_ms: clock::wall_ms(),
+                },
+            );
         }
     }
     if last.is_empty() {
         return;
     }
-    let stores: Vec<_> = last.into_iter().map(|(topic, event)| ask(backend, topic, Some(event))).collect();
+    let stores: Vec<_> = last
+        .into_iter()
+        .map(|(topic, event)| ask(backend, topic, Some(event)))
+        .collect();
     Box::pin(join_all(stores)).await;
 }
 
@@ -49,19 +61,42 @@ pub(crate) async fn remember(backend: &dyn Backend, pushes: &[PushRequest]) {
 pub async fn recall(backend: &dyn Backend, topic: &Arc<str>) -> Option<CachedEvent> {
     // An earlier app may have had the same id.
     let created_ms = backend.apps().get(scope::split(topic).0?)?.created_ms;
-    ask(backend, topic, None).await.filter(|event| event.at_ms >= created_ms)
+    ask(backend, topic, None)
+        .await
+        .filter(|event| event.at_ms >= created_ms)
 }
 
-async fn ask(backend: &dyn Backend, topic: &Arc<str>, store: Option<CachedEvent>) -> Option<CachedEvent> {
+async fn ask(
+    backend: &dyn Backend,
+    topic: &Arc<str>,
+    store: Option<CachedEvent>,
+) -> Option<CachedEvent> {
     let mut gateways = backend.view().sessions().value;
     gateways.retain(|(_, session, _)| session.addresses.peer.is_some());
     gateways.sort_by_cached_key(|(_, session, _)| {
-        Sha256::new_with_prefix(&**topic).chain_update(&*session.gateway).finalize()
+        Sha256::new_with_prefix(&**topic)
+            .chain_update(&*session.gateway)
+            .finalize()
     });
-    let ask = GatewayAsk::LastEvent { topic: Arc::clone(topic), store };
+    let ask = GatewayAsk::LastEvent {
+        topic: Arc::clone(topic),
+        store,
+    };
     let holders = gateways.iter().take(COPIES);
-    let answers =
-        join_all(holders.map(|(epoch, session, _)| backend.ask_gateway(*epoch, session, ask.clone(), TIMEOUT)));
-    let event = |answer| if let Some(GatewayAnswer::LastEvent(event)) = answer { event } else { None };
-    answers.await.into_iter().filter_map(event).max_by_key(|event| event.at_ms)
+    let answers = join_all(
+        holders
+            .map(|(epoch, session, _)| backend.ask_gateway(*epoch, session, ask.clone(), TIMEOUT)),
+    );
+    let event = |answer| {
+        if let Some(GatewayAnswer::LastEvent(event)) = answer {
+            event
+        } else {
+            None
+        }
+    };
+    answers
+        .await
+        .into_iter()
+        .filter_map(event)
+        .max_by_key(|event| event.at_ms)
 }

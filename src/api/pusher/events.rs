@@ -42,7 +42,10 @@ impl ChannelEvent<'_> {
             }
         };
         // Clients of our own protocol, and earlier releases, see the sender in the id.
-        let suffix = self.sender.map(|user| format!("@{user}")).unwrap_or_default();
+        let suffix = self
+            .sender
+            .map(|user| format!("@{user}"))
+            .unwrap_or_default();
         let message = Message {
             id: format!("m-{}{suffix}", random::nonce()).into(),
             event: Some(self.name.into()),
@@ -56,21 +59,35 @@ impl ChannelEvent<'_> {
             pusher_origin: Some(PusherOrigin::Service),
             ..Message::default()
         };
-        PushRequest { except: self.except.into_iter().collect(), ..PushRequest::new(target, message) }
+        PushRequest {
+            except: self.except.into_iter().collect(),
+            ..PushRequest::new(target, message)
+        }
     }
 }
 
 /// Payload for the data of an event: an object or array as it is, any other text as a string.
 pub fn payload(data: &str) -> Payload {
-    let is_structure =
-        data.starts_with(['{', '[']) && data.ends_with(['}', ']']) && serde_json::from_str::<IgnoredAny>(data).is_ok();
-    Payload::Json(if is_structure { data.to_owned() } else { serde_json::Value::from(data).to_string() }.into())
+    let is_structure = data.starts_with(['{', '['])
+        && data.ends_with(['}', ']'])
+        && serde_json::from_str::<IgnoredAny>(data).is_ok();
+    Payload::Json(
+        if is_structure {
+            data.to_owned()
+        } else {
+            serde_json::Value::from(data).to_string()
+        }
+        .into(),
+    )
 }
 
 /// Data of an event for a JSON value: the contents of a string, and any other value as its text.
 /// The inverse of [`payload`].
 pub fn text_of(json: &str) -> Cow<'_, str> {
-    let contents = json.starts_with('"').then(|| serde_json::from_str(json).ok()).flatten();
+    let contents = json
+        .starts_with('"')
+        .then(|| serde_json::from_str(json).ok())
+        .flatten();
     contents.map_or(Cow::Borrowed(json), Cow::Owned)
 }
 
@@ -81,11 +98,19 @@ pub fn text_of(json: &str) -> Cow<'_, str> {
 /// directory can't say whether there are subscribers.
 pub async fn publish(backend: &dyn Backend, pushes: Vec<PushRequest>) -> Result<(), PushRefused> {
     let results = backend.push(&pushes).await;
-    if let Some(Err(refused)) = results.iter().find(|result| matches!(result, Err(PushRefused::NotStored(_)))) {
+    if let Some(Err(refused)) = results
+        .iter()
+        .find(|result| matches!(result, Err(PushRefused::NotStored(_))))
+    {
         return Err(refused.clone());
     }
-    let is_unknown = |result: &Result<_, PushRefused>| matches!(result, Err(PushRefused::Unavailable(_)));
-    if results.iter().all(is_unknown) { Err(PushRefused::Unavailable(backend.view().obstacle())) } else { Ok(()) }
+    let is_unknown =
+        |result: &Result<_, PushRefused>| matches!(result, Err(PushRefused::Unavailable(_)));
+    if results.iter().all(is_unknown) {
+        Err(PushRefused::Unavailable(backend.view().obstacle()))
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -94,8 +119,21 @@ mod tests {
 
     #[test]
     fn data_survives_its_payload_byte_by_byte() {
-        for data in ["{\"n\": 1.0}", "[1,\n2]", " {}", "{} ", "{oops}", "\"quoted\"", "7", "null", "", "ä\u{0}\\"] {
-            let Payload::Json(json) = payload(data) else { unreachable!() };
+        for data in [
+            "{\"n\": 1.0}",
+            "[1,\n2]",
+            " {}",
+            "{} ",
+            "{oops}",
+            "\"quoted\"",
+            "7",
+            "null",
+            "",
+            "ä\u{0}\\",
+        ] {
+            let Payload::Json(json) = payload(data) else {
+                unreachable!()
+            };
             serde_json::from_slice::<IgnoredAny>(&json).unwrap();
             assert_eq!(text_of(std::str::from_utf8(&json).unwrap()), data);
         }

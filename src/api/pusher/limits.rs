@@ -15,5 +15,7 @@ const OVERHEAD_BYTES: usize = 1024;
 /// for all of its channels. JSON may double the quotes in their data.
 pub fn request_bytes_max(settings: &AppSettings) -> usize {
     let event = settings.event_bytes_max as usize + OVERHEAD_BYTES;
-    (2 * event * settings.batch_events_max as usize).min(2 * BODY_BYTES_MAX).max(event * CHANNELS_MAX)
+    (2 * event * settings.batch_events_max as usize)
+        .min(2 * BODY_BYTES_MAX)
+        .max(event * CHANNELS_MAX)
 }

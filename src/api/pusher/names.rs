@@ -44,17 +44,28 @@ impl<'a> ChannelKind<'a> {
                 "Invalid channel name {shown:?}: it has 1 to {CHANNEL_BYTES_MAX} of the characters A-Z a-z 0-9 _ - = @ , . ;"
             ));
         }
-        let kinds =
-            [("private-encrypted-", Self::Encrypted), ("private-", Self::Private), ("presence-", Self::Presence)];
-        Ok(kinds.into_iter().find(|(prefix, _)| name.starts_with(prefix)).map_or(Self::Public, |(_, kind)| kind))
+        let kinds = [
+            ("private-encrypted-", Self::Encrypted),
+            ("private-", Self::Private),
+            ("presence-", Self::Presence),
+        ];
+        Ok(kinds
+            .into_iter()
+            .find(|(prefix, _)| name.starts_with(prefix))
+            .map_or(Self::Public, |(_, kind)| kind))
     }
 }
 
 /// Whether new subscribers of a channel get its last event.
 pub fn is_cache(channel: &str) -> bool {
-    ["cache-", "private-cache-", "private-encrypted-cache-", "presence-cache-"]
-        .iter()
-        .any(|prefix| channel.starts_with(prefix))
+    [
+        "cache-",
+        "private-cache-",
+        "private-encrypted-cache-",
+        "presence-cache-",
+    ]
+    .iter()
+    .any(|prefix| channel.starts_with(prefix))
 }
 
 /// Whether only the server may send events with this name.
@@ -68,9 +79,17 @@ pub fn is_reserved(event: &str) -> bool {
 /// A sentence that says why the name is invalid.
 pub fn check_event(name: &str) -> Result<(), String> {
     if !(1..=EVENT_CHARS_MAX).contains(&name.chars().count()) {
-        return Err(format!("The name of an event has 1 to {EVENT_CHARS_MAX} characters"));
+        return Err(format!(
+            "The name of an event has 1 to {EVENT_CHARS_MAX} characters"
+        ));
     }
-    if is_reserved(name) { Err(format!("The event name {name:?} is reserved for the server")) } else { Ok(()) }
+    if is_reserved(name) {
+        Err(format!(
+            "The event name {name:?} is reserved for the server"
+        ))
+    } else {
+        Ok(())
+    }
 }
 
 /// Creates the socket id of a connection. Its random end makes the signatures of an earlier cluster
@@ -91,7 +110,11 @@ pub fn connection_of(socket_id: &str) -> Result<Option<ConnectionId>, String> {
         .filter(|(epoch, rest)| is_number(epoch) && is_number(rest))
         .ok_or("Invalid socket_id: it has the form 123.456")?;
     let serial = &rest[..rest.len().saturating_sub(RANDOM_DIGITS)];
-    Ok(epoch.parse().ok().zip(serial.parse().ok()).map(|(epoch, serial)| ConnectionId { epoch, serial }))
+    Ok(epoch
+        .parse()
+        .ok()
+        .zip(serial.parse().ok())
+        .map(|(epoch, serial)| ConnectionId { epoch, serial }))
 }
 
 #[cfg(test)]
@@ -100,10 +123,20 @@ mod tests {
 
     #[test]
     fn a_socket_id_names_its_connection() {
-        let id = ConnectionId { epoch: 812, serial: 7 };
+        let id = ConnectionId {
+            epoch: 812,
+            serial: 7,
+        };
         assert_eq!(connection_of(&socket_id(id)), Ok(Some(id)));
         assert_eq!(connection_of("812.7"), Ok(None));
-        assert_eq!(connection_of("99999999999999999999999.1234567890"), Ok(None));
-        assert!(["812", "812.", "a.1", "1.2.3", "+1.2"].iter().all(|text| connection_of(text).is_err()));
+        assert_eq!(
+            connection_of("99999999999999999999999.1234567890"),
+            Ok(None)
+        );
+        assert!(
+            ["812", "812.", "a.1", "1.2.3", "+1.2"]
+                .iter()
+                .all(|text| connection_of(text).is_err())
+        );
     }
 }

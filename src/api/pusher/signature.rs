@@ -9,7 +9,11 @@ use switchboard_runtime::secrets::is_sealed;
 /// `None` for a secret that the directory could not decrypt: its text stands in every backup.
 fn mac(secret: &Secret, text: &[u8]) -> Option<Hmac<Sha256>> {
     let secret = Some(secret.reveal()).filter(|secret| !is_sealed(secret))?;
-    Some(Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?.chain_update(text))
+    Some(
+        Hmac::<Sha256>::new_from_slice(secret.as_bytes())
+            .ok()?
+            .chain_update(text),
+    )
 }
 
 /// Checks that the directory could decrypt the secret of an app.
@@ -34,10 +38,19 @@ pub(crate) fn sign(app: &App, text: &[u8]) -> Option<String> {
 
 /// Whether a valid secret of the app has signed the text. The comparison takes constant time.
 pub fn is_signed(app: &App, text: &str, signature: &str) -> bool {
-    let Ok(signature) = hex::decode(signature) else { return false };
-    let previous = app.previous_secret.iter().filter(|(_, until_ms)| clock::wall_ms() < *until_ms);
-    let secrets = [&app.secret].into_iter().chain(previous.map(|(secret, _)| secret));
-    secrets.filter_map(|secret| mac(secret, text.as_bytes())).any(|mac| mac.verify_slice(&signature).is_ok())
+    let Ok(signature) = hex::decode(signature) else {
+        return false;
+    };
+    let previous = app
+        .previous_secret
+        .iter()
+        .filter(|(_, until_ms)| clock::wall_ms() < *until_ms);
+    let secrets = [&app.secret]
+        .into_iter()
+        .chain(previous.map(|(secret, _)| secret));
+    secrets
+        .filter_map(|secret| mac(secret, text.as_bytes()))
+        .any(|mac| mac.verify_slice(&signature).is_ok())
 }
 
 #[cfg(test)]
@@ -46,14 +59,20 @@ mod tests {
 
     #[test]
     fn the_previous_secret_signs_until_its_end() {
-        let (text, signature) =
-            ("812.7:private-orders", "2dfce62943861ba30847802ee190405dbee28cc9763dab452f21533324f9a52f");
+        let (text, signature) = (
+            "812.7:private-orders",
+            "2dfce62943861ba30847802ee190405dbee28cc9763dab452f21533324f9a52f",
+        );
         let app = App::new("4711", "key-4711", "secret-4711", 0);
         assert_eq!(sign(&app, text.as_bytes()).as_deref(), Some(signature));
         assert!(!is_signed(&app, text, &signature[..62]) && !is_signed(&app, text, ""));
         for (until_ms, is_valid) in [(u64::MAX, true), (1, false)] {
             let previous_secret = Some((app.secret.clone(), until_ms));
-            let rotated = App { secret: Secret::new("new"), previous_secret, ..app.clone() };
+            let rotated = App {
+                secret: Secret::new("new"),
+                previous_secret,
+                ..app.clone()
+            };
             assert_eq!(is_signed(&rotated, text, signature), is_valid);
         }
     }

@@ -29,9 +29,17 @@ const BATCH_MAX: (usize, usize) = (1000, 64 << 10);
 
 /// Key under which the directory records the progress of a receiver. A new password keeps it.
 pub fn receiver_key(webhook: &AppWebhook) -> u64 {
-    let text =
-        json!([without_password(&webhook.url), webhook.events, webhook.channel_prefix, webhook.batch]).to_string();
-    Sha256::digest(text).iter().take(8).fold(0, |key, byte| key << 8 | u64::from(*byte))
+    let text = json!([
+        without_password(&webhook.url),
+        webhook.events,
+        webhook.channel_prefix,
+        webhook.batch
+    ])
+    .to_string();
+    Sha256::digest(text)
+        .iter()
+        .take(8)
+        .fold(0, |key, byte| key << 8 | u64::from(*byte))
 }
 
 /// Event as a request has it. `fields` is an object with its other fields.
@@ -55,13 +63,24 @@ impl WebhookPoster {
     pub fn new(backend: Arc<dyn Backend>, http: Client) -> Arc<Self> {
         let (info, http) = (backend.info(), http.title_case_headers());
         let process = telemetry::process_name(&info.role, &info.id);
-        Arc::new(Self { backend, http, process, failures: LogThrottle::default(), losses: LogThrottle::default() })
+        Arc::new(Self {
+            backend,
+            http,
+            process,
+            failures: LogThrottle::default(),
+            losses: LogThrottle::default(),
+        })
     }
 
     /// Counts and logs events that a receiver never gets.
     pub fn lose(&self, app: &Arc<str>, events: u64, why: &str) {
         if events > 0 {
-            app_metrics::webhook_events(&self.process, app, "dropped", usize::try_from(events).unwrap_or(usize::MAX));
+            app_metrics::webhook_events(
+                &self.process,
+                app,
+                "dropped",
+                usize::try_from(events).unwrap_or(usize::MAX),
+            );
             if self.losses.is_due() {
                 tracing::warn!(%app, events, why, "events for a webhook of an app are dropped");
             }
@@ -71,19 +90,48 @@ impl WebhookPoster {
     /// Signs with the present secret, and uses the present password of the URL.
     async fn post(&self, owner: &App, key: u64, events: &[Bytes]) -> Result<(), PostError> {
         let removed = || PostError::refused("the app no longer has this webhook");
-        let app = self.backend.apps().get(&owner.id).filter(|app| app.continues(owner)).cloned().ok_or_else(removed)?;
-        let webhook = app.webhooks.iter().find(|webhook| receiver_key(webhook) == key).ok_or_else(removed)?;
+        let app = self
+            .backend
+            .apps()
+            .get(&owner.id)
+            .filter(|app| app.continues(owner))
+            .cloned()
+            .ok_or_else(removed)?;
+        let webhook = app
+            .webhooks
+            .iter()
+            .find(|webhook| receiver_key(webhook) == key)
+            .ok_or_else(removed)?;
         let start = format!(r#"{{"time_ms":{},"events":["#, clock::wall_ms());
         let body = [start.as_bytes(), &events.join(&b","[..]), b"]}"].concat();
-        let signature =
-            sign(&app, &body).ok_or_else(|| PostError::refused("no cluster secret decrypts the secret of the app"))?;
+        let signature = sign(&app, &body).ok_or_else(|| {
+            PostError::refused("no cluster secret decrypts the secret of the app")
+        })?;
         let mut headers = HeaderMap::new();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        for (name, value) in [("x-pusher-key", &*app.key), ("x-pusher-signature", &signature)] {
-            headers.insert(name, HeaderValue::from_str(value).map_err(|error| PostError::refused(&error.to_string()))?);
+        headers.insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/json"),
+        );
+        for (name, value) in [
+            ("x-pusher-key", &*app.key),
+            ("x-pusher-signature", &signature),
+        ] {
+            headers.insert(
+                name,
+                HeaderValue::from_str(value)
+                    .map_err(|error| PostError::refused(&error.to_string()))?,
+            );
         }
         match PostError::check(
-            self.http.request(Method::POST, &webhook.url, headers, body.into(), ANSWER_TIMEOUT).await,
+            self.http
+                .request(
+                    Method::POST,
+                    &webhook.url,
+                    headers,
+                    body.into(),
+                    ANSWER_TIMEOUT,
+                )
+                .await,
         ) {
             // The Pusher protocol gives 410 no meaning.
             Err(PostError::Gone(answer)) => Err(PostError::refused(&answer)),
@@ -104,23 +152,47 @@ pub struct AppReceiver {
 impl AppReceiver {
     /// Creates the receiver for a webhook of an app.
     pub fn new(poster: &Arc<WebhookPoster>, app: &App, webhook: &AppWebhook) -> Self {
-        Self { poster: Arc::clone(poster), app: Arc::new(app.clone()), webhook: webhook.clone() }
+        Self {
+            poster: Arc::clone(poster),
+            app: Arc::new(app.clone()),
+            webhook: webhook.clone(),
+        }
     }
 
     /// Policy that gives up an event after `dead_after`.
     pub fn policy(&self, dead_after: Duration) -> RetryPolicy {
-        let batch_max = if self.webhook.batch { BATCH_MAX } else { (1, 0) };
-        RetryPolicy { first: PAUSE.0, longest: PAUSE.1, dead_after, batch_max }
+        let batch_max = if self.webhook.batch {
+            BATCH_MAX
+        } else {
+            (1, 0)
+        };
+        RetryPolicy {
+            first: PAUSE.0,
+            longest: PAUSE.1,
+            dead_after,
+            batch_max,
+        }
     }
 
     /// Keys of all receivers that the app has now.
     pub fn keys_of_app(&self) -> Vec<u64> {
-        self.poster.backend.apps().get(&self.app.id).iter().flat_map(|app| &app.webhooks).map(receiver_key).collect()
+        self.poster
+            .backend
+            .apps()
+            .get(&self.app.id)
+            .iter()
+            .flat_map(|app| &app.webhooks)
+            .map(receiver_key)
+            .collect()
     }
 
     /// Posts events.
     pub fn send(&self, events: Vec<Bytes>) -> BoxFuture<'static, Result<(), PostError>> {
-        let (poster, app, key) = (Arc::clone(&self.poster), Arc::clone(&self.app), receiver_key(&self.webhook));
+        let (poster, app, key) = (
+            Arc::clone(&self.poster),
+            Arc::clone(&self.app),
+            receiver_key(&self.webhook),
+        );
         async move { poster.post(&app, key, &events).await }.boxed()
     }
 
@@ -129,7 +201,9 @@ impl AppReceiver {
         let poster = &self.poster;
         let app = &self.app.id;
         match news {
-            CourierNews::Taken(events) => app_metrics::webhook_events(&poster.process, app, "delivered", events),
+            CourierNews::Taken(events) => {
+                app_metrics::webhook_events(&poster.process, app, "delivered", events)
+            }
             CourierNews::Refused(events, why) => {
                 app_metrics::webhook_events(&poster.process, app, "failed", events);
                 if poster.failures.is_due() {

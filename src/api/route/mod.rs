@@ -77,7 +77,11 @@ impl Route {
 
     /// Names the route for generated clients, and for people.
     pub(crate) const fn named(self, id: &'static str, summary: &'static str) -> Self {
-        Self { id, summary, ..self }
+        Self {
+            id,
+            summary,
+            ..self
+        }
     }
 
     pub(crate) fn parameters(&self) -> impl Iterator<Item = &'static Parameter> + use<> {
@@ -86,7 +90,9 @@ impl Route {
 
     /// Names of the parameters in the query.
     pub(crate) fn query(&self) -> impl Iterator<Item = &'static str> + use<> {
-        self.parameters().filter(|parameter| parameter.place == "query").map(|parameter| parameter.name)
+        self.parameters()
+            .filter(|parameter| parameter.place == "query")
+            .map(|parameter| parameter.name)
     }
 }
 
@@ -100,12 +106,25 @@ pub(crate) struct RouteTable {
 impl RouteTable {
     pub(crate) fn new(routes: &[&'static Route]) -> Self {
         let (mut all, mut by_path) = (BTreeMap::<_, Vec<_>>::new(), matchit::Router::new());
-        routes.iter().for_each(|route| all.entry(route.path).or_default().push(*route));
+        routes
+            .iter()
+            .for_each(|route| all.entry(route.path).or_default().push(*route));
         for (path, routes) in all {
-            by_path.insert(path, PathRoutes { path, routes }).expect("no two routes take the same requests");
+            by_path
+                .insert(path, PathRoutes { path, routes })
+                .expect("no two routes take the same requests");
         }
-        let reads = routes.iter().filter(|route| route.method == "GET" && route.path.starts_with("/v1/"));
-        Self { by_path, of_reads: reads.flat_map(|route| route.query()).collect::<BTreeSet<_>>().into_iter().collect() }
+        let reads = routes
+            .iter()
+            .filter(|route| route.method == "GET" && route.path.starts_with("/v1/"));
+        Self {
+            by_path,
+            of_reads: reads
+                .flat_map(|route| route.query())
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .collect(),
+        }
     }
 
     /// Finds the routes for the path of a request.
@@ -124,13 +143,25 @@ pub(crate) struct PathRoutes {
 impl PathRoutes {
     /// Finds the route of a method. `HEAD` has that of `GET`, except in goim's interface.
     pub(crate) fn with(&self, method: &Method) -> Option<&'static Route> {
-        let with = |method: &str| self.routes.iter().copied().find(|route| route.method == method);
-        with(method.as_str()).or_else(|| with("GET").filter(|_| method == Method::HEAD && !is_goim_path(self.path)))
+        let with = |method: &str| {
+            self.routes
+                .iter()
+                .copied()
+                .find(|route| route.method == method)
+        };
+        with(method.as_str())
+            .or_else(|| with("GET").filter(|_| method == Method::HEAD && !is_goim_path(self.path)))
     }
 
     /// Value of the header `Allow`.
     pub(crate) fn allowed(&self) -> String {
-        let methods = self.routes.iter().map(|route| if route.method == "GET" { "GET,HEAD" } else { route.method });
+        let methods = self.routes.iter().map(|route| {
+            if route.method == "GET" {
+                "GET,HEAD"
+            } else {
+                route.method
+            }
+        });
         methods.collect::<Vec<_>>().join(",")
     }
 }
@@ -145,12 +176,18 @@ pub(crate) struct SchemaOf {
 impl SchemaOf {
     /// Schema of a type that handlers read.
     pub(crate) const fn request<T: JsonSchema>() -> Self {
-        Self { make: SchemaGenerator::subschema_for::<T>, is_request: true }
+        Self {
+            make: SchemaGenerator::subschema_for::<T>,
+            is_request: true,
+        }
     }
 
     /// Schema of a type that handlers write.
     pub(crate) const fn answer<T: JsonSchema>() -> Self {
-        Self { make: SchemaGenerator::subschema_for::<T>, is_request: false }
+        Self {
+            make: SchemaGenerator::subschema_for::<T>,
+            is_request: false,
+        }
     }
 }
 
@@ -172,18 +209,34 @@ impl Content {
     }
 
     /// Like [`Self::of`], for a type that borrows from its text.
-    pub(crate) const fn borrowing<T: JsonSchema>(example: &'static str, parse: fn(&str) -> Result<(), String>) -> Self {
-        Self { schema: Some(SchemaOf::request::<T>()), is_required: true, example, parse }
+    pub(crate) const fn borrowing<T: JsonSchema>(
+        example: &'static str,
+        parse: fn(&str) -> Result<(), String>,
+    ) -> Self {
+        Self {
+            schema: Some(SchemaOf::request::<T>()),
+            is_required: true,
+            example,
+            parse,
+        }
     }
 
     /// Body of any bytes.
     pub(crate) const fn bytes() -> Self {
-        Self { schema: None, is_required: false, example: "", parse: |_| Ok(()) }
+        Self {
+            schema: None,
+            is_required: false,
+            example: "",
+            parse: |_| Ok(()),
+        }
     }
 
     /// The same body, which can be left out.
     pub(crate) const fn optional(self) -> Self {
-        Self { is_required: false, ..self }
+        Self {
+            is_required: false,
+            ..self
+        }
     }
 }
 
@@ -199,16 +252,34 @@ pub(crate) struct Success {
 impl Success {
     /// JSON object of the type `T`.
     pub(crate) const fn json<T: JsonSchema>(status: u16, description: &'static str) -> Self {
-        Self { status, description, media_types: &[JSON], schema: Some(SchemaOf::answer::<T>()) }
+        Self {
+            status,
+            description,
+            media_types: &[JSON],
+            schema: Some(SchemaOf::answer::<T>()),
+        }
     }
 
     /// Response without a body.
     pub(crate) const fn empty(status: u16, description: &'static str) -> Self {
-        Self { status, description, media_types: &[], schema: None }
+        Self {
+            status,
+            description,
+            media_types: &[],
+            schema: None,
+        }
     }
 
     /// Body that is not JSON, in one of several formats.
-    pub(crate) const fn of(media_types: &'static [&'static str], description: &'static str) -> Self {
-        Self { status: 200, description, media_types, schema: None }
+    pub(crate) const fn of(
+        media_types: &'static [&'static str],
+        description: &'static str,
+    ) -> Self {
+        Self {
+            status: 200,
+            description,
+            media_types,
+            schema: None,
+        }
     }
 }

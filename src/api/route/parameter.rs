@@ -15,8 +15,18 @@ pub(crate) struct Parameter {
     schema: fn(&ApiLimits) -> Value,
 }
 
-pub(crate) const fn query(name: &'static str, description: &'static str, schema: fn(&ApiLimits) -> Value) -> Parameter {
-    Parameter { name, place: "query", is_required: false, description, schema }
+pub(crate) const fn query(
+    name: &'static str,
+    description: &'static str,
+    schema: fn(&ApiLimits) -> Value,
+) -> Parameter {
+    Parameter {
+        name,
+        place: "query",
+        is_required: false,
+        description,
+        schema,
+    }
 }
 
 pub(crate) const fn header(
@@ -24,22 +34,47 @@ pub(crate) const fn header(
     description: &'static str,
     schema: fn(&ApiLimits) -> Value,
 ) -> Parameter {
-    Parameter { name, place: "header", is_required: false, description, schema }
+    Parameter {
+        name,
+        place: "header",
+        is_required: false,
+        description,
+        schema,
+    }
 }
 
-pub(crate) const fn path(name: &'static str, description: &'static str, schema: fn(&ApiLimits) -> Value) -> Parameter {
-    Parameter { name, place: "path", is_required: true, description, schema }
+pub(crate) const fn path(
+    name: &'static str,
+    description: &'static str,
+    schema: fn(&ApiLimits) -> Value,
+) -> Parameter {
+    Parameter {
+        name,
+        place: "path",
+        is_required: true,
+        description,
+        schema,
+    }
 }
 
 impl Parameter {
     /// The same parameter, which can't be left out.
     pub(crate) const fn required(self) -> Self {
-        Self { is_required: true, ..self }
+        Self {
+            is_required: true,
+            ..self
+        }
     }
 
     /// Object for `parameters`.
     pub(crate) fn describe(&self, limits: &ApiLimits) -> Value {
-        let Self { name, place, is_required, description, schema } = self;
+        let Self {
+            name,
+            place,
+            is_required,
+            description,
+            schema,
+        } = self;
         json!({
             "name": name, "in": place, "required": is_required, "description": description, "schema": schema(limits),
         })
@@ -72,22 +107,42 @@ fn revision() -> Value {
 
 pub(crate) const USER: &[Parameter] = &[path("user", "ID of the user.", |_| user())];
 pub(crate) const TOPIC: &[Parameter] = &[path("topic", "Name of the topic.", |_| topic())];
-pub(crate) const CONNECTION: &[Parameter] = &[path("id", "ID of the connection, such as `c-812-7`.", |_| name())];
+pub(crate) const CONNECTION: &[Parameter] = &[path(
+    "id",
+    "ID of the connection, such as `c-812-7`.",
+    |_| name(),
+)];
 pub(crate) const GATEWAY: &[Parameter] = &[path("id", "Name of the gateway.", |_| name())];
-pub(crate) const WEBHOOK: &[Parameter] = &[path("id", "ID of the webhook, such as `w-12`.", |_| name())];
-pub(crate) const SESSION: &[Parameter] = &[path("session", "ID of the session, such as `s-812`.", |_| name())];
-pub(crate) const MEMBER: &[Parameter] =
-    &[path("id", "ID of the directory node.", |_| json!({"type": "integer", "minimum": 1}))];
+pub(crate) const WEBHOOK: &[Parameter] =
+    &[path("id", "ID of the webhook, such as `w-12`.", |_| name())];
+pub(crate) const SESSION: &[Parameter] = &[path(
+    "session",
+    "ID of the session, such as `s-812`.",
+    |_| name(),
+)];
+pub(crate) const MEMBER: &[Parameter] = &[path(
+    "id",
+    "ID of the directory node.",
+    |_| json!({"type": "integer", "minimum": 1}),
+)];
 pub(crate) const APP_ID: &[Parameter] = &[path("id", "ID of the app.", |_| name())];
 pub(crate) const KEY: &[Parameter] = &[path("name", "Name of the key.", |_| name())];
 pub(crate) const RULE: &[Parameter] = &[path("name", "Name of the rule.", |_| name())];
 
 const CONSISTENCY: &str = "`linearizable`, or `cached` to answer from memory.";
-const MAX_STALE: Parameter =
-    query("max_stale_ms", "Refuses a cached response that may be older.", |_| json!({"type": "integer", "minimum": 0}));
-const MIN_REVISION: Parameter = query("min_revision", "Waits for at least this revision.", |_| revision());
+const MAX_STALE: Parameter = query(
+    "max_stale_ms",
+    "Refuses a cached response that may be older.",
+    |_| json!({"type": "integer", "minimum": 0}),
+);
+const MIN_REVISION: Parameter = query("min_revision", "Waits for at least this revision.", |_| {
+    revision()
+});
 const TIMEOUT: Parameter = query("timeout_ms", "Maximum wait.", |limits| {
-    let (otherwise, most) = (limits.read_timeout.as_millis(), limits.timeout_max.as_millis());
+    let (otherwise, most) = (
+        limits.read_timeout.as_millis(),
+        limits.timeout_max.as_millis(),
+    );
     json!({"type": "integer", "minimum": 1, "maximum": most, "default": otherwise})
 });
 
@@ -100,7 +155,11 @@ pub(crate) const OF_NODE: &[Parameter] = &[query(
 
 /// Freshness of a read.
 pub(crate) const OF_READS: &[Parameter] = &[
-    query("consistency", CONSISTENCY, |_| json!({"enum": ["linearizable", "cached"], "default": "linearizable"})),
+    query(
+        "consistency",
+        CONSISTENCY,
+        |_| json!({"enum": ["linearizable", "cached"], "default": "linearizable"}),
+    ),
     MAX_STALE,
     MIN_REVISION,
     TIMEOUT,
@@ -120,7 +179,11 @@ pub(crate) const OF_PUSH: &[Parameter] = &[
 
 /// Freshness of a read of a node's own state.
 pub(crate) const CACHED: &[Parameter] = &[
-    query("consistency", CONSISTENCY, |_| json!({"enum": ["linearizable", "cached"], "default": "cached"})),
+    query(
+        "consistency",
+        CONSISTENCY,
+        |_| json!({"enum": ["linearizable", "cached"], "default": "cached"}),
+    ),
     MAX_STALE,
     MIN_REVISION,
     TIMEOUT,
@@ -134,16 +197,28 @@ pub(crate) const LIMIT: Parameter = query(
 );
 
 /// Page of a list.
-pub(crate) const PAGE: &[Parameter] =
-    &[LIMIT, query("cursor", "`next_cursor` of the page before.", |_| json!({"type": "string"}))];
+pub(crate) const PAGE: &[Parameter] = &[
+    LIMIT,
+    query(
+        "cursor",
+        "`next_cursor` of the page before.",
+        |_| json!({"type": "string"}),
+    ),
+];
 
 /// App of a request.
-pub(crate) const APP: Parameter =
-    query("app", "App of the request, also as the header `Switchboard-App`; default: the app of the key.", |_| name());
+pub(crate) const APP: Parameter = query(
+    "app",
+    "App of the request, also as the header `Switchboard-App`; default: the app of the key.",
+    |_| name(),
+);
 
 /// Extent of the numbers of connections.
-pub(crate) const OF_COUNTS: &[Parameter] =
-    &[query("all_apps", "Whether to count all apps together.", |_| json!({"type": "boolean", "default": false}))];
+pub(crate) const OF_COUNTS: &[Parameter] = &[query(
+    "all_apps",
+    "Whether to count all apps together.",
+    |_| json!({"type": "boolean", "default": false}),
+)];
 
 /// Filter of the list of bans.
 pub(crate) const OF_BANS: &[Parameter] = &[query("user", "Only the ban of this user.", |_| user())];
@@ -151,19 +226,29 @@ pub(crate) const OF_BANS: &[Parameter] = &[query("user", "Only the ban of this u
 /// Filters of a list of connections.
 pub(crate) const OF_CONNECTIONS: &[Parameter] = &[
     query("user", "Only connections of this user.", |_| user()),
-    query("search", "Only users whose ID begins with this text, in upper or lower case.", |_| user()),
+    query(
+        "search",
+        "Only users whose ID begins with this text, in upper or lower case.",
+        |_| user(),
+    ),
     query("gateway", "Only connections of this gateway.", |_| name()),
     query("device", "Only connections of this device.", |_| name()),
     query("topic", "Only subscribers of this topic.", |_| topic()),
 ];
 
 /// Filter and length of a list of topics.
-pub(crate) const OF_TOPICS: &[Parameter] =
-    &[query("prefix", "Only topics with this start.", |_| text(0, CHANNEL_BYTES_MAX)), LIMIT];
+pub(crate) const OF_TOPICS: &[Parameter] = &[
+    query("prefix", "Only topics with this start.", |_| {
+        text(0, CHANNEL_BYTES_MAX)
+    }),
+    LIMIT,
+];
 
 /// Filters of the audit log.
 pub(crate) const OF_AUDIT: &[Parameter] = &[
-    query("key", "Only requests with the key of this name.", |_| name()),
+    query("key", "Only requests with the key of this name.", |_| {
+        name()
+    }),
     query("user", "Only actions on this user.", |_| user()),
 ];
 
@@ -175,16 +260,27 @@ pub(crate) const OF_CLOSE: &[Parameter] = &[
         |_| json!({"type": "integer", "minimum": 4000, "maximum": 4999, "default": 4003}),
     ),
     query("reason", "Reason for the client.", |_| text(0, 123)),
-    query("timeout_ms", "Maximum wait until the connection is gone.", |limits| {
-        let (otherwise, most) = (limits.disconnect_timeout.as_millis(), limits.timeout_max.as_millis());
-        json!({"type": "integer", "minimum": 0, "maximum": most, "default": otherwise})
-    }),
+    query(
+        "timeout_ms",
+        "Maximum wait until the connection is gone.",
+        |limits| {
+            let (otherwise, most) = (
+                limits.disconnect_timeout.as_millis(),
+                limits.timeout_max.as_millis(),
+            );
+            json!({"type": "integer", "minimum": 0, "maximum": most, "default": otherwise})
+        },
+    ),
 ];
 
 /// Parameters of a state hash.
 pub(crate) const OF_HASH: &[Parameter] = &[
     query("revision", "Exactly this revision.", |_| revision()),
-    query("check", "Whether to check the invariants, too.", |_| json!({"type": "boolean", "default": false})),
+    query(
+        "check",
+        "Whether to check the invariants, too.",
+        |_| json!({"type": "boolean", "default": false}),
+    ),
 ];
 
 fn version() -> Value {
@@ -192,9 +288,15 @@ fn version() -> Value {
 }
 
 /// Epoch that a connection must have.
-pub(crate) const IF_EPOCH: &[Parameter] =
-    &[header("If-Match", "Refuses a connection of another epoch, a number in quotes.", |_| version())];
+pub(crate) const IF_EPOCH: &[Parameter] = &[header(
+    "If-Match",
+    "Refuses a connection of another epoch, a number in quotes.",
+    |_| version(),
+)];
 
 /// Version that metadata must have.
-pub(crate) const IF_META_VERSION: &[Parameter] =
-    &[header("If-Match", "Refuses metadata of another version, a number in quotes.", |_| version())];
+pub(crate) const IF_META_VERSION: &[Parameter] = &[header(
+    "If-Match",
+    "Refuses metadata of another version, a number in quotes.",
+    |_| version(),
+)];

@@ -23,13 +23,22 @@ const PAGE: usize = 100;
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_all_apps(Role::Admin),
     parameters: &[parameter::OF_AUDIT, parameter::PAGE, parameter::OF_READS],
-    answers: &[Success::json::<AuditList<InApp<AuditEntry>>>(200, "Page of entries, the newest first.")],
+    answers: &[Success::json::<AuditList<InApp<AuditEntry>>>(
+        200,
+        "Page of entries, the newest first.",
+    )],
     failures: &[failure::TIMEOUT],
-    ..Route::new("GET", "/v1/audit", |request, api| list.call(request, api)).named("listAudit", "Read the audit log")
+    ..Route::new("GET", "/v1/audit", |request, api| list.call(request, api))
+        .named("listAudit", "Read the audit log")
 }];
 
 /// `GET /v1/audit?limit=&cursor=&key=&user=`
-async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(
+    State(api): State<Api>,
+    tenant: Tenant,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let before = query.text("cursor").map(before).transpose()?;
@@ -44,7 +53,14 @@ async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) ->
     };
     let look = |_: &dyn View| page(&api.state(), before, limit, is_wanted);
     let ((entries, next_cursor), revision, shows) = fresh.read(api.backend.view(), look).await?;
-    Ok(shows.json(StatusCode::OK, &AuditList { entries, next_cursor, revision }))
+    Ok(shows.json(
+        StatusCode::OK,
+        &AuditList {
+            entries,
+            next_cursor,
+            revision,
+        },
+    ))
 }
 
 /// One page of entries, and the cursor of the next one.
@@ -54,19 +70,28 @@ fn page(
     limit: usize,
     is_wanted: impl Fn(&AuditRecord) -> bool,
 ) -> AtRevision<(Vec<InApp<AuditEntry>>, Option<String>)> {
-    let mut records = directory.audit_before(before).filter(|(_, record)| is_wanted(record));
+    let mut records = directory
+        .audit_before(before)
+        .filter(|(_, record)| is_wanted(record));
     let page: Vec<_> = records.by_ref().take(limit).collect();
-    let last = page.last().map(|((revision, n), _)| marks::text((*revision, Some(*n))));
+    let last = page
+        .last()
+        .map(|((revision, n), _)| marks::text((*revision, Some(*n))));
     let next_cursor = records.next().and(last);
     let entries = page.into_iter().map(|(_, record)| entry(record)).collect();
-    AtRevision { value: (entries, next_cursor), revision: directory.revision() }
+    AtRevision {
+        value: (entries, next_cursor),
+        revision: directory.revision(),
+    }
 }
 
 /// Parses a cursor into the position before which its page begins.
 fn before(cursor: &str) -> Result<(Revision, u32), Error> {
     match marks::read(cursor) {
         Some(((revision, Some(n)), None)) => Ok((revision, n)),
-        _ => Err(Error::bad_request(format!("cursor: {cursor:?} can't be used: pass on an unchanged next_cursor"))),
+        _ => Err(Error::bad_request(format!(
+            "cursor: {cursor:?} can't be used: pass on an unchanged next_cursor"
+        ))),
     }
 }
 

@@ -33,61 +33,97 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Control, Reach::All),
         parameters: &[parameter::OF_BANS, parameter::PAGE, parameter::OF_READS],
-        answers: &[Success::json::<BanList>(200, "Page of bans, ordered by user.")],
+        answers: &[Success::json::<BanList>(
+            200,
+            "Page of bans, ordered by user.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/bans", |request, api| list.call(request, api)).named("listBans", "List bans")
+        ..Route::new("GET", "/v1/bans", |request, api| list.call(request, api))
+            .named("listBans", "List bans")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::User).audited("user.ban"),
         parameters: &[parameter::USER],
         description: "Also disconnects the user. A new ban replaces an earlier one.",
-        body: Some(Content::of::<BanBody>(r#"{"until":"2030-01-31T12:00:00Z","reason":"spam"}"#).optional()),
+        body: Some(
+            Content::of::<BanBody>(r#"{"until":"2030-01-31T12:00:00Z","reason":"spam"}"#)
+                .optional(),
+        ),
         answers: &[Success::json::<BanAnswer>(200, "The new ban.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/bans/{user}", |request, api| put.call(request, api)).named("banUser", "Ban a user")
+        ..Route::new("PUT", "/v1/bans/{user}", |request, api| {
+            put.call(request, api)
+        })
+        .named("banUser", "Ban a user")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::User).audited("user.unban"),
         parameters: &[parameter::USER],
         answers: &[Success::empty(204, "The ban is lifted.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/bans/{user}", |request, api| delete.call(request, api))
-            .named("unbanUser", "Lift a ban")
+        ..Route::new("DELETE", "/v1/bans/{user}", |request, api| {
+            delete.call(request, api)
+        })
+        .named("unbanUser", "Lift a ban")
     },
 ];
 
 /// `PUT /v1/bans/{user}`: bans a user, or replaces an existing ban.
-async fn put(State(api): State<Api>, tenant: Tenant, user: Segment, request: Request) -> Result<Response, Error> {
+async fn put(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    request: Request,
+) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let body: BanBody = request::json_or_default(request, &api.limits).await?;
     let wait = request::wait(body.timeout_ms, api.limits.disconnect_timeout, &api.limits)?;
     let ban = ban(body)?;
-    let request = DirectoryRequest::Ban { user: Arc::clone(&user), ban: ban.clone() };
+    let request = DirectoryRequest::Ban {
+        user: Arc::clone(&user),
+        ban: ban.clone(),
+    };
     let (asked, revision) = control::ask(&api, request).await?;
     let disconnected = asked.len() as u64;
     let pending = control::left(api.backend.view(), asked, revision, wait).await;
-    let answer = BanAnswer { ban: body_of(&user, revision, &ban), disconnected, pending };
+    let answer = BanAnswer {
+        ban: body_of(&user, revision, &ban),
+        disconnected,
+        pending,
+    };
     Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
 }
 
 fn ban(body: BanBody) -> Result<Ban, Error> {
-    let BanBody { until, reason, timeout_ms: _ } = body;
-    if reason.as_ref().is_some_and(|reason| reason.len() > TEXT_BYTES_MAX || reason.chars().any(char::is_control)) {
-        let message = format!("reason: at most {TEXT_BYTES_MAX} bytes of text without control characters");
+    let BanBody {
+        until,
+        reason,
+        timeout_ms: _,
+    } = body;
+    if reason
+        .as_ref()
+        .is_some_and(|reason| reason.len() > TEXT_BYTES_MAX || reason.chars().any(char::is_control))
+    {
+        let message =
+            format!("reason: at most {TEXT_BYTES_MAX} bytes of text without control characters");
         return Err(Error::bad_request(message));
     }
     let until_ms = match until {
         None => None,
         Some(until) => {
             let refused = |why: &str| Error::bad_request(format!("until: {until:?} {why}"));
-            let ms = clock::wall_ms_of(&until).ok_or_else(|| refused("is not a time such as 2030-01-31T12:00:00Z"))?;
+            let ms = clock::wall_ms_of(&until)
+                .ok_or_else(|| refused("is not a time such as 2030-01-31T12:00:00Z"))?;
             if ms <= clock::wall_ms() {
                 return Err(refused("is past; to lift a ban, delete it"));
             }
             Some(ms)
         }
     };
-    Ok(Ban { until_ms, reason: reason.filter(|reason| !reason.is_empty()).map(Into::into) })
+    Ok(Ban {
+        until_ms,
+        reason: reason.filter(|reason| !reason.is_empty()).map(Into::into),
+    })
 }
 
 fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
@@ -102,12 +138,22 @@ fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
 /// `DELETE /v1/bans/{user}`
 async fn delete(State(api): State<Api>, tenant: Tenant, user: Segment) -> Result<Response, Error> {
     let user = user.text();
-    match api.ask(DirectoryRequest::Unban { user: tenant.user(user)? }).await? {
-        Answer::Unbanned { existed: true, revision } => {
-            Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
-        }
-        Answer::Unbanned { existed: false, revision } => {
-            let error = Error::new(ErrorCode::NotFound, format!("{user} is not banned")).applied(Applied::No);
+    match api
+        .ask(DirectoryRequest::Unban {
+            user: tenant.user(user)?,
+        })
+        .await?
+    {
+        Answer::Unbanned {
+            existed: true,
+            revision,
+        } => Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response())),
+        Answer::Unbanned {
+            existed: false,
+            revision,
+        } => {
+            let error = Error::new(ErrorCode::NotFound, format!("{user} is not banned"))
+                .applied(Applied::No);
             Err(error.with("as_of_revision", revision))
         }
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
@@ -115,7 +161,12 @@ async fn delete(State(api): State<Api>, tenant: Tenant, user: Segment) -> Result
 }
 
 /// `GET /v1/bans?user=&limit=&cursor=`
-async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(
+    State(api): State<Api>,
+    tenant: Tenant,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let after = query.text("cursor").map(after).transpose()?;
@@ -128,14 +179,31 @@ async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) ->
     };
     let ((bans, more), revision, shows) = fresh.read(api.backend.view(), look).await?;
     let next_cursor = bans.last().filter(|_| more).map(|last| cursor(&last.user));
-    Ok(shows.json(StatusCode::OK, &BanList { bans, next_cursor, revision }))
+    Ok(shows.json(
+        StatusCode::OK,
+        &BanList {
+            bans,
+            next_cursor,
+            revision,
+        },
+    ))
 }
 
 /// Ban of one user, as a page.
-fn ban_of(directory: &Directory, tenant: &Tenant, user: &str) -> AtRevision<(Vec<BannedBody>, bool)> {
-    let banned = tenant.user(user).ok().and_then(|user| directory.banned(&user));
+fn ban_of(
+    directory: &Directory,
+    tenant: &Tenant,
+    user: &str,
+) -> AtRevision<(Vec<BannedBody>, bool)> {
+    let banned = tenant
+        .user(user)
+        .ok()
+        .and_then(|user| directory.banned(&user));
     let ban = banned.map(|banned| body_of(banned.user, banned.made, banned.ban));
-    AtRevision { value: (ban.into_iter().collect(), false), revision: directory.revision() }
+    AtRevision {
+        value: (ban.into_iter().collect(), false),
+        revision: directory.revision(),
+    }
 }
 
 /// One page of bans, and whether there are more.
@@ -145,10 +213,22 @@ fn page(
     after: Option<&str>,
     limit: usize,
 ) -> AtRevision<(Vec<BannedBody>, bool)> {
-    let after = after.map_or_else(|| scope::lower_bound(tenant.app()), |user| tenant.stored(user));
-    let mut bans = directory.bans_after(Some(&after)).take_while(|banned| tenant.owns(banned.user));
-    let page = bans.by_ref().take(limit).map(|banned| body_of(banned.user, banned.made, banned.ban)).collect();
-    AtRevision { value: (page, bans.next().is_some()), revision: directory.revision() }
+    let after = after.map_or_else(
+        || scope::lower_bound(tenant.app()),
+        |user| tenant.stored(user),
+    );
+    let mut bans = directory
+        .bans_after(Some(&after))
+        .take_while(|banned| tenant.owns(banned.user));
+    let page = bans
+        .by_ref()
+        .take(limit)
+        .map(|banned| body_of(banned.user, banned.made, banned.ban))
+        .collect();
+    AtRevision {
+        value: (page, bans.next().is_some()),
+        revision: directory.revision(),
+    }
 }
 
 /// Creates the cursor for the page after a user.
@@ -158,9 +238,15 @@ pub(crate) fn cursor(user: &str) -> String {
 
 /// Parses a cursor into the user before its page.
 pub(crate) fn after(cursor: &str) -> Result<String, Error> {
-    let user = cursor.strip_prefix("1.").and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
-    let user = user.and_then(|user| String::from_utf8(user).ok()).filter(|user| is_user(user));
+    let user = cursor
+        .strip_prefix("1.")
+        .and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
+    let user = user
+        .and_then(|user| String::from_utf8(user).ok())
+        .filter(|user| is_user(user));
     user.ok_or_else(|| {
-        Error::bad_request(format!("cursor: {cursor:?} can't be used: pass on an unchanged next_cursor"))
+        Error::bad_request(format!(
+            "cursor: {cursor:?} can't be used: pass on an unchanged next_cursor"
+        ))
     })
 }

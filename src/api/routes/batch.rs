@@ -25,17 +25,34 @@ pub(crate) fn op(index: usize, body: OpBody) -> Result<Op, Error> {
     let serial = body.serial.ok_or_else(|| refused("serial is missing"));
     match body.op.as_str() {
         "register" => Ok(Op::Register(register(index, serial?, body)?)),
-        "unregister" => Ok(Op::Unregister { serial: serial?, reason: body.reason.unwrap_or(Reason::Closed) }),
+        "unregister" => Ok(Op::Unregister {
+            serial: serial?,
+            reason: body.reason.unwrap_or(Reason::Closed),
+        }),
         "meta" => {
-            let meta = body.meta.as_deref().ok_or_else(|| refused("meta is missing"))?;
+            let meta = body
+                .meta
+                .as_deref()
+                .ok_or_else(|| refused("meta is missing"))?;
             let meta = object(meta).ok_or_else(|| refused("meta is not a JSON object"))?;
-            Ok(Op::Meta { serial: serial?, meta, if_version: body.if_version })
+            Ok(Op::Meta {
+                serial: serial?,
+                meta,
+                if_version: body.if_version,
+            })
         }
         // The directory records topics by session, not by connection. So a serial is ignored here.
-        "join" => Ok(Op::Join { topics: topics(index, body.topics)? }),
-        "leave" => Ok(Op::Leave { topics: topics(index, body.topics)? }),
+        "join" => Ok(Op::Join {
+            topics: topics(index, body.topics)?,
+        }),
+        "leave" => Ok(Op::Leave {
+            topics: topics(index, body.topics)?,
+        }),
         other => {
-            let why = format!("op: {:?} is none of register, unregister, meta, join, leave", start_of(other));
+            let why = format!(
+                "op: {:?} is none of register, unregister, meta, join, leave",
+                start_of(other)
+            );
             Err(refused(&why))
         }
     }
@@ -44,15 +61,23 @@ pub(crate) fn op(index: usize, body: OpBody) -> Result<Op, Error> {
 /// Name in the default app. A text with control characters could be a stored name of another app.
 /// The empty name takes its place, so that the directory refuses this operation alone.
 fn unscoped(name: String) -> Arc<str> {
-    if name.contains(char::is_control) { Arc::default() } else { name.into() }
+    if name.contains(char::is_control) {
+        Arc::default()
+    } else {
+        name.into()
+    }
 }
 
 fn topics(index: usize, topics: Option<Vec<String>>) -> Result<Vec<Arc<str>>, Error> {
     let topics = topics.unwrap_or_default();
     match topics.len() {
-        0 => Err(Error::bad_request(format!("ops[{index}]: topics is missing, or names none"))),
+        0 => Err(Error::bad_request(format!(
+            "ops[{index}]: topics is missing, or names none"
+        ))),
         1..=OP_TOPICS_MAX => Ok(topics.into_iter().map(unscoped).collect()),
-        many => Err(Error::too_large(format!("ops[{index}]: topics: {many}; at most {OP_TOPICS_MAX} an operation"))),
+        many => Err(Error::too_large(format!(
+            "ops[{index}]: topics: {many}; at most {OP_TOPICS_MAX} an operation"
+        ))),
     }
 }
 
@@ -65,7 +90,10 @@ fn register(index: usize, serial: Serial, body: OpBody) -> Result<Register, Erro
     };
     Ok(Register {
         serial,
-        user: body.user.map(unscoped).ok_or_else(|| refused("user is missing"))?,
+        user: body
+            .user
+            .map(unscoped)
+            .ok_or_else(|| refused("user is missing"))?,
         device: body.device.unwrap_or_default().into(),
         policy,
         connected_at_ms: clock::wall_ms(),
@@ -107,22 +135,47 @@ pub(crate) fn object(meta: &RawValue) -> Option<Arc<str>> {
 
 /// Converts the outcomes of operations into the answer. `serials` are those of the operations.
 pub(crate) fn answer(epoch: Epoch, serials: &[Option<Serial>], done: &BatchDone) -> BatchAnswer {
-    let results = serials.iter().zip(done.ops.iter()).map(|(serial, outcome)| {
-        let ok = OpAnswer { ok: Some(true), ..OpAnswer::default() };
-        let connection = || serial.map(|serial| ConnectionId { epoch, serial }.to_string());
-        match outcome {
-            OpOutcome::Registered { granted, superseded } => OpAnswer {
-                connection: connection(),
-                granted: Some(*granted),
-                superseded: Some(superseded.iter().map(ToString::to_string).collect()),
-                ..ok
-            },
-            OpOutcome::Unregistered { existed } => OpAnswer { existed: Some(*existed), ..ok },
-            OpOutcome::MetaSet { version } => OpAnswer { meta_version: Some(*version), ..ok },
-            OpOutcome::Pending => OpAnswer { connection: connection(), pending: Some(true), ..ok },
-            OpOutcome::Topics { .. } => ok,
-            OpOutcome::Refused(why) => OpAnswer { error: Some(Error::of_op(why)), ..OpAnswer::default() },
-        }
-    });
-    BatchAnswer { revision: done.revision, results: results.collect() }
+    let results = serials
+        .iter()
+        .zip(done.ops.iter())
+        .map(|(serial, outcome)| {
+            let ok = OpAnswer {
+                ok: Some(true),
+                ..OpAnswer::default()
+            };
+            let connection = || serial.map(|serial| ConnectionId { epoch, serial }.to_string());
+            match outcome {
+                OpOutcome::Registered {
+                    granted,
+                    superseded,
+                } => OpAnswer {
+                    connection: connection(),
+                    granted: Some(*granted),
+                    superseded: Some(superseded.iter().map(ToString::to_string).collect()),
+                    ..ok
+                },
+                OpOutcome::Unregistered { existed } => OpAnswer {
+                    existed: Some(*existed),
+                    ..ok
+                },
+                OpOutcome::MetaSet { version } => OpAnswer {
+                    meta_version: Some(*version),
+                    ..ok
+                },
+                OpOutcome::Pending => OpAnswer {
+                    connection: connection(),
+                    pending: Some(true),
+                    ..ok
+                },
+                OpOutcome::Topics { .. } => ok,
+                OpOutcome::Refused(why) => OpAnswer {
+                    error: Some(Error::of_op(why)),
+                    ..OpAnswer::default()
+                },
+            }
+        });
+    BatchAnswer {
+        revision: done.revision,
+        results: results.collect(),
+    }
 }

@@ -35,17 +35,27 @@ const BYTES_PER_PLACE: usize = 16 << 10;
 const CONNECTIONS_SHOWN: usize = 16;
 
 const CALL: Route = Route {
-    body: Some(Content::of::<CallBody>(r#"{"event":"status","data":{"verbose":true},"timeout_ms":5000}"#)),
-    answers: &[Success::json::<CallResponse>(200, "Answer of the client, with `reply` or `error`.")],
+    body: Some(Content::of::<CallBody>(
+        r#"{"event":"status","data":{"verbose":true},"timeout_ms":5000}"#,
+    )),
+    answers: &[Success::json::<CallResponse>(
+        200,
+        "Answer of the client, with `reply` or `error`.",
+    )],
     failures: &[failure::OFFLINE, failure::CONFLICT, failure::TIMEOUT],
-    ..Route::new("POST", "/v1/users/{user}/call", |request, api| to_user.call(request, api))
+    ..Route::new("POST", "/v1/users/{user}/call", |request, api| {
+        to_user.call(request, api)
+    })
 };
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Push, Reach::User).minding_its_end(),
         parameters: &[parameter::USER],
-        ..CALL.named("callUser", "Call the one connection of a user, and get its answer")
+        ..CALL.named(
+            "callUser",
+            "Call the one connection of a user, and get its answer",
+        )
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Connection).minding_its_end(),
@@ -57,15 +67,33 @@ pub(crate) const ROUTES: &[Route] = &[
 ];
 
 /// `POST /v1/users/{user}/call`
-async fn to_user(State(api): State<Api>, user: Segment, request: Request) -> Result<Response, Error> {
+async fn to_user(
+    State(api): State<Api>,
+    user: Segment,
+    request: Request,
+) -> Result<Response, Error> {
     let user = Caller::of(request.extensions())?.tenant.user(user.text())?;
     call(&api, Ok(Who::User(user)), request).await
 }
 
 /// `POST /v1/connections/{id}/call`
-async fn to_connection(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
-    let missing = || CallFailure::Offline { as_of: api.backend.view().revision() }.into();
-    call(&api, id.connection()?.map(Who::Holder).ok_or_else(missing), request).await
+async fn to_connection(
+    State(api): State<Api>,
+    id: Segment,
+    request: Request,
+) -> Result<Response, Error> {
+    let missing = || {
+        CallFailure::Offline {
+            as_of: api.backend.view().revision(),
+        }
+        .into()
+    };
+    call(
+        &api,
+        id.connection()?.map(Who::Holder).ok_or_else(missing),
+        request,
+    )
+    .await
 }
 
 /// Carries out a call. An invalid body goes before an error in the place of the receiver.
@@ -73,52 +101,101 @@ async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Res
     let caller = Caller::of(request.extensions())?.clone();
     let large_body = request.extensions().get::<BodyShare>().cloned();
     let validity = Validity::of(&caller);
-    let request = validity.limit(&*api.backend, Box::pin(read(api, to, request))).await;
+    let request = validity
+        .limit(&*api.backend, Box::pin(read(api, to, request)))
+        .await;
     let request = request.map_err(|ended| ended.applied(Applied::No))??;
 
     let mut tally = CallTally::begin(api, &request.to);
     let places = (1 + request.bytes() / BYTES_PER_PLACE).min(api.limits.calls_max());
-    let Some(_permit) = api.calls.try_take(caller.tenant.app(), places).filter(|_| api.limits.has_headroom()) else {
+    let Some(_permit) = api
+        .calls
+        .try_take(caller.tenant.app(), places)
+        .filter(|_| api.limits.has_headroom())
+    else {
         tally.outcome = "rate_limited";
         let why = format!(
             "this process has its {} open calls, a quarter of the connections that --api-connections-max and its \
              limit of open files allow; use another one, or try again",
             api.limits.calls_max()
         );
-        let refusal = Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("open_calls");
+        let refusal = Error::new(ErrorCode::RateLimited, why)
+            .applied(Applied::No)
+            .beyond("open_calls");
         return Err(refusal.with("reason", Obstacle::Busy.word()));
     };
     large_body.into_iter().for_each(BodyShare::release);
 
-    let result = validity.limit(&*api.backend, api.backend.call(&request)).await.map_err(|ended| {
-        ended.applied(if request.is_sent.load(Ordering::Relaxed) { Applied::Unknown } else { Applied::No })
-    })?;
-    tally.outcome = result.as_ref().map_or_else(outcome_label, |report| report.answer.word());
+    let result = validity
+        .limit(&*api.backend, api.backend.call(&request))
+        .await
+        .map_err(|ended| {
+            ended.applied(if request.is_sent.load(Ordering::Relaxed) {
+                Applied::Unknown
+            } else {
+                Applied::No
+            })
+        })?;
+    tally.outcome = result
+        .as_ref()
+        .map_or_else(outcome_label, |report| report.answer.word());
     Ok(respond(&request.message.id, &result?))
 }
 
 async fn read(api: &Api, to: Result<Who, Error>, request: Request) -> Result<CallRequest, Error> {
     let has_key = request.headers().contains_key("idempotency-key");
-    let (trace, stop) = (request::trace(&request), ListenerInfo::stop_of(request.extensions()));
-    let beyond = |error: Error| if error.is_too_large() { error.beyond("push_bytes_max") } else { error };
-    let body: CallBody = request::json(request, api.limits.push_bytes_max, &api.limits).await.map_err(beyond)?;
+    let (trace, stop) = (
+        request::trace(&request),
+        ListenerInfo::stop_of(request.extensions()),
+    );
+    let beyond = |error: Error| {
+        if error.is_too_large() {
+            error.beyond("push_bytes_max")
+        } else {
+            error
+        }
+    };
+    let body: CallBody = request::json(request, api.limits.push_bytes_max, &api.limits)
+        .await
+        .map_err(beyond)?;
     if has_key {
-        return Err(Error::bad_request("Idempotency-Key: a call takes none, and each request is a new call"));
+        return Err(Error::bad_request(
+            "Idempotency-Key: a call takes none, and each request is a new call",
+        ));
     }
-    let (wait_ms, timeout_ms) = (body.wait_ms.unwrap_or(0), body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS));
+    let (wait_ms, timeout_ms) = (
+        body.wait_ms.unwrap_or(0),
+        body.timeout_ms.unwrap_or(CallBody::TIMEOUT_MS),
+    );
     for (field, ms, min) in [("wait_ms", wait_ms, 0), ("timeout_ms", timeout_ms, 1)] {
         if !(min..=CallBody::MS_MAX).contains(&ms) {
             return Err(request::not_within(field, ms, min, CallBody::MS_MAX));
         }
     }
-    let (event, devices, to) = (request::name("event", &body.event)?, request::devices(&body.devices)?, to?);
+    let (event, devices, to) = (
+        request::name("event", &body.event)?,
+        request::devices(&body.devices)?,
+        to?,
+    );
     if wait_ms > 0 && matches!(to, Who::Holder(_)) {
-        return Err(Error::bad_request("wait_ms: a connection never returns; call its user to wait for the next one"));
+        return Err(Error::bad_request(
+            "wait_ms: a connection never returns; call its user to wait for the next one",
+        ));
     }
-    let data =
-        body.data.map_or_else(Payload::default, |data| Payload::Json(Box::<str>::from(data).into_boxed_bytes().into()));
-    let (id, timeout_ms) = (random::nonce_after("call-"), timeout_ms.try_into().expect("it is at most `MS_MAX`"));
-    let message = Arc::new(Message { id, event: Some(event), data, timeout_ms, ..Message::default() });
+    let data = body.data.map_or_else(Payload::default, |data| {
+        Payload::Json(Box::<str>::from(data).into_boxed_bytes().into())
+    });
+    let (id, timeout_ms) = (
+        random::nonce_after("call-"),
+        timeout_ms.try_into().expect("it is at most `MS_MAX`"),
+    );
+    let message = Arc::new(Message {
+        id,
+        event: Some(event),
+        data,
+        timeout_ms,
+        ..Message::default()
+    });
     Ok(CallRequest {
         to,
         devices,
@@ -133,7 +210,15 @@ async fn read(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Cal
 /// Encodes a [`CallResponse`]. The answer is JSON already.
 fn respond(id: &str, CallReport { receiver, answer }: &CallReport) -> Response {
     let (CallAnswer::Reply(text) | CallAnswer::Error(text)) = answer;
-    let (field, Endpoint { id: connection, granted, session, .. }) = (answer.word(), receiver);
+    let (
+        field,
+        Endpoint {
+            id: connection,
+            granted,
+            session,
+            ..
+        },
+    ) = (answer.word(), receiver);
     let gateway = json!(*session.gateway);
     let body = format!(
         r#"{{"id":"{id}","{field}":{text},"connection":"{connection}","gateway":{gateway},"granted":{granted}}}"#
@@ -152,15 +237,26 @@ struct CallTally<'a> {
 impl<'a> CallTally<'a> {
     fn begin(api: &'a Api, to: &Who) -> Self {
         api.metrics.open_calls.increment(1);
-        let route = if matches!(to, Who::User(_)) { "user" } else { "connection" };
-        Self { api, route, began: Instant::now(), outcome: "cancelled" }
+        let route = if matches!(to, Who::User(_)) {
+            "user"
+        } else {
+            "connection"
+        };
+        Self {
+            api,
+            route,
+            began: Instant::now(),
+            outcome: "cancelled",
+        }
     }
 }
 
 impl Drop for CallTally<'_> {
     fn drop(&mut self) {
         self.api.metrics.open_calls.decrement(1);
-        self.api.metrics.call(self.route, self.began.elapsed(), self.outcome);
+        self.api
+            .metrics
+            .call(self.route, self.began.elapsed(), self.outcome);
     }
 }
 
@@ -178,9 +274,13 @@ fn code_of(failure: &CallFailure) -> ErrorCode {
     match failure {
         CallFailure::Offline { .. } => ErrorCode::Offline,
         CallFailure::Several(_)
-        | CallFailure::NotSent(Obstacle::UnsupportedClient | Obstacle::UnsupportedGateway, _) => ErrorCode::Conflict,
+        | CallFailure::NotSent(Obstacle::UnsupportedClient | Obstacle::UnsupportedGateway, _) => {
+            ErrorCode::Conflict
+        }
         CallFailure::NotSent(Obstacle::Busy, _) => ErrorCode::RateLimited,
-        CallFailure::NotSent(..) | CallFailure::Unavailable(_) | CallFailure::Stopping => ErrorCode::Unavailable,
+        CallFailure::NotSent(..) | CallFailure::Unavailable(_) | CallFailure::Stopping => {
+            ErrorCode::Unavailable
+        }
         CallFailure::Unknown(..) => ErrorCode::Timeout,
     }
 }
@@ -190,22 +290,40 @@ impl From<CallFailure> for Error {
         let new = |why: &str| Self::new(code_of(&failure), why);
         let at = |receiver: &Endpoint, why| {
             let (id, gateway) = (receiver.id.to_string(), &*receiver.session.gateway);
-            new(&format!("connection {id} at gateway {gateway}: {why}")).with("connection", id).with("gateway", gateway)
+            new(&format!("connection {id} at gateway {gateway}: {why}"))
+                .with("connection", id)
+                .with("gateway", gateway)
         };
         let error = match &failure {
-            CallFailure::Offline { as_of } => Self::offline(format!("not connected as of revision {as_of}"), *as_of),
+            CallFailure::Offline { as_of } => {
+                Self::offline(format!("not connected as of revision {as_of}"), *as_of)
+            }
             CallFailure::Several(all) => {
                 let describe = |of: &Endpoint| json!({ "connection": of.id.to_string(), "device": *of.device });
-                let why =
-                    format!("{} connections match; name one device in `devices`, or call a connection", all.len());
-                new(&why).with("connections", all.iter().take(CONNECTIONS_SHOWN).map(describe).collect::<Vec<_>>())
+                let why = format!(
+                    "{} connections match; name one device in `devices`, or call a connection",
+                    all.len()
+                );
+                new(&why).with(
+                    "connections",
+                    all.iter()
+                        .take(CONNECTIONS_SHOWN)
+                        .map(describe)
+                        .collect::<Vec<_>>(),
+                )
             }
             CallFailure::Unavailable(stale) => new(&stale.to_string()),
             CallFailure::Stopping => new("this process stops; send the call to another one"),
             CallFailure::NotSent(obstacle, receiver) => at(receiver, explain_obstacle(*obstacle)),
-            CallFailure::Unknown(interruption, receiver) => at(receiver, explain_interruption(*interruption)),
+            CallFailure::Unknown(interruption, receiver) => {
+                at(receiver, explain_interruption(*interruption))
+            }
         };
-        let applied = if matches!(failure, CallFailure::Unknown(..)) { Applied::Unknown } else { Applied::No };
+        let applied = if matches!(failure, CallFailure::Unknown(..)) {
+            Applied::Unknown
+        } else {
+            Applied::No
+        };
         error.applied(applied).with("reason", failure.reason())
     }
 }
@@ -219,7 +337,9 @@ fn explain_obstacle(obstacle: Obstacle) -> &'static str {
             "the client takes no calls; it has to connect with calls=true, by a protocol that can answer, or on a \
              server of your own have the method that answers calls"
         }
-        Obstacle::UnsupportedGateway => "the gateway takes no calls; upgrade it, or let its deliver_url answer them",
+        Obstacle::UnsupportedGateway => {
+            "the gateway takes no calls; upgrade it, or let its deliver_url answer them"
+        }
         Obstacle::Busy => "it has too many open calls or unwritten messages; try again",
         Obstacle::Stalled => "the call could not be written before its timeout",
     }
@@ -228,7 +348,11 @@ fn explain_obstacle(obstacle: Obstacle) -> &'static str {
 fn explain_interruption(interruption: Interruption) -> &'static str {
     match interruption {
         Interruption::Timeout => "no answer in time; the client may have carried out the call",
-        Interruption::Disconnected => "it ended before the answer; the client may have carried out the call",
-        Interruption::GatewayLost => "the gateway was lost before the answer; the client may have carried out the call",
+        Interruption::Disconnected => {
+            "it ended before the answer; the client may have carried out the call"
+        }
+        Interruption::GatewayLost => {
+            "the gateway was lost before the answer; the client may have carried out the call"
+        }
     }
 }

@@ -33,26 +33,53 @@ const STEP: usize = 1000;
 pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Read, Reach::Request),
-        parameters: &[parameter::OF_CONNECTIONS, parameter::PAGE, parameter::OF_READS],
-        answers: &[Success::json::<ConnectionList>(200, "Page of connections, ordered by ID.")],
+        parameters: &[
+            parameter::OF_CONNECTIONS,
+            parameter::PAGE,
+            parameter::OF_READS,
+        ],
+        answers: &[Success::json::<ConnectionList>(
+            200,
+            "Page of connections, ordered by ID.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/connections", |request, api| list.call(request, api))
-            .named("listConnections", "List connections")
+        ..Route::new("GET", "/v1/connections", |request, api| {
+            list.call(request, api)
+        })
+        .named("listConnections", "List connections")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::Connection),
         parameters: &[parameter::CONNECTION, parameter::OF_READS],
-        answers: &[Success::json::<ConnectionBody>(200, "The connection with its user.")],
+        answers: &[Success::json::<ConnectionBody>(
+            200,
+            "The connection with its user.",
+        )],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/connections/{id}", |request, api| get.call(request, api))
-            .named("getConnection", "Look up a connection")
+        ..Route::new("GET", "/v1/connections/{id}", |request, api| {
+            get.call(request, api)
+        })
+        .named("getConnection", "Look up a connection")
     },
 ];
 
 /// `GET /v1/connections/{id}`
-async fn get(State(api): State<Api>, tenant: Tenant, connection: Segment, query: Query) -> Result<Response, Error> {
-    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
-    let missing = || Error::new(ErrorCode::NotFound, format!("there is no connection {}", connection.text()));
+async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    connection: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let (fresh, view) = (
+        Freshness::from_query(&query, &api.limits)?,
+        api.backend.view(),
+    );
+    let missing = || {
+        Error::new(
+            ErrorCode::NotFound,
+            format!("there is no connection {}", connection.text()),
+        )
+    };
     let id = connection.connection()?.ok_or_else(missing)?;
     let (found, revision, shows) = fresh.read_found(view, view.connection(id)).await?;
     let found = found.filter(|found| tenant.owns(&found.connection.user));
@@ -61,20 +88,38 @@ async fn get(State(api): State<Api>, tenant: Tenant, connection: Segment, query:
 }
 
 /// `GET /v1/connections?user=&search=&gateway=&device=&topic=&limit=&cursor=`
-async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
-    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+async fn list(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
+    let (fresh, view) = (
+        Freshness::from_query(&query, &api.limits)?,
+        api.backend.view(),
+    );
     let wanted = ConnectionFilter::from_query(&caller.tenant, &query, &api.limits)?;
     wanted.check(&caller, query.text("topic"))?;
     if let Some(topic) = query.text("topic") {
         return of_topic(&api, &fresh, &wanted, &caller.tenant.topic(topic)?).await;
     }
-    let Some((page, revision, shows)) = fresh.read_whole(view, wanted.page(view, api.limits.page_scan_max)).await?
+    let Some((page, revision, shows)) = fresh
+        .read_whole(view, wanted.page(view, api.limits.page_scan_max))
+        .await?
     else {
         return api.pass_on(&uri, &fresh).await;
     };
     let connections = page.found.iter().map(body_with_user).collect();
     let next_cursor = page.next.map(|next| next.to_string());
-    Ok(shows.json(StatusCode::OK, &ConnectionList { connections, next_cursor, unknown: Vec::new(), revision }))
+    Ok(shows.json(
+        StatusCode::OK,
+        &ConnectionList {
+            connections,
+            next_cursor,
+            unknown: Vec::new(),
+            revision,
+        },
+    ))
 }
 
 /// Lists the subscribers of a topic on all gateways that answer. Filters apply after paging, so a
@@ -86,16 +131,32 @@ async fn of_topic(
     topic: &Arc<str>,
 ) -> Result<Response, Error> {
     let view = api.backend.view();
-    let (TopicSessions { sessions: gateways, revision, .. }, shows) = fresh.read_topic(view, topic).await?;
+    let (
+        TopicSessions {
+            sessions: gateways,
+            revision,
+            ..
+        },
+        shows,
+    ) = fresh.read_topic(view, topic).await?;
     let page = topics::page(api, &gateways, topic, wanted.after, wanted.limit).await;
     let mut connections = Vec::with_capacity(page.members.len());
     for member in page.members {
         // The connection may have been closed in the meantime.
         let found = view.connection(member.id).await?.value;
-        connections.extend(found.filter(|found| wanted.matches(found)).map(|found| body_with_user(&found)));
+        connections.extend(
+            found
+                .filter(|found| wanted.matches(found))
+                .map(|found| body_with_user(&found)),
+        );
     }
     let next_cursor = page.next.map(|next| Cursor(next).to_string());
-    let list = ConnectionList { connections, next_cursor, unknown: page.unknown, revision };
+    let list = ConnectionList {
+        connections,
+        next_cursor,
+        unknown: page.unknown,
+        revision,
+    };
     Ok(shows.json(StatusCode::OK, &list))
 }
 
@@ -117,12 +178,17 @@ pub(crate) fn body(found: &LocatedConnection) -> ConnectionBody {
 }
 
 fn body_with_user(found: &LocatedConnection) -> ConnectionBody {
-    ConnectionBody { user: Some(scope::bare(&found.connection.user).to_owned()), ..body(found) }
+    ConnectionBody {
+        user: Some(scope::bare(&found.connection.user).to_owned()),
+        ..body(found)
+    }
 }
 
 fn meta(text: Option<&str>) -> Box<RawValue> {
     let object = text.and_then(|text| RawValue::from_string(text.to_owned()).ok());
-    object.unwrap_or_else(|| RawValue::from_string(String::from("{}")).expect("an empty object is JSON"))
+    object.unwrap_or_else(|| {
+        RawValue::from_string(String::from("{}")).expect("an empty object is JSON")
+    })
 }
 
 /// Filter and page of a list.
@@ -148,7 +214,10 @@ impl ConnectionFilter {
     fn from_query(tenant: &Tenant, query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
         Ok(Self {
             tenant: tenant.clone(),
-            user: query.text("user").map(|user| tenant.user(user)).transpose()?,
+            user: query
+                .text("user")
+                .map(|user| tenant.user(user))
+                .transpose()?,
             search: query.text("search").map(|start| folded(start).collect()),
             gateway: query.text("gateway").map(str::to_owned),
             device: query.text("device").map(str::to_owned),
@@ -162,21 +231,37 @@ impl ConnectionFilter {
         match (&self.user, topic) {
             (None, None) => caller.check_all(),
             (None, Some(topic)) => caller.check_subscribers(topic),
-            (Some(user), topic) => {
-                caller.check_user(user).and_then(|()| topic.map_or(Ok(()), |topic| caller.check_topic(topic)))
-            }
+            (Some(user), topic) => caller
+                .check_user(user)
+                .and_then(|()| topic.map_or(Ok(()), |topic| caller.check_topic(topic))),
         }
     }
 
     fn matches(&self, found: &LocatedConnection) -> bool {
         self.tenant.owns(&found.connection.user)
-            && self.user.as_deref().is_none_or(|user| *found.connection.user == *user)
-            && self.search.as_deref().is_none_or(|start| begins_with(scope::bare(&found.connection.user), start))
-            && self.gateway.as_deref().is_none_or(|gateway| *found.session.gateway == *gateway)
-            && self.device.as_deref().is_none_or(|device| *found.connection.device == *device)
+            && self
+                .user
+                .as_deref()
+                .is_none_or(|user| *found.connection.user == *user)
+            && self
+                .search
+                .as_deref()
+                .is_none_or(|start| begins_with(scope::bare(&found.connection.user), start))
+            && self
+                .gateway
+                .as_deref()
+                .is_none_or(|gateway| *found.session.gateway == *gateway)
+            && self
+                .device
+                .as_deref()
+                .is_none_or(|device| *found.connection.device == *device)
     }
 
-    async fn page(&self, view: &dyn View, scan_max: usize) -> Result<AtRevision<Page>, FreshnessError> {
+    async fn page(
+        &self,
+        view: &dyn View,
+        scan_max: usize,
+    ) -> Result<AtRevision<Page>, FreshnessError> {
         Ok(match (&self.user, &self.gateway) {
             (Some(user), _) => self.of_user(view.user(user).await?),
             (None, Some(gateway)) => self.of_gateway(view, gateway, scan_max),
@@ -185,36 +270,57 @@ impl ConnectionFilter {
     }
 
     fn of_user(&self, found: AtRevision<Vec<LocatedConnection>>) -> AtRevision<Page> {
-        let AtRevision { mut value, revision } = found;
+        let AtRevision {
+            mut value,
+            revision,
+        } = found;
         value.sort_by_key(|found| found.id);
-        value.retain(|found| self.after.is_none_or(|after| found.id > after) && self.matches(found));
+        value
+            .retain(|found| self.after.is_none_or(|after| found.id > after) && self.matches(found));
         let more = value.len() > self.limit;
         value.truncate(self.limit);
         let next = value.last().filter(|_| more).map(|last| Cursor(last.id));
-        AtRevision { value: Page { found: value, next }, revision }
+        AtRevision {
+            value: Page { found: value, next },
+            revision,
+        }
     }
 
     /// A gateway has at most one live session, whose connections are adjacent in the scan.
     fn of_gateway(&self, view: &dyn View, gateway: &str, scan_max: usize) -> AtRevision<Page> {
         let AtRevision { value, revision } = view.sessions();
-        let epoch = value.iter().find(|(_, session, _)| *session.gateway == *gateway).map(|(epoch, _, _)| *epoch);
+        let epoch = value
+            .iter()
+            .find(|(_, session, _)| *session.gateway == *gateway)
+            .map(|(epoch, _, _)| *epoch);
         match epoch {
             Some(epoch) => self.of_all(view, Some(epoch), scan_max),
-            None => AtRevision { value: Page { found: Vec::new(), next: None }, revision },
+            None => AtRevision {
+                value: Page {
+                    found: Vec::new(),
+                    next: None,
+                },
+                revision,
+            },
         }
     }
 
     /// Scans all connections, or those of one session. If a page takes several steps, its revision
     /// is that of the first step, because the page shows at least that state.
     fn of_all(&self, view: &dyn View, only: Option<Epoch>, scan_max: usize) -> AtRevision<Page> {
-        let before = only.map(|epoch| ConnectionId { epoch: epoch.saturating_sub(1), serial: u64::MAX });
+        let before = only.map(|epoch| ConnectionId {
+            epoch: epoch.saturating_sub(1),
+            serial: u64::MAX,
+        });
         let mut after = self.after.max(before);
         let mut first: Option<Revision> = None;
         let (mut found, mut scanned) = (Vec::new(), 0);
         // One connection more than the page holds shows whether there is a next page. Without
         // filters, that takes one step.
-        let is_unfiltered =
-            only.is_none() && self.search.is_none() && self.device.is_none() && self.tenant.app().is_none();
+        let is_unfiltered = only.is_none()
+            && self.search.is_none()
+            && self.device.is_none()
+            && self.tenant.app().is_none();
         let step = if is_unfiltered { self.limit + 1 } else { STEP };
         let next = loop {
             let AtRevision { value, revision } = view.scan(after, step);
@@ -223,11 +329,17 @@ impl ConnectionFilter {
             let ended = value.len() < step;
             for candidate in value {
                 if only.is_some_and(|epoch| candidate.id.epoch > epoch) {
-                    return AtRevision { value: Page { found, next: None }, revision: first.unwrap_or(revision) };
+                    return AtRevision {
+                        value: Page { found, next: None },
+                        revision: first.unwrap_or(revision),
+                    };
                 }
                 if found.len() == self.limit && self.matches(&candidate) {
                     let next = found.last().map(|last: &LocatedConnection| Cursor(last.id));
-                    return AtRevision { value: Page { found, next }, revision: first.unwrap_or(revision) };
+                    return AtRevision {
+                        value: Page { found, next },
+                        revision: first.unwrap_or(revision),
+                    };
                 }
                 after = Some(candidate.id);
                 if self.matches(&candidate) {
@@ -241,7 +353,10 @@ impl ConnectionFilter {
                 break after.map(Cursor);
             }
         };
-        AtRevision { value: Page { found, next }, revision: first.unwrap_or_else(|| view.revision()) }
+        AtRevision {
+            value: Page { found, next },
+            revision: first.unwrap_or_else(|| view.revision()),
+        }
     }
 }
 
@@ -271,8 +386,14 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         const WHY: &str = "pass on an unchanged next_cursor";
-        let (epoch, serial) = text.strip_prefix("1.").and_then(|rest| rest.split_once('.')).ok_or(WHY)?;
+        let (epoch, serial) = text
+            .strip_prefix("1.")
+            .and_then(|rest| rest.split_once('.'))
+            .ok_or(WHY)?;
         let number = |hex| u64::from_str_radix(hex, 16).map_err(|_| WHY);
-        Ok(Self(ConnectionId { epoch: number(epoch)?, serial: number(serial)? }))
+        Ok(Self(ConnectionId {
+            epoch: number(epoch)?,
+            serial: number(serial)?,
+        }))
     }
 }

@@ -43,17 +43,26 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::CONNECTION, parameter::OF_CLOSE],
         answers: &[Success::empty(204, "The connection is closed, or will be.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/connections/{id}", |request, api| delete.call(request, api))
-            .named("disconnectConnection", "Disconnect one connection")
+        ..Route::new("DELETE", "/v1/connections/{id}", |request, api| {
+            delete.call(request, api)
+        })
+        .named("disconnectConnection", "Disconnect one connection")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::Connection).audited("connection.meta"),
         parameters: &[parameter::CONNECTION, parameter::IF_META_VERSION],
-        body: Some(Content::of::<serde_json::Map<String, serde_json::Value>>(r#"{"page":"checkout"}"#)),
-        answers: &[Success::json::<MetaAnswer>(200, "New version of the metadata.")],
+        body: Some(Content::of::<serde_json::Map<String, serde_json::Value>>(
+            r#"{"page":"checkout"}"#,
+        )),
+        answers: &[Success::json::<MetaAnswer>(
+            200,
+            "New version of the metadata.",
+        )],
         failures: &[failure::NOT_FOUND, failure::FENCED, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/connections/{id}/meta", |request, api| set_meta.call(request, api))
-            .named("setConnectionMeta", "Replace metadata of a connection")
+        ..Route::new("PUT", "/v1/connections/{id}/meta", |request, api| {
+            set_meta.call(request, api)
+        })
+        .named("setConnectionMeta", "Replace metadata of a connection")
     },
 ];
 
@@ -61,10 +70,15 @@ pub(crate) const OF_USERS: &[Route] = &[Route {
     rule: Rule::of_app(Role::Control, Reach::User).audited("user.disconnect"),
     parameters: &[parameter::USER],
     body: Some(Content::of::<DisconnectBody>(r#"{"code":4003,"reason":"signed out"}"#).optional()),
-    answers: &[Success::json::<DisconnectAnswer>(200, "Number of connections that are closed.")],
+    answers: &[Success::json::<DisconnectAnswer>(
+        200,
+        "Number of connections that are closed.",
+    )],
     failures: &[failure::TIMEOUT],
-    ..Route::new("POST", "/v1/users/{user}/disconnect", |request, api| disconnect.call(request, api))
-        .named("disconnectUser", "Disconnect a user")
+    ..Route::new("POST", "/v1/users/{user}/disconnect", |request, api| {
+        disconnect.call(request, api)
+    })
+    .named("disconnectUser", "Disconnect a user")
 }];
 
 /// `POST /v1/users/{user}/disconnect`
@@ -79,19 +93,50 @@ async fn disconnect(
     let wait = request::wait(body.timeout_ms, api.limits.disconnect_timeout, &api.limits)?;
     let release = release(body.code, body.reason)?;
     let except = request::connections("except", &body.except)?;
-    let whom = Whom::User { user, devices: request::devices(&body.devices)?, except };
-    let (asked, revision) = ask(&api, DirectoryRequest::Disconnect(Disconnect { whom, release })).await?;
+    let whom = Whom::User {
+        user,
+        devices: request::devices(&body.devices)?,
+        except,
+    };
+    let (asked, revision) = ask(
+        &api,
+        DirectoryRequest::Disconnect(Disconnect { whom, release }),
+    )
+    .await?;
     let disconnected = asked.len() as u64;
     let pending = left(api.backend.view(), asked, revision, wait).await;
-    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &DisconnectAnswer { disconnected, pending, revision }))
+    Ok(RevisionHeaders::revision(revision).json(
+        StatusCode::OK,
+        &DisconnectAnswer {
+            disconnected,
+            pending,
+            revision,
+        },
+    ))
 }
 
 /// `DELETE /v1/connections/{id}`
-async fn delete(State(api): State<Api>, connection: Segment, query: Query) -> Result<Response, Error> {
-    let wait = request::wait(query.parsed("timeout_ms")?, api.limits.disconnect_timeout, &api.limits)?;
-    let release = release(query.parsed("code")?, query.text("reason").map(str::to_owned))?;
-    let id = connection.connection()?.ok_or_else(|| missing(&connection))?;
-    let disconnect = Disconnect { whom: Whom::Connection(id), release };
+async fn delete(
+    State(api): State<Api>,
+    connection: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let wait = request::wait(
+        query.parsed("timeout_ms")?,
+        api.limits.disconnect_timeout,
+        &api.limits,
+    )?;
+    let release = release(
+        query.parsed("code")?,
+        query.text("reason").map(str::to_owned),
+    )?;
+    let id = connection
+        .connection()?
+        .ok_or_else(|| missing(&connection))?;
+    let disconnect = Disconnect {
+        whom: Whom::Connection(id),
+        release,
+    };
     let (asked, revision) = ask(&api, DirectoryRequest::Disconnect(disconnect)).await?;
     if asked.is_empty() {
         return Err(missing(&connection).with("as_of_revision", revision));
@@ -101,28 +146,49 @@ async fn delete(State(api): State<Api>, connection: Segment, query: Query) -> Re
 }
 
 fn missing(connection: &Segment) -> Error {
-    Error::new(ErrorCode::NotFound, format!("there is no connection {}", connection.text())).applied(Applied::No)
+    Error::new(
+        ErrorCode::NotFound,
+        format!("there is no connection {}", connection.text()),
+    )
+    .applied(Applied::No)
 }
 
 /// Checks the close code and the reason for the clients.
 fn release(code: Option<u16>, reason: Option<String>) -> Result<Release, Error> {
     let code = code.unwrap_or(CODE_BANNED);
     if !CODES.contains(&code) {
-        return Err(request::not_within("code", code, CODES.start(), CODES.end()));
+        return Err(request::not_within(
+            "code",
+            code,
+            CODES.start(),
+            CODES.end(),
+        ));
     }
-    if reason.as_ref().is_some_and(|reason| reason.len() > REASON_BYTES_MAX || !is_optional_name(reason)) {
+    if reason
+        .as_ref()
+        .is_some_and(|reason| reason.len() > REASON_BYTES_MAX || !is_optional_name(reason))
+    {
         let message = format!(
             "reason: at most {REASON_BYTES_MAX} bytes of text without control characters, what fits into a close frame"
         );
         return Err(Error::bad_request(message));
     }
-    Ok(Release { code, reason: reason.map(Into::into) })
+    Ok(Release {
+        code,
+        reason: reason.map(Into::into),
+    })
 }
 
 /// Requests the end of connections, and returns their ids.
-pub(crate) async fn ask(api: &Api, request: DirectoryRequest) -> Result<(Vec<ConnectionId>, Revision), Error> {
+pub(crate) async fn ask(
+    api: &Api,
+    request: DirectoryRequest,
+) -> Result<(Vec<ConnectionId>, Revision), Error> {
     match api.ask(request).await? {
-        Answer::Asked { connections, revision } => Ok((connections, revision)),
+        Answer::Asked {
+            connections,
+            revision,
+        } => Ok((connections, revision)),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }
 }
@@ -146,7 +212,11 @@ pub(crate) async fn left(
         let mut there = Vec::new();
         for id in asked {
             // If the lookup fails, the connection counts as open.
-            if view.connection(id).await.map_or(true, |found| found.value.is_some()) {
+            if view
+                .connection(id)
+                .await
+                .map_or(true, |found| found.value.is_some())
+            {
                 there.push(id);
             }
         }
@@ -156,16 +226,37 @@ pub(crate) async fn left(
 }
 
 /// `PUT /v1/connections/{id}/meta`
-async fn set_meta(State(api): State<Api>, connection: Segment, request: Request) -> Result<Response, Error> {
+async fn set_meta(
+    State(api): State<Api>,
+    connection: Segment,
+    request: Request,
+) -> Result<Response, Error> {
     let if_version = request::if_match(request.headers(), "meta_version of the connection")?;
-    let body: Box<RawValue> = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let body: Box<RawValue> =
+        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     let meta = batch::object(&body).ok_or_else(|| Error::bad_request("body: not a JSON object"))?;
     if meta.len() > TEXT_BYTES_MAX {
-        return Err(Error::too_large(format!("body: metadata of {} bytes; at most {TEXT_BYTES_MAX}", meta.len())));
+        return Err(Error::too_large(format!(
+            "body: metadata of {} bytes; at most {TEXT_BYTES_MAX}",
+            meta.len()
+        )));
     }
-    let ConnectionId { epoch, serial } = connection.connection()?.ok_or_else(|| missing(&connection))?;
-    let ops = vec![Op::Meta { serial, meta, if_version }];
-    let done = match api.ask(DirectoryRequest::Batch(Batch { epoch, seq: None, ops })).await? {
+    let ConnectionId { epoch, serial } = connection
+        .connection()?
+        .ok_or_else(|| missing(&connection))?;
+    let ops = vec![Op::Meta {
+        serial,
+        meta,
+        if_version,
+    }];
+    let done = match api
+        .ask(DirectoryRequest::Batch(Batch {
+            epoch,
+            seq: None,
+            ops,
+        }))
+        .await?
+    {
         Answer::Batch(Ok(done)) => done,
         // The session has ended, and its connections with it.
         Answer::Batch(Err(_)) => return Err(missing(&connection)),
@@ -174,18 +265,31 @@ async fn set_meta(State(api): State<Api>, connection: Segment, request: Request)
     let BatchDone { revision, ops } = done;
     match ops.first() {
         Some(OpOutcome::MetaSet { version }) => {
-            let answer = MetaAnswer { meta_version: *version, revision };
+            let answer = MetaAnswer {
+                meta_version: *version,
+                revision,
+            };
             Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
         }
-        Some(OpOutcome::Refused(OpRefused::NotFound)) => Err(missing(&connection).with("as_of_revision", revision)),
+        Some(OpOutcome::Refused(OpRefused::NotFound)) => {
+            Err(missing(&connection).with("as_of_revision", revision))
+        }
         Some(OpOutcome::Refused(refused @ OpRefused::VersionMismatch { current })) => {
-            let error = Error::new(ErrorCode::Fenced, refused.to_string()).temporary(true).applied(Applied::No);
+            let error = Error::new(ErrorCode::Fenced, refused.to_string())
+                .temporary(true)
+                .applied(Applied::No);
             Err(error.with("meta_version", *current))
         }
         other => {
-            tracing::error!(?other, "replacing metadata had an outcome of the wrong type");
-            Err(Error::new(ErrorCode::Unavailable, "the directory's version differs from this one's")
-                .applied(Applied::Unknown))
+            tracing::error!(
+                ?other,
+                "replacing metadata had an outcome of the wrong type"
+            );
+            Err(Error::new(
+                ErrorCode::Unavailable,
+                "the directory's version differs from this one's",
+            )
+            .applied(Applied::Unknown))
         }
     }
 }

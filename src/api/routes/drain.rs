@@ -32,19 +32,28 @@ pub(crate) const ROUTES: &[Route] = &[
         rule: Rule::of_cluster(Role::Control).audited("gateway.drain"),
         parameters: &[parameter::GATEWAY],
         description: "The gateway accepts no clients, and moves its own to other gateways.",
-        body: Some(Content::of::<DrainBody>(r#"{"rate_per_s":500,"deadline_ms":60000}"#).optional()),
-        answers: &[Success::json::<DrainAnswer>(200, "The drain has started, or has a new plan.")],
+        body: Some(
+            Content::of::<DrainBody>(r#"{"rate_per_s":500,"deadline_ms":60000}"#).optional(),
+        ),
+        answers: &[Success::json::<DrainAnswer>(
+            200,
+            "The drain has started, or has a new plan.",
+        )],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/gateways/{id}/drain", |request, api| begin.call(request, api))
-            .named("drainGateway", "Drain a gateway")
+        ..Route::new("POST", "/v1/gateways/{id}/drain", |request, api| {
+            begin.call(request, api)
+        })
+        .named("drainGateway", "Drain a gateway")
     },
     Route {
         rule: Rule::of_cluster(Role::Control).audited("gateway.undrain"),
         parameters: &[parameter::GATEWAY],
         answers: &[Success::empty(204, "The gateway accepts clients again.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/gateways/{id}/drain", |request, api| end.call(request, api))
-            .named("undrainGateway", "End the drain of a gateway")
+        ..Route::new("DELETE", "/v1/gateways/{id}/drain", |request, api| {
+            end.call(request, api)
+        })
+        .named("undrainGateway", "End the drain of a gateway")
     },
 ];
 
@@ -53,24 +62,59 @@ async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<
     let gateway = name(&id)?;
     let plan: DrainBody = request::json_or_default(request, &api.limits).await?;
     check(&gateway, &plan)?;
-    let redirect_to = plan.redirect_to.iter().map(|name| name.as_str().into()).collect();
-    let DrainBody { rate_per_s, deadline_ms, jitter_ms, .. } = plan;
-    let asked = DrainPlan { rate_per_s, deadline_ms, jitter_ms, redirect_to };
-    let drain = Drain { gateway: Arc::clone(&gateway), session: None, plan: asked };
+    let redirect_to = plan
+        .redirect_to
+        .iter()
+        .map(|name| name.as_str().into())
+        .collect();
+    let DrainBody {
+        rate_per_s,
+        deadline_ms,
+        jitter_ms,
+        ..
+    } = plan;
+    let asked = DrainPlan {
+        rate_per_s,
+        deadline_ms,
+        jitter_ms,
+        redirect_to,
+    };
+    let drain = Drain {
+        gateway: Arc::clone(&gateway),
+        session: None,
+        plan: asked,
+    };
     let (_, revision) = ask(&api, &gateway, DirectoryRequest::Drain(drain)).await?;
     let view = api.backend.view();
     let shown = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
     let sessions = view.sessions().value;
-    let live = sessions.iter().find(|(_, session, _)| session.gateway == gateway);
-    let connections = live.map(|(.., connections)| *connections).filter(|_| shown && view.holds_all());
-    let answer = DrainAnswer { gateway: gateway.to_string(), live: live.is_some(), connections, plan, revision };
+    let live = sessions
+        .iter()
+        .find(|(_, session, _)| session.gateway == gateway);
+    let connections = live
+        .map(|(.., connections)| *connections)
+        .filter(|_| shown && view.holds_all());
+    let answer = DrainAnswer {
+        gateway: gateway.to_string(),
+        live: live.is_some(),
+        connections,
+        plan,
+        revision,
+    };
     Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
 }
 
 /// `DELETE /v1/gateways/{id}/drain`
 async fn end(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let gateway = name(&id)?;
-    let (_, revision) = ask(&api, &gateway, DirectoryRequest::Undrain { gateway: Arc::clone(&gateway) }).await?;
+    let (_, revision) = ask(
+        &api,
+        &gateway,
+        DirectoryRequest::Undrain {
+            gateway: Arc::clone(&gateway),
+        },
+    )
+    .await?;
     Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
 }
 
@@ -79,9 +123,19 @@ fn name(id: &Segment) -> Result<Arc<str>, Error> {
 }
 
 fn check(gateway: &str, plan: &DrainBody) -> Result<(), Error> {
-    let DrainBody { deadline_ms, jitter_ms, redirect_to, .. } = plan;
+    let DrainBody {
+        deadline_ms,
+        jitter_ms,
+        redirect_to,
+        ..
+    } = plan;
     if !(1..=DEADLINE_MAX_MS).contains(deadline_ms) {
-        return Err(request::not_within("deadline_ms", deadline_ms, 1, DEADLINE_MAX_MS));
+        return Err(request::not_within(
+            "deadline_ms",
+            deadline_ms,
+            1,
+            DEADLINE_MAX_MS,
+        ));
     }
     if jitter_ms > deadline_ms {
         let why = format!(
@@ -90,25 +144,44 @@ fn check(gateway: &str, plan: &DrainBody) -> Result<(), Error> {
         return Err(Error::bad_request(why));
     }
     if redirect_to.len() > DRAIN_TARGETS_MAX || !redirect_to.iter().all(|name| is_name(name)) {
-        return Err(Error::bad_request(format!("redirect_to: {}", DrainRefused::Targets)));
+        return Err(Error::bad_request(format!(
+            "redirect_to: {}",
+            DrainRefused::Targets
+        )));
     }
     if redirect_to.iter().any(|name| name == gateway) {
-        return Err(Error::bad_request(format!("redirect_to: {gateway} can't accept its own clients")));
+        return Err(Error::bad_request(format!(
+            "redirect_to: {gateway} can't accept its own clients"
+        )));
     }
     Ok(())
 }
 
 /// Starts or ends a drain. Returns whether that was a change, and its revision.
-async fn ask(api: &Api, gateway: &str, request: DirectoryRequest) -> Result<(bool, Revision), Error> {
+async fn ask(
+    api: &Api,
+    gateway: &str,
+    request: DirectoryRequest,
+) -> Result<(bool, Revision), Error> {
     match api.ask(request).await? {
-        Answer::Drained { revision, changed: Ok(changed) } => Ok((changed, revision)),
-        Answer::Drained { revision, changed: Err(refused) } => {
+        Answer::Drained {
+            revision,
+            changed: Ok(changed),
+        } => Ok((changed, revision)),
+        Answer::Drained {
+            revision,
+            changed: Err(refused),
+        } => {
             let error = match refused {
                 DrainRefused::Unknown => Error::new(
                     ErrorCode::NotFound,
-                    format!("there is no gateway {gateway}; see /v1/gateways for the existing ones"),
+                    format!(
+                        "there is no gateway {gateway}; see /v1/gateways for the existing ones"
+                    ),
                 ),
-                DrainRefused::Fenced | DrainRefused::Targets => Error::bad_request(refused.to_string()),
+                DrainRefused::Fenced | DrainRefused::Targets => {
+                    Error::bad_request(refused.to_string())
+                }
             };
             Err(error.applied(Applied::No).with("as_of_revision", revision))
         }

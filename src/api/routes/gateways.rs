@@ -38,7 +38,12 @@ const TOPICS_WITHIN: Duration = Duration::from_millis(500);
 /// Attempts to read counts and sessions at the same revision.
 const ONE_REVISION_TRIES: usize = 16;
 
-const BACKOFF: ReconnectBackoff = ReconnectBackoff { base_ms: 500, max_ms: 30_000, factor: 1.8, jitter: 0.5 };
+const BACKOFF: ReconnectBackoff = ReconnectBackoff {
+    base_ms: 500,
+    max_ms: 30_000,
+    factor: 1.8,
+    jitter: 0.5,
+};
 
 type SessionLoad = (Epoch, Arc<Session>, u64);
 
@@ -46,62 +51,130 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
         parameters: &[parameter::OF_COUNTS, parameter::OF_READS],
-        answers: &[Success::json::<GatewayList>(200, "Gateways, ordered by name.")],
+        answers: &[Success::json::<GatewayList>(
+            200,
+            "Gateways, ordered by name.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/gateways", |request, api| list.call(request, api))
-            .named("listGateways", "List gateways")
+        ..Route::new("GET", "/v1/gateways", |request, api| {
+            list.call(request, api)
+        })
+        .named("listGateways", "List gateways")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
-        parameters: &[parameter::OF_COUNTS, parameter::OF_NODE, parameter::OF_READS],
-        answers: &[Success::json::<Stats>(200, "Numbers of connections, users and topics.")],
+        parameters: &[
+            parameter::OF_COUNTS,
+            parameter::OF_NODE,
+            parameter::OF_READS,
+        ],
+        answers: &[Success::json::<Stats>(
+            200,
+            "Numbers of connections, users and topics.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/stats", |request, api| stats.call(request, api)).named("getStats", "Get totals")
+        ..Route::new("GET", "/v1/stats", |request, api| stats.call(request, api))
+            .named("getStats", "Get totals")
     },
 ];
 
 /// `GET /v1/gateways`: the whole load of each gateway, unless the request or its key names an app.
-async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let is_of_app = !wants_all_apps(&caller, &query)? && caller.tenant.is_named();
     if is_of_app && !api.holds_state() {
         return api.pass_on(&uri, &fresh).await;
     }
     let view = api.backend.view();
-    let look = async { Ok(if is_of_app { sessions_of(&api.state(), caller.tenant.app()) } else { view.sessions() }) };
+    let look = async {
+        Ok(if is_of_app {
+            sessions_of(&api.state(), caller.tenant.app())
+        } else {
+            view.sessions()
+        })
+    };
     let Some((sessions, revision, shows)) = fresh.read_whole(view, look).await? else {
         return api.pass_on(&uri, &fresh).await;
     };
     let drains = api.backend.view().drains();
     let gateways = bodies(&sessions, &drains, &leases(&*api.backend).await);
-    let absent = drains.keys().filter(|name| gateways.iter().all(|gateway| gateway.id != ***name));
+    let absent = drains
+        .keys()
+        .filter(|name| gateways.iter().all(|gateway| gateway.id != ***name));
     let drained_absent = absent.map(ToString::to_string).collect();
-    let list = Gateways { gateways, backoff: BACKOFF, revision };
-    Ok(shows.json(StatusCode::OK, &with_carriers(&GatewayList { list, drained_absent }, &sessions)))
+    let list = Gateways {
+        gateways,
+        backoff: BACKOFF,
+        revision,
+    };
+    Ok(shows.json(
+        StatusCode::OK,
+        &with_carriers(
+            &GatewayList {
+                list,
+                drained_absent,
+            },
+            &sessions,
+        ),
+    ))
 }
 
 /// `GET /v1/stats`
-async fn stats(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn stats(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let is_of_app = !wants_all_apps(&caller, &query)?;
     if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
     let view = api.backend.view();
-    let Some(((counts, sessions), revision, shows)) = fresh.read_whole(view, async { Ok(count(view)) }).await? else {
+    let Some(((counts, sessions), revision, shows)) =
+        fresh.read_whole(view, async { Ok(count(view)) }).await?
+    else {
         return api.pass_on(&uri, &fresh).await;
     };
     // Checked after the read, which may have brought the first app.
     if is_of_app && (caller.tenant.app().is_some() || !api.backend.apps().is_empty()) {
-        let Some(state) = api.backend.state() else { return api.pass_on(&uri, &fresh).await };
+        let Some(state) = api.backend.state() else {
+            return api.pass_on(&uri, &fresh).await;
+        };
         let stats = stats_of(&*api.backend, &state, caller.tenant.app()).await;
         let body = with_carriers(&stats, &sessions_of(&state, caller.tenant.app()).value);
-        return Ok(RevisionHeaders { revision: Some(stats.revision), ..shows }.json(StatusCode::OK, &body));
+        return Ok(RevisionHeaders {
+            revision: Some(stats.revision),
+            ..shows
+        }
+        .json(StatusCode::OK, &body));
     }
-    let gateways = bodies(&sessions, &api.backend.view().drains(), &leases(&*api.backend).await);
+    let gateways = bodies(
+        &sessions,
+        &api.backend.view().drains(),
+        &leases(&*api.backend).await,
+    );
     let ConnectionCounts { connections, users } = counts;
     let topics = topics(&api).await;
-    Ok(shows.json(StatusCode::OK, &with_carriers(&Stats { connections, users, topics, gateways, revision }, &sessions)))
+    Ok(shows.json(
+        StatusCode::OK,
+        &with_carriers(
+            &Stats {
+                connections,
+                users,
+                topics,
+                gateways,
+                revision,
+            },
+            &sessions,
+        ),
+    ))
 }
 
 /// Body whose list `gateways` may name carriers. The released struct has no place for them.
@@ -113,14 +186,19 @@ enum WithCarriers<'a, T> {
 }
 
 fn with_carriers<'a, T: Serialize>(body: &'a T, sessions: &[SessionLoad]) -> WithCarriers<'a, T> {
-    let carrier = |(epoch, session, _): &SessionLoad| Some((*epoch, session.attachment.as_ref()?.carrier.to_string()));
+    let carrier = |(epoch, session, _): &SessionLoad| {
+        Some((*epoch, session.attachment.as_ref()?.carrier.to_string()))
+    };
     let mut carriers: HashMap<_, _> = sessions.iter().filter_map(carrier).collect();
     if carriers.is_empty() {
         return WithCarriers::Without(body);
     }
     let mut body = serde_json::to_value(body).expect("bodies of ours have a JSON form");
     for gateway in body["gateways"].as_array_mut().into_iter().flatten() {
-        if let Some(carrier) = gateway["epoch"].as_u64().and_then(|epoch| carriers.remove(&epoch)) {
+        if let Some(carrier) = gateway["epoch"]
+            .as_u64()
+            .and_then(|epoch| carriers.remove(&epoch))
+        {
             gateway["carrier"] = carrier.into();
         }
     }
@@ -131,25 +209,51 @@ fn with_carriers<'a, T: Serialize>(body: &'a T, sessions: &[SessionLoad]) -> Wit
 fn wants_all_apps(caller: &Caller, query: &Query) -> Result<bool, Error> {
     let wants = query.parsed("all_apps")?.unwrap_or(false);
     if wants && caller.has_key_of_app() {
-        return Err(Error::new(ErrorCode::Forbidden, "all_apps: the key belongs to one app"));
+        return Err(Error::new(
+            ErrorCode::Forbidden,
+            "all_apps: the key belongs to one app",
+        ));
     }
     Ok(wants)
 }
 
 /// Totals of one app. Only directory nodes count by app.
 async fn stats_of(backend: &dyn Backend, state: &Directory, app: Option<&str>) -> Stats {
-    let (counts, AtRevision { value: sessions, revision }) = (state.stats_of(app), sessions_of(state, app));
+    let (
+        counts,
+        AtRevision {
+            value: sessions,
+            revision,
+        },
+    ) = (state.stats_of(app), sessions_of(state, app));
     let gateways = bodies(&sessions, &backend.view().drains(), &leases(backend).await);
     let topics = Some(state.topic_count_of(app));
-    Stats { connections: counts.connections, users: counts.users, topics, gateways, revision }
+    Stats {
+        connections: counts.connections,
+        users: counts.users,
+        topics,
+        gateways,
+        revision,
+    }
 }
 
 /// Live sessions without the streams of other apps, each with the number of its connections in one
 /// app.
 fn sessions_of(state: &Directory, app: Option<&str>) -> AtRevision<Vec<SessionLoad>> {
-    let shown = state.sessions().filter(|live| live.session.attachment.is_none() || live.session.serves(app));
-    let loads = shown.map(|live| (live.epoch, Arc::clone(live.session), state.connections_in(app, live.epoch)));
-    AtRevision { value: loads.collect(), revision: state.revision() }
+    let shown = state
+        .sessions()
+        .filter(|live| live.session.attachment.is_none() || live.session.serves(app));
+    let loads = shown.map(|live| {
+        (
+            live.epoch,
+            Arc::clone(live.session),
+            state.connections_in(app, live.epoch),
+        )
+    });
+    AtRevision {
+        value: loads.collect(),
+        revision: state.revision(),
+    }
 }
 
 /// Number of topics according to a directory node; `None` if none answers in time.
@@ -157,8 +261,14 @@ async fn topics(api: &Api) -> Option<u64> {
     if let Some(state) = api.backend.state() {
         return Some(state.topic_count());
     }
-    let asked = api.backend.pass_on("/v1/stats?consistency=cached&all_apps=true");
-    let told = Deadline::after(TOPICS_WITHIN).limit(asked).await.ok()?.ok()?;
+    let asked = api
+        .backend
+        .pass_on("/v1/stats?consistency=cached&all_apps=true");
+    let told = Deadline::after(TOPICS_WITHIN)
+        .limit(asked)
+        .await
+        .ok()?
+        .ok()?;
     let stats: Stats = serde_json::from_slice(&told.body).ok()?;
     stats.topics
 }
@@ -172,13 +282,19 @@ fn count(view: &dyn View) -> AtRevision<(ConnectionCounts, Vec<SessionLoad>)> {
         let (counts, sessions) = (view.counts(), view.sessions());
         if counts.revision == sessions.revision || tries == ONE_REVISION_TRIES {
             let revision = counts.revision.min(sessions.revision);
-            return AtRevision { value: (counts.value, sessions.value), revision };
+            return AtRevision {
+                value: (counts.value, sessions.value),
+                revision,
+            };
         }
     }
 }
 
 async fn leases(backend: &dyn Backend) -> HashMap<Epoch, u64> {
-    match Deadline::after(LEASES_WITHIN).limit(backend.ask(DirectoryRequest::Leases)).await {
+    match Deadline::after(LEASES_WITHIN)
+        .limit(backend.ask(DirectoryRequest::Leases))
+        .await
+    {
         Ok(Ok(Answer::Leases(leases))) => leases.into_iter().collect(),
         _ => HashMap::new(),
     }
@@ -192,7 +308,10 @@ fn bodies(sessions: &[SessionLoad], drains: &Drains, leases: &HashMap<Epoch, u64
         true => 0.0,
         false => 1.0 / (connections as f64 + 1.0),
     };
-    let sum: f64 = sessions.iter().map(|(_, session, connections)| inverse(session, *connections)).sum();
+    let sum: f64 = sessions
+        .iter()
+        .map(|(_, session, connections)| inverse(session, *connections))
+        .sum();
     let mut gateways: Vec<Gateway> = sessions
         .iter()
         .map(|(epoch, session, connections)| Gateway {
@@ -201,7 +320,11 @@ fn bodies(sessions: &[SessionLoad], drains: &Drains, leases: &HashMap<Epoch, u64
             epoch: *epoch,
             connections: *connections,
             draining: draining(session),
-            weight: if sum > 0.0 { inverse(session, *connections) / sum } else { 0.0 },
+            weight: if sum > 0.0 {
+                inverse(session, *connections) / sum
+            } else {
+                0.0
+            },
             lease_remaining_ms: leases.get(epoch).copied(),
             lease_ms: session.lease_ms,
             api: session.addresses.api.as_deref().map(str::to_owned),

@@ -38,26 +38,37 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_all_apps(Role::Admin),
         parameters: &[parameter::OF_READS],
-        answers: &[Success::json::<KeyList<InApp<KeyDetails>>>(200, "Keys without their texts, ordered by name.")],
+        answers: &[Success::json::<KeyList<InApp<KeyDetails>>>(
+            200,
+            "Keys without their texts, ordered by name.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/keys", |request, api| list.call(request, api)).named("listKeys", "List keys")
+        ..Route::new("GET", "/v1/keys", |request, api| list.call(request, api))
+            .named("listKeys", "List keys")
     },
     Route {
         rule: Rule::of_all_apps(Role::Admin).audited("key.create"),
         description: "The response has the text of the key, which no other response shows.",
-        body: Some(Content::of::<InApp<KeyBody>>(r#"{"name":"chat","roles":["push","read"],"ttl":"90d"}"#)),
+        body: Some(Content::of::<InApp<KeyBody>>(
+            r#"{"name":"chat","roles":["push","read"],"ttl":"90d"}"#,
+        )),
         answers: &[Success::json::<InApp<KeyCreated>>(201, "The new key.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/keys", |request, api| create.call(request, api)).named("createKey", "Create a key")
+        ..Route::new("POST", "/v1/keys", |request, api| create.call(request, api))
+            .named("createKey", "Create a key")
     },
     Route {
         // A key can revoke itself, and does nothing after that.
-        rule: Rule::of_all_apps(Role::Admin).minding_its_end().audited("key.revoke"),
+        rule: Rule::of_all_apps(Role::Admin)
+            .minding_its_end()
+            .audited("key.revoke"),
         parameters: &[parameter::KEY],
         answers: &[Success::empty(204, "The key is revoked.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/keys/{name}", |request, api| revoke.call(request, api))
-            .named("revokeKey", "Revoke a key")
+        ..Route::new("DELETE", "/v1/keys/{name}", |request, api| {
+            revoke.call(request, api)
+        })
+        .named("revokeKey", "Revoke a key")
     },
 ];
 
@@ -75,12 +86,22 @@ async fn create(
     let text = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random::secret()));
     let key = key(&body, KeyHash::of(&text), clock::wall_ms())?;
     tenant.find(&api).await?;
-    let key = ApiKey { name: tenant.stored(&key.name), ..key };
+    let key = ApiKey {
+        name: tenant.stored(&key.name),
+        ..key
+    };
     let details = details(&key).value;
     match api.ask(DirectoryRequest::PutKey(key)).await? {
         Answer::Changed(Ok(revision)) => {
             show(&api, revision).await;
-            let answer = InApp::new(tenant.app(), KeyCreated { key: text, details, revision });
+            let answer = InApp::new(
+                tenant.app(),
+                KeyCreated {
+                    key: text,
+                    details,
+                    revision,
+                },
+            );
             Ok(RevisionHeaders::revision(revision).json(StatusCode::CREATED, &answer))
         }
         Answer::Changed(Err(refused)) => Err(members::refused(refused)),
@@ -91,9 +112,9 @@ async fn create(
 /// App of a new key: the one in the body, or the one that the request selects.
 fn owner(in_body: Option<&str>, selected: Tenant) -> Result<Tenant, Error> {
     match in_body.map(Tenant::named).transpose()? {
-        Some(named) if selected.is_named() && named != selected => {
-            Err(Error::bad_request("app: the request selects another app than its body"))
-        }
+        Some(named) if selected.is_named() && named != selected => Err(Error::bad_request(
+            "app: the request selects another app than its body",
+        )),
         named => Ok(named.unwrap_or(selected)),
     }
 }
@@ -106,11 +127,19 @@ pub(crate) async fn show(api: &Api, revision: Revision) {
 
 fn key(body: &KeyBody, hash: KeyHash, now_ms: u64) -> Result<ApiKey, Error> {
     let name = request::name("name", &body.name)?;
-    let mut roles = body.roles.iter().enumerate().map(role).collect::<Result<Vec<_>, _>>()?;
+    let mut roles = body
+        .roles
+        .iter()
+        .enumerate()
+        .map(role)
+        .collect::<Result<Vec<_>, _>>()?;
     roles.sort_unstable();
     roles.dedup();
     if roles.is_empty() {
-        return Err(Error::bad_request(format!("roles: name at least one of {}", all_roles())));
+        return Err(Error::bad_request(format!(
+            "roles: name at least one of {}",
+            all_roles()
+        )));
     }
     Ok(ApiKey {
         name,
@@ -125,7 +154,12 @@ fn key(body: &KeyBody, hash: KeyHash, now_ms: u64) -> Result<ApiKey, Error> {
 }
 
 fn role((index, text): (usize, &String)) -> Result<Role, Error> {
-    let refused = |_| Error::bad_request(format!("roles[{index}]: {text:?} is none of {}", all_roles()));
+    let refused = |_| {
+        Error::bad_request(format!(
+            "roles[{index}]: {text:?} is none of {}",
+            all_roles()
+        ))
+    };
     text.parse().map_err(refused)
 }
 
@@ -135,7 +169,10 @@ fn all_roles() -> String {
 
 pub(super) fn patterns(list: &str, texts: &[String]) -> Result<Vec<Arc<str>>, Error> {
     if texts.len() > KEY_PATTERNS_MAX {
-        return Err(Error::bad_request(format!("{list}: {} patterns; at most {KEY_PATTERNS_MAX}", texts.len())));
+        return Err(Error::bad_request(format!(
+            "{list}: {} patterns; at most {KEY_PATTERNS_MAX}",
+            texts.len()
+        )));
     }
     let pattern = |(index, text): (usize, &String)| match is_user(text) {
         true => Ok(text.as_str().into()),
@@ -150,16 +187,31 @@ pub(super) fn patterns(list: &str, texts: &[String]) -> Result<Vec<Arc<str>>, Er
 fn end(body: &KeyBody, now_ms: u64) -> Result<Option<u64>, Error> {
     match (&body.expires, &body.ttl) {
         (None, None) => Ok(None),
-        (Some(_), Some(_)) => Err(Error::bad_request("expires, ttl: only one of them is allowed")),
+        (Some(_), Some(_)) => Err(Error::bad_request(
+            "expires, ttl: only one of them is allowed",
+        )),
         (Some(text), None) => {
             let refused = |why: &str| Error::bad_request(format!("expires: {text:?} {why}"));
-            let ms = clock::wall_ms_of(text).ok_or_else(|| refused("is not a time such as 2030-01-31T12:00:00Z"))?;
-            if ms > now_ms { Ok(Some(ms)) } else { Err(refused("is past")) }
+            let ms = clock::wall_ms_of(text)
+                .ok_or_else(|| refused("is not a time such as 2030-01-31T12:00:00Z"))?;
+            if ms > now_ms {
+                Ok(Some(ms))
+            } else {
+                Err(refused("is past"))
+            }
         }
         (None, Some(text)) => {
-            let ttl = humantime::parse_duration(text.trim()).ok().filter(|ttl| *ttl >= Duration::from_millis(1));
-            let why = || Error::bad_request(format!("ttl: {text:?} is not a duration with a unit, such as 12h or 90d"));
-            Ok(Some(now_ms.saturating_add(clock::millis(ttl.ok_or_else(why)?))))
+            let ttl = humantime::parse_duration(text.trim())
+                .ok()
+                .filter(|ttl| *ttl >= Duration::from_millis(1));
+            let why = || {
+                Error::bad_request(format!(
+                    "ttl: {text:?} is not a duration with a unit, such as 12h or 90d"
+                ))
+            };
+            Ok(Some(
+                now_ms.saturating_add(clock::millis(ttl.ok_or_else(why)?)),
+            ))
         }
     }
 }
@@ -182,20 +234,38 @@ pub(crate) fn details(key: &ApiKey) -> InApp<KeyDetails> {
 /// `GET /v1/keys`: every process has all keys.
 async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let now = |view: &dyn View| AtRevision { value: (), revision: view.revision() };
+    let now = |view: &dyn View| AtRevision {
+        value: (),
+        revision: view.revision(),
+    };
     let ((), revision, shows) = fresh.read(api.backend.view(), now).await?;
-    let keys = api.backend.keys().map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
-    let keys = keys.iter().filter(|key| !tenant.is_named() || tenant.owns(&key.name)).map(|key| details(key)).collect();
+    let keys = api
+        .backend
+        .keys()
+        .map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
+    let keys = keys
+        .iter()
+        .filter(|key| !tenant.is_named() || tenant.owns(&key.name))
+        .map(|key| details(key))
+        .collect();
     Ok(shows.json(StatusCode::OK, &KeyList { keys, revision }))
 }
 
 /// `DELETE /v1/keys/{name}`
 async fn revoke(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result<Response, Error> {
     let name = request::name("name", name.text())?;
-    match api.ask(DirectoryRequest::RemoveKey { name: tenant.stored(&name) }).await? {
-        Answer::Changed(Err(ChangeRefused { kind: ChangeRefusal::NoMember, .. })) => {
-            Err(Error::new(ErrorCode::NotFound, format!("there is no key {name}")).applied(Applied::No))
-        }
+    match api
+        .ask(DirectoryRequest::RemoveKey {
+            name: tenant.stored(&name),
+        })
+        .await?
+    {
+        Answer::Changed(Err(ChangeRefused {
+            kind: ChangeRefusal::NoMember,
+            ..
+        })) => Err(
+            Error::new(ErrorCode::NotFound, format!("there is no key {name}")).applied(Applied::No),
+        ),
         Answer::Changed(Ok(revision)) => {
             show(&api, revision).await;
             Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
@@ -212,36 +282,123 @@ mod tests {
     const NOW_MS: u64 = 1_700_000_000_000;
 
     fn body() -> KeyBody {
-        KeyBody { name: "ci".into(), roles: vec!["push".into(), "read".into(), "push".into()], ..KeyBody::default() }
+        KeyBody {
+            name: "ci".into(),
+            roles: vec!["push".into(), "read".into(), "push".into()],
+            ..KeyBody::default()
+        }
     }
 
     #[test]
     fn a_key_has_its_roles_in_order_and_an_end() {
         let made = |body: &KeyBody| key(body, KeyHash::of("k"), NOW_MS).unwrap();
-        assert_eq!((made(&body()).roles, made(&body()).until_ms), (vec![Role::Read, Role::Push], None));
-        let lasting = KeyBody { ttl: Some("1h 30m".into()), ..body() };
+        assert_eq!(
+            (made(&body()).roles, made(&body()).until_ms),
+            (vec![Role::Read, Role::Push], None)
+        );
+        let lasting = KeyBody {
+            ttl: Some("1h 30m".into()),
+            ..body()
+        };
         assert_eq!(made(&lasting).until_ms, Some(NOW_MS + 5_400_000));
-        let ending = KeyBody { expires: Some("2030-01-31".into()), ..body() };
-        assert_eq!(details(&made(&ending)).value.expires.as_deref(), Some("2030-01-31T00:00:00.000Z"));
+        let ending = KeyBody {
+            expires: Some("2030-01-31".into()),
+            ..body()
+        };
+        assert_eq!(
+            details(&made(&ending)).value.expires.as_deref(),
+            Some("2030-01-31T00:00:00.000Z")
+        );
     }
 
     #[test]
     fn an_invalid_field_is_named() {
         let texts = |text: &str| vec![text.to_owned()];
         for (body, word) in [
-            (KeyBody { name: String::new(), ..body() }, "name: "),
-            (KeyBody { roles: Vec::new(), ..body() }, "roles: "),
-            (KeyBody { roles: texts("root"), ..body() }, "roles[0]: \"root\""),
-            (KeyBody { users: texts(""), ..body() }, "users[0]: "),
-            (KeyBody { topics: texts("a\nb"), ..body() }, "topics[0]: "),
-            (KeyBody { users: vec!["a".into(); 33], ..body() }, "users: 33"),
-            (KeyBody { expires: Some("soon".into()), ..body() }, "expires: "),
-            (KeyBody { expires: Some("2001-01-01".into()), ..body() }, "is past"),
-            (KeyBody { ttl: Some("90".into()), ..body() }, "ttl: "),
-            (KeyBody { ttl: Some("0s".into()), ..body() }, "ttl: "),
-            (KeyBody { ttl: Some("1h".into()), expires: Some("2030-01-31".into()), ..body() }, "expires, ttl"),
+            (
+                KeyBody {
+                    name: String::new(),
+                    ..body()
+                },
+                "name: ",
+            ),
+            (
+                KeyBody {
+                    roles: Vec::new(),
+                    ..body()
+                },
+                "roles: ",
+            ),
+            (
+                KeyBody {
+                    roles: texts("root"),
+                    ..body()
+                },
+                "roles[0]: \"root\"",
+            ),
+            (
+                KeyBody {
+                    users: texts(""),
+                    ..body()
+                },
+                "users[0]: ",
+            ),
+            (
+                KeyBody {
+                    topics: texts("a\nb"),
+                    ..body()
+                },
+                "topics[0]: ",
+            ),
+            (
+                KeyBody {
+                    users: vec!["a".into(); 33],
+                    ..body()
+                },
+                "users: 33",
+            ),
+            (
+                KeyBody {
+                    expires: Some("soon".into()),
+                    ..body()
+                },
+                "expires: ",
+            ),
+            (
+                KeyBody {
+                    expires: Some("2001-01-01".into()),
+                    ..body()
+                },
+                "is past",
+            ),
+            (
+                KeyBody {
+                    ttl: Some("90".into()),
+                    ..body()
+                },
+                "ttl: ",
+            ),
+            (
+                KeyBody {
+                    ttl: Some("0s".into()),
+                    ..body()
+                },
+                "ttl: ",
+            ),
+            (
+                KeyBody {
+                    ttl: Some("1h".into()),
+                    expires: Some("2030-01-31".into()),
+                    ..body()
+                },
+                "expires, ttl",
+            ),
         ] {
-            let refused = key(&body, KeyHash::of("k"), NOW_MS).unwrap_err().into_body().error.message;
+            let refused = key(&body, KeyHash::of("k"), NOW_MS)
+                .unwrap_err()
+                .into_body()
+                .error
+                .message;
             assert!(refused.contains(word), "{refused}");
         }
     }

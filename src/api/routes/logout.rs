@@ -28,18 +28,34 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Control, Reach::User).audited("user.logout"),
     parameters: &[parameter::USER],
     body: Some(Content::of::<LogoutBody>(r#"{"issued_before":"2030-01-31T12:00:00Z"}"#).optional()),
-    answers: &[Success::json::<LogoutAnswer>(200, "The tokens are refused.")],
+    answers: &[Success::json::<LogoutAnswer>(
+        200,
+        "The tokens are refused.",
+    )],
     failures: &[failure::TIMEOUT],
-    ..Route::new("POST", "/v1/users/{user}/logout", |request, api| post.call(request, api))
-        .named("logOutUser", "Invalidate the tokens of a user")
+    ..Route::new("POST", "/v1/users/{user}/logout", |request, api| {
+        post.call(request, api)
+    })
+    .named("logOutUser", "Invalidate the tokens of a user")
 }];
 
 /// `POST /v1/users/{user}/logout`
-async fn post(State(api): State<Api>, tenant: Tenant, user: Segment, request: Request) -> Result<Response, Error> {
+async fn post(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    request: Request,
+) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let body: LogoutBody = request::json_or_default(request, &api.limits).await?;
     let revocation = revocation(&body, clock::wall_ms())?;
-    match api.ask(DirectoryRequest::RevokeTokens { user: Arc::clone(&user), revocation }).await? {
+    match api
+        .ask(DirectoryRequest::RevokeTokens {
+            user: Arc::clone(&user),
+            revocation,
+        })
+        .await?
+    {
         Answer::Changed(Ok(revision)) => {
             let answer = LogoutAnswer {
                 user: scope::bare(&user).to_owned(),
@@ -56,12 +72,16 @@ async fn post(State(api): State<Api>, tenant: Tenant, user: Segment, request: Re
 fn revocation(body: &LogoutBody, now_ms: u64) -> Result<Revocation, Error> {
     let time = |name: &str, text: &Option<String>, otherwise: u64| match text {
         None => Ok(otherwise),
-        Some(text) => clock::wall_ms_of(text)
-            .ok_or_else(|| Error::bad_request(format!("{name}: {text:?} is not a time such as 2030-01-31T12:00:00Z"))),
+        Some(text) => clock::wall_ms_of(text).ok_or_else(|| {
+            Error::bad_request(format!(
+                "{name}: {text:?} is not a time such as 2030-01-31T12:00:00Z"
+            ))
+        }),
     };
     let issued_before_ms = time("issued_before", &body.issued_before, now_ms)?;
     if issued_before_ms > now_ms {
-        let why = "issued_before: it is in the future, so the user could not sign in again before that";
+        let why =
+            "issued_before: it is in the future, so the user could not sign in again before that";
         return Err(Error::bad_request(why));
     }
     let until_ms = time("until", &body.until, now_ms.saturating_add(KEPT_MS))?;
@@ -69,7 +89,10 @@ fn revocation(body: &LogoutBody, now_ms: u64) -> Result<Revocation, Error> {
         let why = "until: it is past; give the time at which the last of these tokens has expired by itself";
         return Err(Error::bad_request(why));
     }
-    Ok(Revocation { issued_before_ms, until_ms })
+    Ok(Revocation {
+        issued_before_ms,
+        until_ms,
+    })
 }
 
 #[cfg(test)]
@@ -84,9 +107,25 @@ mod tests {
         };
         let now_ms = 1_700_000_000_000;
         let revoked = revocation(&body(None, None), now_ms).unwrap();
-        assert_eq!(revoked, Revocation { issued_before_ms: now_ms, until_ms: now_ms + KEPT_MS });
-        let revoked = revocation(&body(Some("2023-01-01T00:00:00Z"), Some("2024-01-01T00:00:00Z")), now_ms).unwrap();
-        assert_eq!(revoked, Revocation { issued_before_ms: 1_672_531_200_000, until_ms: 1_704_067_200_000 });
+        assert_eq!(
+            revoked,
+            Revocation {
+                issued_before_ms: now_ms,
+                until_ms: now_ms + KEPT_MS
+            }
+        );
+        let revoked = revocation(
+            &body(Some("2023-01-01T00:00:00Z"), Some("2024-01-01T00:00:00Z")),
+            now_ms,
+        )
+        .unwrap();
+        assert_eq!(
+            revoked,
+            Revocation {
+                issued_before_ms: 1_672_531_200_000,
+                until_ms: 1_704_067_200_000
+            }
+        );
         for (before, until, word) in [
             (Some("yesterday"), None, "issued_before"),
             (Some("2030-01-01T00:00:00Z"), None, "issued_before"),

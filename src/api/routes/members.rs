@@ -8,7 +8,8 @@ use switchboard_directory::Revision;
 use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_wire::http::{
-    AddMemberBody, Applied, ErrorCode, LeaderAnswer, MemberAnswer, MemberRemoved, MemberRole, TransferLeaderBody,
+    AddMemberBody, Applied, ErrorCode, LeaderAnswer, MemberAnswer, MemberRemoved, MemberRole,
+    TransferLeaderBody,
 };
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, GroupChange};
 use switchboard_wire::request::DirectoryRequest;
@@ -26,14 +27,18 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("member.add"),
         description: "The new node has to wait at its address, started with `--join`.",
-        body: Some(Content::of::<AddMemberBody>(r#"{"id":4,"peer":"10.0.0.4:7200","role":"learner"}"#)),
+        body: Some(Content::of::<AddMemberBody>(
+            r#"{"id":4,"peer":"10.0.0.4:7200","role":"learner"}"#,
+        )),
         answers: &[
             Success::json::<MemberAnswer>(200, "The node has this role."),
             Success::json::<MemberAnswer>(202, "The node is a learner. Promote it later."),
         ],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/cluster/members", |request, api| add.call(request, api))
-            .named("addMember", "Add a directory node")
+        ..Route::new("POST", "/v1/cluster/members", |request, api| {
+            add.call(request, api)
+        })
+        .named("addMember", "Add a directory node")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("member.remove"),
@@ -41,45 +46,69 @@ pub(crate) const ROUTES: &[Route] = &[
         description: "If the node has the embedded message store, that moves first, and the answer waits for it.",
         answers: &[Success::json::<MemberRemoved>(200, "The node is removed.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/cluster/members/{id}", |request, api| remove.call(request, api))
-            .named("removeMember", "Remove a directory node for ever")
+        ..Route::new("DELETE", "/v1/cluster/members/{id}", |request, api| {
+            remove.call(request, api)
+        })
+        .named("removeMember", "Remove a directory node for ever")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("member.promote"),
         parameters: &[parameter::MEMBER],
         answers: &[Success::json::<MemberAnswer>(200, "The node is a voter.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/cluster/members/{id}/promote", |request, api| promote.call(request, api))
-            .named("promoteMember", "Make a learner a voter")
+        ..Route::new(
+            "POST",
+            "/v1/cluster/members/{id}/promote",
+            |request, api| promote.call(request, api),
+        )
+        .named("promoteMember", "Make a learner a voter")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("leader.transfer"),
         body: Some(Content::of::<TransferLeaderBody>(r#"{"to":2}"#)),
         answers: &[Success::json::<LeaderAnswer>(200, "The node leads.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/cluster/transfer-leader", |request, api| transfer_leader.call(request, api))
-            .named("transferLeader", "Make a voter the leader")
+        ..Route::new("POST", "/v1/cluster/transfer-leader", |request, api| {
+            transfer_leader.call(request, api)
+        })
+        .named("transferLeader", "Make a voter the leader")
     },
 ];
 
 /// `POST /v1/cluster/members`
-async fn add(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
-    let AddMemberBody { id, peer, role } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+async fn add(
+    State(api): State<Api>,
+    target: AuditTarget,
+    request: Request,
+) -> Result<Response, Error> {
+    let AddMemberBody { id, peer, role } =
+        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(id.to_string());
     check_id("id", id)?;
     check_address(&peer)?;
     if role == MemberRole::Removed {
-        return Err(Error::bad_request("role: `removed` is no role of a new node; learner or voter is"));
+        return Err(Error::bad_request(
+            "role: `removed` is no role of a new node; learner or voter is",
+        ));
     }
-    let revision = change(&api, GroupChange::Add { id, peer }).await?.map_err(refused)?;
+    let revision = change(&api, GroupChange::Add { id, peer })
+        .await?
+        .map_err(refused)?;
     if role == MemberRole::Learner {
         return Ok(member(StatusCode::OK, id, role, revision, None));
     }
     match change(&api, GroupChange::Promote { id }).await? {
         Ok(revision) => Ok(member(StatusCode::OK, id, role, revision, None)),
-        Err(ChangeRefused { kind: ChangeRefusal::Behind, why }) => {
-            Ok(member(StatusCode::ACCEPTED, id, MemberRole::Learner, revision, Some(why)))
-        }
+        Err(ChangeRefused {
+            kind: ChangeRefusal::Behind,
+            why,
+        }) => Ok(member(
+            StatusCode::ACCEPTED,
+            id,
+            MemberRole::Learner,
+            revision,
+            Some(why),
+        )),
         Err(ChangeRefused { kind, why }) => {
             let why = format!("node {id} is a learner now, and was not promoted: {why}");
             // The node was added, but not promoted. A repeated request continues from there.
@@ -91,12 +120,24 @@ async fn add(State(api): State<Api>, target: AuditTarget, request: Request) -> R
 /// `POST /v1/cluster/members/{id}/promote`
 async fn promote(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let id = member_id(&id)?;
-    let revision = change(&api, GroupChange::Promote { id }).await?.map_err(refused)?;
-    Ok(member(StatusCode::OK, id, MemberRole::Voter, revision, None))
+    let revision = change(&api, GroupChange::Promote { id })
+        .await?
+        .map_err(refused)?;
+    Ok(member(
+        StatusCode::OK,
+        id,
+        MemberRole::Voter,
+        revision,
+        None,
+    ))
 }
 
 /// `DELETE /v1/cluster/members/{id}`
-async fn remove(State(api): State<Api>, id: Segment, headers: HeaderMap) -> Result<Response, Error> {
+async fn remove(
+    State(api): State<Api>,
+    id: Segment,
+    headers: HeaderMap,
+) -> Result<Response, Error> {
     let id = member_id(&id)?;
     let mut fate = store_moves::earlier_loss(&api, id).await.map(Err);
     let change = ChangeWithStore::remove(&api, id, store_moves::keeps_messages(&headers)?).await?;
@@ -112,17 +153,41 @@ async fn remove(State(api): State<Api>, id: Segment, headers: HeaderMap) -> Resu
     let messages_kept = fate.as_ref().map(Result::is_ok);
     let moved = |node| format!("the message store has moved to node {node} with all its messages");
     let message = fate.map(|fate| fate.map_or_else(|loss| loss, moved));
-    let member = MemberAnswer { id, role: MemberRole::Removed, revision, message };
-    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &MemberRemoved { member, messages_kept }))
+    let member = MemberAnswer {
+        id,
+        role: MemberRole::Removed,
+        revision,
+        message,
+    };
+    Ok(RevisionHeaders::revision(revision).json(
+        StatusCode::OK,
+        &MemberRemoved {
+            member,
+            messages_kept,
+        },
+    ))
 }
 
 /// `POST /v1/cluster/transfer-leader`
-async fn transfer_leader(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
-    let TransferLeaderBody { to } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+async fn transfer_leader(
+    State(api): State<Api>,
+    target: AuditTarget,
+    request: Request,
+) -> Result<Response, Error> {
+    let TransferLeaderBody { to } =
+        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(to.to_string());
     check_id("to", to)?;
-    let revision = change(&api, GroupChange::TransferLeader { to }).await?.map_err(refused)?;
-    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &LeaderAnswer { leader: to, revision }))
+    let revision = change(&api, GroupChange::TransferLeader { to })
+        .await?
+        .map_err(refused)?;
+    Ok(RevisionHeaders::revision(revision).json(
+        StatusCode::OK,
+        &LeaderAnswer {
+            leader: to,
+            revision,
+        },
+    ))
 }
 
 /// Requests a change of the group from the leader.
@@ -133,8 +198,22 @@ async fn change(api: &Api, change: GroupChange) -> Result<Result<Revision, Chang
     }
 }
 
-fn member(status: StatusCode, id: u64, role: MemberRole, revision: Revision, message: Option<String>) -> Response {
-    RevisionHeaders::revision(revision).json(status, &MemberAnswer { id, role, revision, message })
+fn member(
+    status: StatusCode,
+    id: u64,
+    role: MemberRole,
+    revision: Revision,
+    message: Option<String>,
+) -> Response {
+    RevisionHeaders::revision(revision).json(
+        status,
+        &MemberAnswer {
+            id,
+            role,
+            revision,
+            message,
+        },
+    )
 }
 
 /// Error for a refused change, also of other things than members.
@@ -143,19 +222,29 @@ pub(crate) fn refused(refused: ChangeRefused) -> Error {
         ChangeRefusal::NoMember => ErrorCode::NotFound,
         _ => ErrorCode::Conflict,
     };
-    let passes = !matches!(refused.kind, ChangeRefusal::NoMember | ChangeRefusal::Conflict);
-    Error::new(code, refused.why).temporary(passes).applied(Applied::No)
+    let passes = !matches!(
+        refused.kind,
+        ChangeRefusal::NoMember | ChangeRefusal::Conflict
+    );
+    Error::new(code, refused.why)
+        .temporary(passes)
+        .applied(Applied::No)
 }
 
 pub(super) fn check_id(field: &str, id: u64) -> Result<(), Error> {
-    if id > 0 { Ok(()) } else { Err(Error::bad_request(format!("{field}: 0 is no node id; they begin with 1"))) }
+    if id > 0 {
+        Ok(())
+    } else {
+        Err(Error::bad_request(format!(
+            "{field}: 0 is no node id; they begin with 1"
+        )))
+    }
 }
 
 fn member_id(id: &Segment) -> Result<u64, Error> {
-    let id = id
-        .text()
-        .parse()
-        .map_err(|_| Error::bad_request(format!("member: {:?} is no node id, a number", id.text())))?;
+    let id = id.text().parse().map_err(|_| {
+        Error::bad_request(format!("member: {:?} is no node id, a number", id.text()))
+    })?;
     check_id("member", id).map(|()| id)
 }
 

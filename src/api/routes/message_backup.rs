@@ -11,7 +11,9 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_directory::{MessageRules, Role};
-use switchboard_push::message_backup::{BackupEncoder, BackupError, BackupReader, SavedStream, StreamNames};
+use switchboard_push::message_backup::{
+    BackupEncoder, BackupError, BackupReader, SavedStream, StreamNames,
+};
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_runtime::threads;
 use switchboard_wire::http::{Applied, ErrorCode, MessagesRestored};
@@ -30,29 +32,52 @@ const RESTORE_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
-        rule: Rule::of_cluster(Role::Admin).audited("store.save").for_recovery(),
+        rule: Rule::of_cluster(Role::Admin)
+            .audited("store.save")
+            .for_recovery(),
         description: "The file has the messages of all apps. A failure after the first byte breaks the connection.",
         parameters: &[parameter::OF_READS],
-        answers: &[Success::of(&["application/octet-stream"], "Backup of the messages.")],
+        answers: &[Success::of(
+            &["application/octet-stream"],
+            "Backup of the messages.",
+        )],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/message-store/backup", |request, api| save.call(request, api))
-            .named("downloadMessageBackup", "Download a backup of the embedded message store")
+        ..Route::new("GET", "/v1/message-store/backup", |request, api| {
+            save.call(request, api)
+        })
+        .named(
+            "downloadMessageBackup",
+            "Download a backup of the embedded message store",
+        )
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("store.restore"),
         description: "Adds the messages that their streams lack, and is safe to repeat. The body is a backup of at most \
                       16 MiB; `switchboard messages restore` takes any size.",
-        body: Some(Content { is_required: true, ..Content::bytes() }),
-        answers: &[Success::json::<MessagesRestored>(200, "Numbers of the messages, by their results.")],
+        body: Some(Content {
+            is_required: true,
+            ..Content::bytes()
+        }),
+        answers: &[Success::json::<MessagesRestored>(
+            200,
+            "Numbers of the messages, by their results.",
+        )],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/message-store/restore", |request, api| restore.call(request, api))
-            .named("restoreMessages", "Restore messages into the embedded message store")
+        ..Route::new("POST", "/v1/message-store/restore", |request, api| {
+            restore.call(request, api)
+        })
+        .named(
+            "restoreMessages",
+            "Restore messages into the embedded message store",
+        )
     },
 ];
 
 /// Rules of the cluster, unless its messages are in Redis.
 async fn embedded_rules(api: &Api, query: &Query) -> Result<Arc<MessageRules>, Error> {
-    Freshness::from_query(query, &api.limits)?.freshen(api.backend.view()).await?;
+    Freshness::from_query(query, &api.limits)?
+        .freshen(api.backend.view())
+        .await?;
     let rules = api.backend.view().message_rules();
     if rules.store().is_some_and(|store| store.is_external) {
         let why = "the cluster keeps its messages in Redis; use the backups of Redis, such as its RDB files";
@@ -65,22 +90,43 @@ async fn embedded_rules(api: &Api, query: &Query) -> Result<Arc<MessageRules>, E
 async fn save(State(api): State<Api>, query: Query, request: Request) -> Result<Response, Error> {
     let stop = ListenerInfo::stop_of(request.extensions());
     let rules = embedded_rules(&api, &query).await?;
-    let export = rules.store().map(|store| Export { generation: store.generation, from: ExportCursor::default() });
-    let mut download =
-        Download { api, names: StreamNames::new(rules), export, encoder: Some(BackupEncoder::default()) };
+    let export = rules.store().map(|store| Export {
+        generation: store.generation,
+        from: ExportCursor::default(),
+    });
+    let mut download = Download {
+        api,
+        names: StreamNames::new(rules),
+        export,
+        encoder: Some(BackupEncoder::default()),
+    };
     // The first page comes before the status, so a store that is down gives an error with a reason.
-    let first = download.next().await.map_err(|error| Error::of_store_read(&error))?;
+    let first = download
+        .next()
+        .await
+        .map_err(|error| Error::of_store_read(&error))?;
     let rest = stream::try_unfold((download, stop), async |(mut download, stop)| {
         let stopping = || Err(StoreError::Unavailable(String::from("the process stops")));
-        let next = stop.run_until_cancelled(download.next()).await.unwrap_or_else(stopping);
-        let next = next.inspect_err(|error| tracing::warn!(%error, "a backup of the messages broke off"))?;
+        let next = stop
+            .run_until_cancelled(download.next())
+            .await
+            .unwrap_or_else(stopping);
+        let next =
+            next.inspect_err(|error| tracing::warn!(%error, "a backup of the messages broke off"))?;
         Ok::<_, StoreError>(next.map(|bytes| (bytes, (download, stop))))
     });
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream"),
-        (header::CONTENT_DISPOSITION, "attachment; filename=\"switchboard.messages\""),
+        (
+            header::CONTENT_DISPOSITION,
+            "attachment; filename=\"switchboard.messages\"",
+        ),
     ];
-    Ok((headers, Body::from_stream(stream::iter(first.map(Ok)).chain(rest))).into_response())
+    Ok((
+        headers,
+        Body::from_stream(stream::iter(first.map(Ok)).chain(rest)),
+    )
+        .into_response())
 }
 
 /// Backup on its way to a caller. The store holds nothing for it between two pages.
@@ -109,17 +155,28 @@ impl Download {
 }
 
 /// `POST /v1/message-store/restore`
-async fn restore(State(api): State<Api>, query: Query, request: Request) -> Result<Response, Error> {
+async fn restore(
+    State(api): State<Api>,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
     let backup = body::raw(request, RESTORE_BYTES_MAX, &api.limits).await?;
-    let frames = threads::apart(move || frames_of(&backup)).await.expect("decoding does not panic");
+    let frames = threads::apart(move || frames_of(&backup))
+        .await
+        .expect("decoding does not panic");
     let frames = frames.map_err(|error| Error::bad_request(format!("body: {error}")))?;
     let names = StreamNames::new(embedded_rules(&api, &query).await?);
     let mut total = MessagesRestored::default();
     for frame in frames {
-        let imports: Vec<Import> = frame.into_iter().filter_map(|saved| import_of(saved, &names, &mut total)).collect();
+        let imports: Vec<Import> = frame
+            .into_iter()
+            .filter_map(|saved| import_of(saved, &names, &mut total))
+            .collect();
         if !imports.is_empty() {
             let counts = api.backend.store().import(imports).await;
-            total.add(results(counts.map_err(|error| Error::of_store_read(&error).applied(Applied::Unknown))?));
+            total.add(results(counts.map_err(|error| {
+                Error::of_store_read(&error).applied(Applied::Unknown)
+            })?));
         }
     }
     Ok(answer::json(StatusCode::OK, &total))
@@ -131,15 +188,25 @@ fn frames_of(backup: &[u8]) -> Result<Vec<Vec<SavedStream>>, BackupError> {
 }
 
 /// Import of saved messages. Counts them instead if no rule covers them.
-fn import_of(saved: SavedStream, names: &StreamNames, total: &mut MessagesRestored) -> Option<Import> {
+fn import_of(
+    saved: SavedStream,
+    names: &StreamNames,
+    total: &mut MessagesRestored,
+) -> Option<Import> {
     if let Some(stream) = names.stream(&saved) {
-        return Some(Import { stream, part: saved.part });
+        return Some(Import {
+            stream,
+            part: saved.part,
+        });
     }
     total.without_rule += saved.part.entries.len() as u64;
     total.first_without_rule.get_or_insert_with(|| {
         let (noun, name) = (if saved.is_topic { "topic" } else { "user" }, &saved.name);
         match saved.app.as_deref() {
-            Some(app) => format!("the {noun} {name:?} of the app {}", if app.is_empty() { DEFAULT_APP } else { app }),
+            Some(app) => format!(
+                "the {noun} {name:?} of the app {}",
+                if app.is_empty() { DEFAULT_APP } else { app }
+            ),
             None => format!("the {noun} {name:?} of an app whose id the backup lacks"),
         }
     });
@@ -147,6 +214,21 @@ fn import_of(saved: SavedStream, names: &StreamNames, total: &mut MessagesRestor
 }
 
 fn results(counts: ImportCounts) -> MessagesRestored {
-    let ImportCounts { restored, present, expired, conflicting, without_room, room_error } = counts;
-    MessagesRestored { restored, present, expired, conflicting, without_room, room_error, ..Default::default() }
+    let ImportCounts {
+        restored,
+        present,
+        expired,
+        conflicting,
+        without_room,
+        room_error,
+    } = counts;
+    MessagesRestored {
+        restored,
+        present,
+        expired,
+        conflicting,
+        without_room,
+        room_error,
+        ..Default::default()
+    }
 }

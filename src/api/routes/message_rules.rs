@@ -8,10 +8,13 @@ use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT};
-use switchboard_directory::{MessageRule, MessageRules, Retention, Revision, Role, StoreChoice, scope};
+use switchboard_directory::{
+    MessageRule, MessageRules, Retention, Revision, Role, StoreChoice, scope,
+};
 use switchboard_push::view::{AtRevision, VIEW_AGE_MAX, View};
 use switchboard_wire::http::{
-    Applied, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreDetails, MessageStoreReport, StoreEngine,
+    Applied, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreDetails,
+    MessageStoreReport, StoreEngine,
 };
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
@@ -29,21 +32,30 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Admin, Reach::All),
         parameters: &[parameter::OF_READS],
-        answers: &[Success::json::<MessageRuleList>(200, "Rules of the app, ordered by name.")],
+        answers: &[Success::json::<MessageRuleList>(
+            200,
+            "Rules of the app, ordered by name.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/message-rules", |request, api| list.call(request, api))
-            .named("listMessageRules", "List message rules")
+        ..Route::new("GET", "/v1/message-rules", |request, api| {
+            list.call(request, api)
+        })
+        .named("listMessageRules", "List message rules")
     },
     Route {
         rule: Rule::of_app(Role::Admin, Reach::All).audited("rule.set"),
         parameters: &[parameter::RULE],
         description: "Replaces the whole rule with this name. The most specific pattern of all rules decides the limits \
                       of a stream.",
-        body: Some(Content::of::<MessageRuleBody>(r#"{"topics":["room:*"],"count":100,"age_s":3600}"#)),
+        body: Some(Content::of::<MessageRuleBody>(
+            r#"{"topics":["room:*"],"count":100,"age_s":3600}"#,
+        )),
         answers: &[Success::json::<MessageRuleDetails>(200, "The rule.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/message-rules/{name}", |request, api| put.call(request, api))
-            .named("setMessageRule", "Create or replace a message rule")
+        ..Route::new("PUT", "/v1/message-rules/{name}", |request, api| {
+            put.call(request, api)
+        })
+        .named("setMessageRule", "Create or replace a message rule")
     },
     Route {
         rule: Rule::of_app(Role::Admin, Reach::All).audited("rule.remove"),
@@ -51,16 +63,26 @@ pub(crate) const ROUTES: &[Route] = &[
         description: "Stored messages stay until they expire, and a later rule makes them readable again.",
         answers: &[Success::empty(204, "The rule is removed.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/message-rules/{name}", |request, api| remove.call(request, api))
-            .named("removeMessageRule", "Remove a message rule")
+        ..Route::new("DELETE", "/v1/message-rules/{name}", |request, api| {
+            remove.call(request, api)
+        })
+        .named("removeMessageRule", "Remove a message rule")
     },
     Route {
-        rule: Rule { reach: Reach::Nothing, ..Rule::of_cluster(Role::Read) },
+        rule: Rule {
+            reach: Reach::Nothing,
+            ..Rule::of_cluster(Role::Read)
+        },
         parameters: &[parameter::OF_READS],
-        answers: &[Success::json::<MessageStoreReport>(200, "The store, in any state.")],
+        answers: &[Success::json::<MessageStoreReport>(
+            200,
+            "The store, in any state.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/message-store", |request, api| get_store.call(request, api))
-            .named("getMessageStore", "Show the message store")
+        ..Route::new("GET", "/v1/message-store", |request, api| {
+            get_store.call(request, api)
+        })
+        .named("getMessageStore", "Show the message store")
     },
 ];
 
@@ -68,19 +90,35 @@ pub(crate) const ROUTES: &[Route] = &[
 async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let (all, revision, shows) = fresh.read(api.backend.view(), rules_of).await?;
-    let rules = all.of_app(tenant.app()).iter().flat_map(|of_app| &of_app.rules).map(|rule| details(rule)).collect();
+    let rules = all
+        .of_app(tenant.app())
+        .iter()
+        .flat_map(|of_app| &of_app.rules)
+        .map(|rule| details(rule))
+        .collect();
     Ok(shows.json(StatusCode::OK, &MessageRuleList { rules, revision }))
 }
 
 fn rules_of(view: &dyn View) -> AtRevision<Arc<MessageRules>> {
     let revision = view.revision();
-    AtRevision { value: view.message_rules(), revision }
+    AtRevision {
+        value: view.message_rules(),
+        revision,
+    }
 }
 
 /// `PUT /v1/message-rules/{name}`
-async fn put(State(api): State<Api>, tenant: Tenant, name: Segment, request: Request) -> Result<Response, Error> {
+async fn put(
+    State(api): State<Api>,
+    tenant: Tenant,
+    name: Segment,
+    request: Request,
+) -> Result<Response, Error> {
     let name = tenant.stored(&request::name("name", name.text())?);
-    let rule = rule(name, &request::json(request, api.limits.body_bytes_max, &api.limits).await?)?;
+    let rule = rule(
+        name,
+        &request::json(request, api.limits.body_bytes_max, &api.limits).await?,
+    )?;
     let answer = details(&rule);
     let revision = change(&api, RuleRequest::Put(Arc::new(rule))).await?;
     Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
@@ -97,7 +135,10 @@ async fn remove(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result
 async fn get_store(State(api): State<Api>, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let (all, _, shows) = fresh.read(api.backend.view(), rules_of).await?;
-    let mut report = MessageStoreReport { place: store_details(all.store()), ..MessageStoreReport::default() };
+    let mut report = MessageStoreReport {
+        place: store_details(all.store()),
+        ..MessageStoreReport::default()
+    };
     if all.store().is_some() {
         report.in_use = Some(all.apps().any(|app| !app.rules.is_empty()));
         store_report::complete(&mut report, api.backend.store(), fresh.within()).await;
@@ -122,33 +163,80 @@ pub(super) async fn until_in_force(api: &Api, revision: Revision) {
 }
 
 fn rule(name: Arc<str>, body: &MessageRuleBody) -> Result<MessageRule, Error> {
-    let (topics, users) = (keys::patterns("topics", &body.topics)?, keys::patterns("users", &body.users)?);
+    let (topics, users) = (
+        keys::patterns("topics", &body.topics)?,
+        keys::patterns("users", &body.users)?,
+    );
     if topics.is_empty() && users.is_empty() {
-        return Err(Error::bad_request("topics, users: name at least one pattern, such as room:* or *"));
+        return Err(Error::bad_request(
+            "topics, users: name at least one pattern, such as room:* or *",
+        ));
     }
     let retention = Retention {
         count: limit("count", body.count, &RETAINED_COUNT)?.unwrap_or(Retention::DEFAULT.count),
         age_s: limit("age_s", body.age_s, &RETAINED_AGE_S)?.unwrap_or(Retention::DEFAULT.age_s),
         bytes: limit("bytes", body.bytes, &RETAINED_BYTES)?.unwrap_or(Retention::DEFAULT.bytes),
     };
-    Ok(MessageRule { name, topics, users, retention, is_preset: false })
+    Ok(MessageRule {
+        name,
+        topics,
+        users,
+        retention,
+        is_preset: false,
+    })
 }
 
-fn limit(field: &str, value: Option<u64>, range: &RangeInclusive<u32>) -> Result<Option<u32>, Error> {
+fn limit(
+    field: &str,
+    value: Option<u64>,
+    range: &RangeInclusive<u32>,
+) -> Result<Option<u32>, Error> {
     let Some(value) = value else { return Ok(None) };
-    let refused = || Error::bad_request(format!("{field}: {} to {}, not {value}", range.start(), range.end()));
-    u32::try_from(value).ok().filter(|value| range.contains(value)).map(Some).ok_or_else(refused)
+    let refused = || {
+        Error::bad_request(format!(
+            "{field}: {} to {}, not {value}",
+            range.start(),
+            range.end()
+        ))
+    };
+    u32::try_from(value)
+        .ok()
+        .filter(|value| range.contains(value))
+        .map(Some)
+        .ok_or_else(refused)
 }
 
 fn details(rule: &MessageRule) -> MessageRuleDetails {
     let texts = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
-    let (name, Retention { count, age_s, bytes }) = (scope::bare(&rule.name).to_owned(), rule.retention);
-    MessageRuleDetails { name, topics: texts(&rule.topics), users: texts(&rule.users), count, age_s, bytes }
+    let (
+        name,
+        Retention {
+            count,
+            age_s,
+            bytes,
+        },
+    ) = (scope::bare(&rule.name).to_owned(), rule.retention);
+    MessageRuleDetails {
+        name,
+        topics: texts(&rule.topics),
+        users: texts(&rule.users),
+        count,
+        age_s,
+        bytes,
+    }
 }
 
 fn store_details(store: Option<StoreChoice>) -> MessageStoreDetails {
     MessageStoreDetails {
-        engine: store.map(|store| if store.is_external { StoreEngine::Redis } else { StoreEngine::Embedded }),
-        node: store.filter(|store| !store.is_external).map(|store| store.node),
+        engine: store.map(|store| {
+            if store.is_external {
+                StoreEngine::Redis
+            } else {
+                StoreEngine::Embedded
+            }
+        }),
+        node: store
+            .filter(|store| !store.is_external)
+            .map(|store| store.node),
     }
 }

@@ -31,9 +31,17 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Admin, Reach::All),
     description: "Shows all apps, unless the request or its key names one.",
     parameters: &[&[parameter::LIMIT]],
-    answers: &[Success::json::<StreamList>(200, "The largest streams, and the sums of each app.")],
-    ..Route::new("GET", "/v1/message-streams", |request, api| list.call(request, api))
-        .named("listMessageStreams", "List the largest streams of stored messages")
+    answers: &[Success::json::<StreamList>(
+        200,
+        "The largest streams, and the sums of each app.",
+    )],
+    ..Route::new("GET", "/v1/message-streams", |request, api| {
+        list.call(request, api)
+    })
+    .named(
+        "listMessageStreams",
+        "List the largest streams of stored messages",
+    )
 }];
 
 /// `GET /v1/message-streams?limit=`
@@ -43,7 +51,9 @@ async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Re
     let confirmed = api.backend.view().refresh(LINEARIZE_MAX).await;
     let rules = api.backend.view().message_rules();
     let prefix = if tenant.is_named() {
-        rules.of_app(tenant.app()).map(|of_app| StreamName::app_part(of_app.generation) + ":")
+        rules
+            .of_app(tenant.app())
+            .map(|of_app| StreamName::app_part(of_app.generation) + ":")
     } else {
         rules.store().map(|_| String::new())
     };
@@ -57,8 +67,17 @@ async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Re
 async fn survey(api: &Api, prefix: String, count_max: u32) -> Result<Survey, Error> {
     let (deadline, mut survey) = (Deadline::after(SURVEY_WITHIN), Survey::default());
     loop {
-        let query = SurveyQuery { prefix: prefix.clone(), count_max, cursor: survey.next.take() };
-        let step = api.backend.store().survey(query).await.map_err(|error| Error::of_store_read(&error))?;
+        let query = SurveyQuery {
+            prefix: prefix.clone(),
+            count_max,
+            cursor: survey.next.take(),
+        };
+        let step = api
+            .backend
+            .store()
+            .survey(query)
+            .await
+            .map_err(|error| Error::of_store_read(&error))?;
         survey.merge(step, count_max);
         if survey.next.is_none() || deadline.has_passed() {
             return Ok(survey);
@@ -68,13 +87,28 @@ async fn survey(api: &Api, prefix: String, count_max: u32) -> Result<Survey, Err
 
 /// Survey with the names of apps, users and topics. Streams of no known app show only as one sum.
 fn described(survey: &Survey, rules: &MessageRules) -> StreamList {
-    let by_part: BTreeMap<String, &AppRules> =
-        rules.apps().map(|of_app| (StreamName::app_part(of_app.generation), &**of_app)).collect();
+    let by_part: BTreeMap<String, &AppRules> = rules
+        .apps()
+        .map(|of_app| (StreamName::app_part(of_app.generation), &**of_app))
+        .collect();
     let mut sums = BTreeMap::<Option<&str>, AppSize>::new();
     for (part, size) in &survey.apps {
-        sums.entry(by_part.get(part).map(|of_app| of_app.id().unwrap_or(DEFAULT_APP))).or_default().add(*size);
+        sums.entry(
+            by_part
+                .get(part)
+                .map(|of_app| of_app.id().unwrap_or(DEFAULT_APP)),
+        )
+        .or_default()
+        .add(*size);
     }
-    let sum = |(app, AppSize { streams, messages, bytes }): (Option<&str>, AppSize)| AppStreams {
+    let sum = |(
+        app,
+        AppSize {
+            streams,
+            messages,
+            bytes,
+        },
+    ): (Option<&str>, AppSize)| AppStreams {
         app: app.map(str::to_owned),
         streams,
         messages,
@@ -82,17 +116,31 @@ fn described(survey: &Survey, rules: &MessageRules) -> StreamList {
     };
     let mut apps: Vec<AppStreams> = sums.into_iter().map(sum).collect();
     apps.sort_by_key(|app| Reverse(app.bytes));
-    let details = |StreamSize { key, messages, bytes }: &StreamSize| {
-        let StreamName { generation, kind, name } = StreamName::parse(key)?;
+    let details = |StreamSize {
+                       key,
+                       messages,
+                       bytes,
+                   }: &StreamSize| {
+        let StreamName {
+            generation,
+            kind,
+            name,
+        } = StreamName::parse(key)?;
         let app = by_part.get(&StreamName::app_part(generation))?.id();
         Some(StreamDetails {
             app: app.unwrap_or(DEFAULT_APP).to_owned(),
             user: (kind == StreamKind::Inbox).then(|| name.to_owned()),
             topic: (kind == StreamKind::Topic).then(|| name.to_owned()),
-            rule: rules.rule(kind, &scope::stored(app, name)).map(|rule| scope::bare(&rule.name).to_owned()),
+            rule: rules
+                .rule(kind, &scope::stored(app, name))
+                .map(|rule| scope::bare(&rule.name).to_owned()),
             messages: *messages,
             bytes: *bytes,
         })
     };
-    StreamList { streams: survey.largest.iter().filter_map(details).collect(), apps, complete: survey.next.is_none() }
+    StreamList {
+        streams: survey.largest.iter().filter_map(details).collect(),
+        apps,
+        complete: survey.next.is_none(),
+    }
 }

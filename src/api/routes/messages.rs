@@ -25,7 +25,11 @@ use paging::Start;
 const PAGE: usize = 100;
 
 const RANGE: &[Parameter] = &[
-    parameter::query("since", "Only messages after this position. Wins over `last`.", |_| json!({"type": "string"})),
+    parameter::query(
+        "since",
+        "Only messages after this position. Wins over `last`.",
+        |_| json!({"type": "string"}),
+    ),
     parameter::query(
         "last",
         "Starts at the oldest of this many newest messages. 0 returns only the current position.",
@@ -41,12 +45,21 @@ const OF_DELETES: &str = "Readers that had not reached the end of the stream see
                           their rule are deleted, too.";
 
 /// Limits that keep the messages of every rule.
-const WIDEST: Retention =
-    Retention { count: *RETAINED_COUNT.end(), age_s: *RETAINED_AGE_S.end(), bytes: *RETAINED_BYTES.end() };
+const WIDEST: Retention = Retention {
+    count: *RETAINED_COUNT.end(),
+    age_s: *RETAINED_AGE_S.end(),
+    bytes: *RETAINED_BYTES.end(),
+};
 
-const PAGES: &[Success] = &[Success::json::<MessagePage>(200, "Page of messages, oldest first.")];
+const PAGES: &[Success] = &[Success::json::<MessagePage>(
+    200,
+    "Page of messages, oldest first.",
+)];
 
-const DELETED: &[Success] = &[Success::json::<MessagesDeleted>(200, "The messages are deleted.")];
+const DELETED: &[Success] = &[Success::json::<MessagesDeleted>(
+    200,
+    "The messages are deleted.",
+)];
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -55,8 +68,10 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::USER, RANGE],
         answers: PAGES,
         failures: &[failure::CONFLICT],
-        ..Route::new("GET", "/v1/users/{user}/messages", |request, api| read_inbox.call(request, api))
-            .named("listUserMessages", "Read the stored messages of a user")
+        ..Route::new("GET", "/v1/users/{user}/messages", |request, api| {
+            read_inbox.call(request, api)
+        })
+        .named("listUserMessages", "Read the stored messages of a user")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::User).audited("user.delete_messages"),
@@ -64,8 +79,10 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::USER],
         answers: DELETED,
         failures: &[failure::CONFLICT],
-        ..Route::new("DELETE", "/v1/users/{user}/messages", |request, api| delete_inbox.call(request, api))
-            .named("deleteUserMessages", "Delete the stored messages of a user")
+        ..Route::new("DELETE", "/v1/users/{user}/messages", |request, api| {
+            delete_inbox.call(request, api)
+        })
+        .named("deleteUserMessages", "Delete the stored messages of a user")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::Topic),
@@ -73,8 +90,10 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::TOPIC, RANGE],
         answers: PAGES,
         failures: &[failure::CONFLICT],
-        ..Route::new("GET", "/v1/topics/{topic}/messages", |request, api| read_topic.call(request, api))
-            .named("listTopicMessages", "Read the stored messages of a topic")
+        ..Route::new("GET", "/v1/topics/{topic}/messages", |request, api| {
+            read_topic.call(request, api)
+        })
+        .named("listTopicMessages", "Read the stored messages of a topic")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::Topic).audited("topic.delete_messages"),
@@ -82,47 +101,106 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::TOPIC],
         answers: DELETED,
         failures: &[failure::CONFLICT],
-        ..Route::new("DELETE", "/v1/topics/{topic}/messages", |request, api| delete_topic.call(request, api))
-            .named("deleteTopicMessages", "Delete the stored messages of a topic")
+        ..Route::new("DELETE", "/v1/topics/{topic}/messages", |request, api| {
+            delete_topic.call(request, api)
+        })
+        .named(
+            "deleteTopicMessages",
+            "Delete the stored messages of a topic",
+        )
     },
 ];
 
 /// `GET /v1/users/{user}/messages?since=&last=&limit=`
-async fn read_inbox(State(api): State<Api>, caller: Caller, user: Segment, query: Query) -> Result<Response, Error> {
-    read(&api, &caller, StreamKind::Inbox, &caller.tenant.user(user.text())?, &query).await
+async fn read_inbox(
+    State(api): State<Api>,
+    caller: Caller,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    read(
+        &api,
+        &caller,
+        StreamKind::Inbox,
+        &caller.tenant.user(user.text())?,
+        &query,
+    )
+    .await
 }
 
 /// `GET /v1/topics/{topic}/messages?since=&last=&limit=`
-async fn read_topic(State(api): State<Api>, caller: Caller, topic: Segment, query: Query) -> Result<Response, Error> {
-    read(&api, &caller, StreamKind::Topic, &caller.tenant.topic(topic.text())?, &query).await
+async fn read_topic(
+    State(api): State<Api>,
+    caller: Caller,
+    topic: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    read(
+        &api,
+        &caller,
+        StreamKind::Topic,
+        &caller.tenant.topic(topic.text())?,
+        &query,
+    )
+    .await
 }
 
 /// `DELETE /v1/users/{user}/messages`
-async fn delete_inbox(State(api): State<Api>, tenant: Tenant, user: Segment) -> Result<Response, Error> {
+async fn delete_inbox(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+) -> Result<Response, Error> {
     delete(&api, StreamKind::Inbox, &tenant.user(user.text())?).await
 }
 
 /// `DELETE /v1/topics/{topic}/messages`
-async fn delete_topic(State(api): State<Api>, tenant: Tenant, topic: Segment) -> Result<Response, Error> {
+async fn delete_topic(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+) -> Result<Response, Error> {
     delete(&api, StreamKind::Topic, &tenant.topic(topic.text())?).await
 }
 
-async fn read(api: &Api, caller: &Caller, kind: StreamKind, name: &str, query: &Query) -> Result<Response, Error> {
+async fn read(
+    api: &Api,
+    caller: &Caller,
+    kind: StreamKind,
+    name: &str,
+    query: &Query,
+) -> Result<Response, Error> {
     let start = Start::new(query.parsed("since")?, query.parsed("last")?);
     let limit = query.limit(start.count().unwrap_or(PAGE), api.limits.page_max)?;
     if start != Start::Now {
         check_payloads(caller)?;
     }
-    let stream = stream_of(api.backend.view(), kind, name).await?.ok_or_else(|| no_rule(kind, name))?;
-    let page =
-        api.backend.store().read(start.read(stream, limit)).await.map_err(|error| Error::of_store_read(&error))?;
+    let stream = stream_of(api.backend.view(), kind, name)
+        .await?
+        .ok_or_else(|| no_rule(kind, name))?;
+    let page = api
+        .backend
+        .store()
+        .read(start.read(stream, limit))
+        .await
+        .map_err(|error| Error::of_store_read(&error))?;
     Ok(answer::json(StatusCode::OK, &start.answer(&page)))
 }
 
 fn no_rule(kind: StreamKind, name: &str) -> Error {
-    let (noun, flag) = if kind == StreamKind::Inbox { ("user", "--users") } else { ("topic", "--topics") };
+    let (noun, flag) = if kind == StreamKind::Inbox {
+        ("user", "--users")
+    } else {
+        ("topic", "--topics")
+    };
     let remedy = format!("add one with `switchboard messages rules set NAME {flag} PATTERN`");
-    Error::new(ErrorCode::Conflict, format!("no message rule covers the {noun} {:?}; {remedy}", scope::bare(name)))
+    Error::new(
+        ErrorCode::Conflict,
+        format!(
+            "no message rule covers the {noun} {:?}; {remedy}",
+            scope::bare(name)
+        ),
+    )
 }
 
 /// Checks that the key may see payloads. `read` alone is the role of dashboards, and `push` alone
@@ -137,8 +215,15 @@ fn check_payloads(caller: &Caller) -> Result<(), Error> {
 async fn delete(api: &Api, kind: StreamKind, name: &str) -> Result<Response, Error> {
     let covered = stream_of(api.backend.view(), kind, name).await?;
     let has_rule = covered.is_some();
-    let stream = covered.or_else(|| former_stream(api, kind, name)).ok_or_else(|| no_rule(kind, name))?;
-    let deleted = api.backend.store().delete(stream).await.map_err(|error| Error::of_store(&error))?;
+    let stream = covered
+        .or_else(|| former_stream(api, kind, name))
+        .ok_or_else(|| no_rule(kind, name))?;
+    let deleted = api
+        .backend
+        .store()
+        .delete(stream)
+        .await
+        .map_err(|error| Error::of_store(&error))?;
     if deleted == 0 && !has_rule {
         return Err(no_rule(kind, name));
     }
@@ -149,5 +234,13 @@ async fn delete(api: &Api, kind: StreamKind, name: &str) -> Result<Response, Err
 fn former_stream(api: &Api, kind: StreamKind, stored: &str) -> Option<Stream> {
     let (app, name) = scope::split(stored);
     let generation = api.backend.view().message_rules().of_app(app)?.generation;
-    Some(Stream { key: StreamName { generation, kind, name }.key(), retention: WIDEST })
+    Some(Stream {
+        key: StreamName {
+            generation,
+            kind,
+            name,
+        }
+        .key(),
+        retention: WIDEST,
+    })
 }

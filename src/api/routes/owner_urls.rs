@@ -22,9 +22,21 @@ pub(super) async fn respond(
     answer: &(impl Serialize + Sync),
 ) -> Response {
     let headers = RevisionHeaders::revision(revision);
-    let owner = |result: &OpAnswer| result.error.as_ref()?.owner.as_ref()?.connection.parse::<ConnectionId>().ok();
-    let owners: Vec<_> =
-        results.iter().enumerate().filter_map(|(index, result)| Some((index, owner(result)?))).collect();
+    let owner = |result: &OpAnswer| {
+        result
+            .error
+            .as_ref()?
+            .owner
+            .as_ref()?
+            .connection
+            .parse::<ConnectionId>()
+            .ok()
+    };
+    let owners: Vec<_> = results
+        .iter()
+        .enumerate()
+        .filter_map(|(index, result)| Some((index, owner(result)?)))
+        .collect();
     // An owner is granted after its session was opened and attached.
     let granted = |result: &OpAnswer| Some(result.error.as_ref()?.owner.as_ref()?.granted);
     let epochs = owners.iter().map(|(_, id)| id.epoch);
@@ -34,8 +46,15 @@ pub(super) async fn respond(
     let _ = view.reach(newest, REACH_WITHIN).await;
     let mut answer = serde_json::to_value(answer).expect("an answer has a JSON form");
     for (index, id) in owners {
-        let Some(session) = view.session(id.epoch).value else { continue };
-        if let Some(url) = session.attachment.as_ref().map_or(&session.addresses.url, |of| &of.url).as_deref() {
+        let Some(session) = view.session(id.epoch).value else {
+            continue;
+        };
+        if let Some(url) = session
+            .attachment
+            .as_ref()
+            .map_or(&session.addresses.url, |of| &of.url)
+            .as_deref()
+        {
             answer["results"][index]["error"]["owner"]["url"] = url.into();
         }
     }

@@ -38,12 +38,21 @@ pub(crate) struct Ready {
 }
 
 pub(crate) const OF_CLUSTER: &[Route] = &[Route {
-    rule: Rule { reach: Reach::Nothing, ..Rule::of_cluster(Role::Read) }.for_recovery(),
+    rule: Rule {
+        reach: Reach::Nothing,
+        ..Rule::of_cluster(Role::Read)
+    }
+    .for_recovery(),
     parameters: &[parameter::OF_NODE],
-    answers: &[Success::json::<Cluster>(200, "Directory nodes as the answering process sees them.")],
+    answers: &[Success::json::<Cluster>(
+        200,
+        "Directory nodes as the answering process sees them.",
+    )],
     failures: &[failure::TIMEOUT],
-    ..Route::new("GET", "/v1/cluster", |request, api| cluster.call(request, api))
-        .named("getCluster", "List the directory nodes")
+    ..Route::new("GET", "/v1/cluster", |request, api| {
+        cluster.call(request, api)
+    })
+    .named("getCluster", "List the directory nodes")
 }];
 
 pub(crate) const ROUTES: &[Route] = &[
@@ -55,20 +64,35 @@ pub(crate) const ROUTES: &[Route] = &[
     },
     Route {
         rule: Rule::of_process(Access::Health).for_recovery(),
-        answers: &[Success::json::<Ready>(200, "The process can serve requests.")],
+        answers: &[Success::json::<Ready>(
+            200,
+            "The process can serve requests.",
+        )],
         failures: &[failure::UNAVAILABLE],
         ..Route::new("GET", "/readyz", |request, api| readyz.call(request, api))
             .named("isReady", "Check whether the process can serve requests")
     },
     Route {
-        rule: Rule { tenancy: Tenancy::Cluster, ..Rule::of_process(Access::Metrics) }.for_recovery(),
-        answers: &[Success::of(&["text/plain"], "Metrics in the text format of Prometheus.")],
-        ..Route::new("GET", "/metrics", |request, api| metrics.call(request, api)).named("getMetrics", "Get metrics")
+        rule: Rule {
+            tenancy: Tenancy::Cluster,
+            ..Rule::of_process(Access::Metrics)
+        }
+        .for_recovery(),
+        answers: &[Success::of(
+            &["text/plain"],
+            "Metrics in the text format of Prometheus.",
+        )],
+        ..Route::new("GET", "/metrics", |request, api| metrics.call(request, api))
+            .named("getMetrics", "Get metrics")
     },
     Route {
         rule: Rule::of_process(Access::Role(Role::Read)).for_recovery(),
-        answers: &[Success::json::<Info>(200, "Role, name and version of the process.")],
-        ..Route::new("GET", "/v1/info", |request, api| info.call(request, api)).named("getInfo", "Describe the process")
+        answers: &[Success::json::<Info>(
+            200,
+            "Role, name and version of the process.",
+        )],
+        ..Route::new("GET", "/v1/info", |request, api| info.call(request, api))
+            .named("getInfo", "Describe the process")
     },
 ];
 
@@ -80,7 +104,13 @@ async fn livez() -> Response {
 /// `GET /readyz`: whether the process is ready for traffic.
 async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
     match api.backend.ready() {
-        Ok(()) => Ok(answer::json(StatusCode::OK, &Ready { ready: true, warning: api.backend.warning() })),
+        Ok(()) => Ok(answer::json(
+            StatusCode::OK,
+            &Ready {
+                ready: true,
+                warning: api.backend.warning(),
+            },
+        )),
         Err(why) => Err(Error::new(ErrorCode::Unavailable, why)),
     }
 }
@@ -89,12 +119,20 @@ async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
 async fn metrics(State(api): State<Api>) -> Response {
     crate::app_metrics::follow(&api.process, &api.backend.apps());
     let text = telemetry::render(&api.process);
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+    (
+        [(
+            header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )],
+        text,
+    )
+        .into_response()
 }
 
 /// `GET /v1/info`
 async fn info(State(api): State<Api>) -> Response {
-    RevisionHeaders::revision(api.backend.view().revision()).json(StatusCode::OK, &api.backend.info())
+    RevisionHeaders::revision(api.backend.view().revision())
+        .json(StatusCode::OK, &api.backend.info())
 }
 
 /// `GET /v1/cluster`
@@ -108,10 +146,16 @@ async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> Result<Respo
 
 /// Directory nodes as this process sees them.
 pub(crate) async fn cluster_of(api: &Api) -> Result<Cluster, Error> {
-    match Deadline::after(api.limits.read_timeout).limit(api.backend.ask(DirectoryRequest::Cluster)).await {
+    match Deadline::after(api.limits.read_timeout)
+        .limit(api.backend.ask(DirectoryRequest::Cluster))
+        .await
+    {
         Ok(Ok(Answer::Cluster(cluster))) => Ok(cluster),
         Ok(Ok(other)) => Err(crate::unexpected(&other)),
         Ok(Err(failure)) => Err(Error::of_question(&failure)),
-        Err(_) => Err(Error::new(ErrorCode::Timeout, "no directory node answered in time")),
+        Err(_) => Err(Error::new(
+            ErrorCode::Timeout,
+            "no directory node answered in time",
+        )),
     }
 }

@@ -34,11 +34,18 @@ const MESSAGE: Content =
 
 const ANSWERS: &[Success] = &[
     Success::json::<PushAnswer>(200, "Result for each connection."),
-    Success::json::<PushAnswer>(202, "The message is stored, or waits for the sockets or for disconnected clients."),
+    Success::json::<PushAnswer>(
+        202,
+        "The message is stored, or waits for the sockets or for disconnected clients.",
+    ),
 ];
 
-pub(super) const FAILURES: &[failure::Failure] =
-    &[failure::OFFLINE, failure::CONFLICT, failure::KEY_REUSED, failure::TIMEOUT];
+pub(super) const FAILURES: &[failure::Failure] = &[
+    failure::OFFLINE,
+    failure::CONFLICT,
+    failure::KEY_REUSED,
+    failure::TIMEOUT,
+];
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -47,17 +54,31 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/v1/users/{user}/push", |request, api| to_user.call(request, api))
-            .named("pushToUser", "Push to all connections of a user")
+        ..Route::new("POST", "/v1/users/{user}/push", |request, api| {
+            to_user.call(request, api)
+        })
+        .named("pushToUser", "Push to all connections of a user")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Connection),
-        parameters: &[parameter::CONNECTION, parameter::OF_PUSH, IDEMPOTENCY, parameter::IF_EPOCH],
+        parameters: &[
+            parameter::CONNECTION,
+            parameter::OF_PUSH,
+            IDEMPOTENCY,
+            parameter::IF_EPOCH,
+        ],
         body: Some(MESSAGE),
         answers: ANSWERS,
-        failures: &[failure::OFFLINE, failure::FENCED, failure::KEY_REUSED, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/connections/{id}/push", |request, api| to_connection.call(request, api))
-            .named("pushToConnection", "Push to one connection")
+        failures: &[
+            failure::OFFLINE,
+            failure::FENCED,
+            failure::KEY_REUSED,
+            failure::TIMEOUT,
+        ],
+        ..Route::new("POST", "/v1/connections/{id}/push", |request, api| {
+            to_connection.call(request, api)
+        })
+        .named("pushToConnection", "Push to one connection")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Topic),
@@ -65,8 +86,10 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/v1/topics/{topic}/push", |request, api| to_topic.call(request, api))
-            .named("pushToTopic", "Push to the subscribers of a topic")
+        ..Route::new("POST", "/v1/topics/{topic}/push", |request, api| {
+            to_topic.call(request, api)
+        })
+        .named("pushToTopic", "Push to the subscribers of a topic")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::All),
@@ -74,30 +97,51 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/v1/broadcast", |request, api| to_all.call(request, api))
-            .named("pushToAll", "Push to every connection")
+        ..Route::new("POST", "/v1/broadcast", |request, api| {
+            to_all.call(request, api)
+        })
+        .named("pushToAll", "Push to every connection")
     },
 ];
 
 /// `POST /v1/users/{user}/push`
-async fn to_user(State(api): State<Api>, user: Segment, query: Query, request: Request) -> Result<Response, Error> {
+async fn to_user(
+    State(api): State<Api>,
+    user: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
     let user = Caller::of(request.extensions())?.tenant.user(user.text())?;
     let id = PushId::of(request.headers(), &["user", &user])?;
     push(&api, (Ok(Target::User(user)), id, None), &query, request).await
 }
 
 /// `POST /v1/connections/{id}/push`
-async fn to_connection(State(api): State<Api>, id: Segment, query: Query, request: Request) -> Result<Response, Error> {
-    let target =
-        id.connection()?.map(Target::Connection).ok_or_else(|| no_such_connection(id.text(), api.backend.view()));
+async fn to_connection(
+    State(api): State<Api>,
+    id: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let target = id
+        .connection()?
+        .map(Target::Connection)
+        .ok_or_else(|| no_such_connection(id.text(), api.backend.view()));
     let if_match = request::if_match(request.headers(), "epoch of the connection")?;
     let id = PushId::of(request.headers(), &["connection", id.text()])?;
     push(&api, (target, id, if_match), &query, request).await
 }
 
 /// `POST /v1/topics/{topic}/push`
-async fn to_topic(State(api): State<Api>, topic: Segment, query: Query, request: Request) -> Result<Response, Error> {
-    let topic = Caller::of(request.extensions())?.tenant.topic(topic.text())?;
+async fn to_topic(
+    State(api): State<Api>,
+    topic: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let topic = Caller::of(request.extensions())?
+        .tenant
+        .topic(topic.text())?;
     let id = PushId::of(request.headers(), &["topic", &topic])?;
     push(&api, (Ok(Target::Topic(topic)), id, None), &query, request).await
 }
@@ -120,17 +164,31 @@ fn push(
     query: &Query,
     request: Request,
 ) -> impl Future<Output = Result<Response, Error>> {
-    let (trace, caller) = (request::trace(&request), Caller::of(request.extensions()).cloned());
+    let (trace, caller) = (
+        request::trace(&request),
+        Caller::of(request.extensions()).cloned(),
+    );
     let body = request::json_text(request, api.limits.push_bytes_max, &api.limits);
     async move {
         let (caller, fresh) = (caller?, Freshness::of_push(query, &api.limits)?);
         let mut requests = {
             // Pushes have their own setting for the size of the body.
-            let beyond = |error: Error| if error.is_too_large() { error.beyond("push_bytes_max") } else { error };
+            let beyond = |error: Error| {
+                if error.is_too_large() {
+                    error.beyond("push_bytes_max")
+                } else {
+                    error
+                }
+            };
             let body = body.await.map_err(beyond)?;
             let fields: PushBody<'_> = body.parse().map_err(beyond)?;
-            let request = fields.request(&body.bytes, (target?, id), &caller.tenant, &api.limits)?;
-            [PushRequest { if_match, trace, ..caller.sends(request) }]
+            let request =
+                fields.request(&body.bytes, (target?, id), &caller.tenant, &api.limits)?;
+            [PushRequest {
+                if_match,
+                trace,
+                ..caller.sends(request)
+            }]
         };
         fresh.prepare(api.backend.view(), &mut requests).await?;
         let route = match requests[0].target {
@@ -148,14 +206,19 @@ fn push(
 }
 
 /// Carries out the pushes of a request, and counts them under `route`.
-pub(crate) async fn send(api: &Api, route: &'static str, requests: &[PushRequest]) -> Batch<PushResult> {
+pub(crate) async fn send(
+    api: &Api,
+    route: &'static str,
+    requests: &[PushRequest],
+) -> Batch<PushResult> {
     if requests.is_empty() {
         return Batch::new();
     }
     let began = Instant::now();
     cache::remember(&*api.backend, requests).await;
     let results = api.backend.push(requests).await;
-    api.metrics.pushes(route, began.elapsed(), results.iter().map(outcome_label));
+    api.metrics
+        .pushes(route, began.elapsed(), results.iter().map(outcome_label));
     results
 }
 

@@ -32,39 +32,71 @@ const LOCAL: &[parameter::Parameter] = &[parameter::query(
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_cluster(Role::Read),
     parameters: &[LOCAL],
-    answers: &[Success::json::<PushResults>(200, "Results of the last five minutes, of all apps.")],
-    ..Route::new("GET", "/v1/cluster/pushes", |request, api| get.call(request, api))
-        .named("getPushStats", "Count the results of recent pushes")
+    answers: &[Success::json::<PushResults>(
+        200,
+        "Results of the last five minutes, of all apps.",
+    )],
+    ..Route::new("GET", "/v1/cluster/pushes", |request, api| {
+        get.call(request, api)
+    })
+    .named("getPushStats", "Count the results of recent pushes")
 }];
 
 /// `GET /v1/cluster/pushes?local=`
 async fn get(State(api): State<Api>, query: Query) -> Result<Response, Error> {
-    let mut stats = api.backend.pushes().stats(api.backend.view(), &api.audit.name);
+    let mut stats = api
+        .backend
+        .pushes()
+        .stats(api.backend.view(), &api.audit.name);
     let mut outages = api.backend.pushes().outages(&api.audit.name);
     if !query.parsed("local")?.unwrap_or(false) {
         let (nodes, gateways) = join(of_nodes(&api), of_gateways(&api)).await;
         let reports: Vec<Report> = nodes.into_iter().chain(gateways).collect();
-        outages.extend(reports.iter().flat_map(|(_, results)| results).flat_map(|it| &it.outages).cloned());
+        outages.extend(
+            reports
+                .iter()
+                .flat_map(|(_, results)| results)
+                .flat_map(|it| &it.outages)
+                .cloned(),
+        );
         add(&mut stats, reports.into_iter());
     }
     stats.without_deliver_url = without_deliver_url(&api);
     outages.sort_by_key(|outage| outage.age_ms);
     let shared_deliver_url = shared_urls::names(api.backend.view());
-    Ok(answer::json(StatusCode::OK, &PushResults { stats, outages, shared_deliver_url }))
+    Ok(answer::json(
+        StatusCode::OK,
+        &PushResults {
+            stats,
+            outages,
+            shared_deliver_url,
+        },
+    ))
 }
 
 /// Asks the other directory nodes.
 async fn of_nodes(api: &Api) -> Vec<Report> {
-    let Ok(cluster) = process::cluster_of(api).await else { return vec![("all directory nodes".to_owned(), None)] };
-    let named = cluster.members.iter().map(|member| (format!("node {}", member.id), member));
+    let Ok(cluster) = process::cluster_of(api).await else {
+        return vec![("all directory nodes".to_owned(), None)];
+    };
+    let named = cluster
+        .members
+        .iter()
+        .map(|member| (format!("node {}", member.id), member));
     let others = named.filter(|(name, _)| **name != *api.audit.name);
     join_all(others.map(|(name, member)| async move { (name, of_node(api, member).await) })).await
 }
 
 async fn of_node(api: &Api, member: &Member) -> Option<PushResults> {
     for NodeApi { url, http } in api.backend.nodes()?.of(member) {
-        let (url, within) = (format!("{url}/v1/cluster/pushes?local=true"), api.limits.gateway_timeout);
-        if let Ok(answer) = http.request(Method::GET, &url, HeaderMap::new(), Bytes::new(), within).await {
+        let (url, within) = (
+            format!("{url}/v1/cluster/pushes?local=true"),
+            api.limits.gateway_timeout,
+        );
+        if let Ok(answer) = http
+            .request(Method::GET, &url, HeaderMap::new(), Bytes::new(), within)
+            .await
+        {
             return serde_json::from_slice(&answer.body).ok();
         }
     }
@@ -74,19 +106,38 @@ async fn of_node(api: &Api, member: &Member) -> Option<PushResults> {
 /// Asks the other gateways. Custom gateways take no pushes from services.
 async fn of_gateways(api: &Api) -> Vec<Report> {
     let sessions = api.backend.view().sessions().value;
-    let own = sessions.iter().filter(|(_, session, _)| session.addresses.peer.is_some());
-    let named = own.map(|(epoch, session, _)| (format!("gateway {}", session.gateway), *epoch, session));
-    let asked = named.filter(|(name, ..)| **name != *api.audit.name).map(|(name, epoch, session)| async move {
-        let ask = |ask| api.backend.ask_gateway(epoch, session, ask, api.limits.gateway_timeout);
-        let Some(GatewayAnswer::PushStats(stats)) = ask(GatewayAsk::PushStats).await else { return (name, None) };
-        let mut results = PushResults { stats, outages: Vec::new(), shared_deliver_url: Vec::new() };
-        if results.stats.intervals.iter().any(|counts| counts.unavailable > 0)
-            && let Some(GatewayAnswer::PushOutages(outages)) = ask(GatewayAsk::PushOutages).await
-        {
-            results.outages = outages;
-        }
-        (name, Some(results))
-    });
+    let own = sessions
+        .iter()
+        .filter(|(_, session, _)| session.addresses.peer.is_some());
+    let named =
+        own.map(|(epoch, session, _)| (format!("gateway {}", session.gateway), *epoch, session));
+    let asked = named.filter(|(name, ..)| **name != *api.audit.name).map(
+        |(name, epoch, session)| async move {
+            let ask = |ask| {
+                api.backend
+                    .ask_gateway(epoch, session, ask, api.limits.gateway_timeout)
+            };
+            let Some(GatewayAnswer::PushStats(stats)) = ask(GatewayAsk::PushStats).await else {
+                return (name, None);
+            };
+            let mut results = PushResults {
+                stats,
+                outages: Vec::new(),
+                shared_deliver_url: Vec::new(),
+            };
+            if results
+                .stats
+                .intervals
+                .iter()
+                .any(|counts| counts.unavailable > 0)
+                && let Some(GatewayAnswer::PushOutages(outages)) =
+                    ask(GatewayAsk::PushOutages).await
+            {
+                results.outages = outages;
+            }
+            (name, Some(results))
+        },
+    );
     join_all(asked).await
 }
 
@@ -98,7 +149,12 @@ fn add(sum: &mut PushStats, reports: impl Iterator<Item = Report>) {
             sum.unknown.push(name);
             continue;
         };
-        for (sum, counts) in sum.intervals.iter_mut().rev().zip(stats.intervals.iter().rev()) {
+        for (sum, counts) in sum
+            .intervals
+            .iter_mut()
+            .rev()
+            .zip(stats.intervals.iter().rev())
+        {
             sum.delivered += counts.delivered;
             sum.offline += counts.offline;
             sum.missed += counts.missed;
@@ -117,15 +173,26 @@ fn by_gateway(mut failing: Vec<FailingGateway>) -> Vec<FailingGateway> {
     let mut merged = BTreeMap::<String, FailingGateway>::new();
     for one in failing {
         let pushes = one.pushes;
-        merged.entry(one.gateway.clone()).and_modify(|latest| latest.pushes += pushes).or_insert(one);
+        merged
+            .entry(one.gateway.clone())
+            .and_modify(|latest| latest.pushes += pushes)
+            .or_insert(one);
     }
     merged.into_values().collect()
 }
 
 fn without_deliver_url(api: &Api) -> Vec<String> {
-    let sessions = api.backend.view().sessions().value.into_iter().map(|(_, session, _)| session);
+    let sessions = api
+        .backend
+        .view()
+        .sessions()
+        .value
+        .into_iter()
+        .map(|(_, session, _)| session);
     let sessions = sessions.filter(|session| session.attachment.is_none());
-    let closed = sessions.filter(|session| session.addresses.peer.is_none() && session.addresses.deliver_url.is_none());
+    let closed = sessions.filter(|session| {
+        session.addresses.peer.is_none() && session.addresses.deliver_url.is_none()
+    });
     let mut names: Vec<_> = closed.map(|session| session.gateway.to_string()).collect();
     names.sort();
     names

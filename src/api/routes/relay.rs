@@ -21,36 +21,76 @@ const RELAYED_WITHIN: Duration = Duration::from_secs(320);
 
 /// Answer of the node that the query names; `None` if it names none.
 pub(crate) async fn relay(api: &Api, query: &Query, uri: &Uri) -> Result<Option<Response>, Error> {
-    let Some(id) = query.parsed::<u64>("directory_node")? else { return Ok(None) };
+    let Some(id) = query.parsed::<u64>("directory_node")? else {
+        return Ok(None);
+    };
     if api.limits.access.keys != KeyPolicy::Ignored {
         // A node that has just started accepts the keys on its disk, which may be revoked. The
         // other node would trust it.
-        api.backend.keys().map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
+        api.backend
+            .keys()
+            .map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
     }
     let members = process::cluster_of(api).await?.members;
     let member = members.iter().find(|member| member.id == id);
-    let member =
-        member.ok_or_else(|| Error::bad_request(format!("directory_node: there is no directory node {id}")))?;
-    let others =
-        form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).filter(|(name, _)| name != "directory_node");
-    let others = form_urlencoded::Serializer::new(String::new()).extend_pairs(others).finish();
+    let member = member.ok_or_else(|| {
+        Error::bad_request(format!("directory_node: there is no directory node {id}"))
+    })?;
+    let others = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
+        .filter(|(name, _)| name != "directory_node");
+    let others = form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(others)
+        .finish();
     let mut why = String::from("it has no address");
-    for NodeApi { url, http } in api.backend.nodes().map(|nodes| nodes.of(member)).unwrap_or_default() {
+    for NodeApi { url, http } in api
+        .backend
+        .nodes()
+        .map(|nodes| nodes.of(member))
+        .unwrap_or_default()
+    {
         let url = format!("{url}{}?{others}", uri.path());
-        match http.stream(&url, HeaderMap::new(), RELAYED_WITHIN, RELAYED_WITHIN).await {
+        match http
+            .stream(&url, HeaderMap::new(), RELAYED_WITHIN, RELAYED_WITHIN)
+            .await
+        {
             Ok(answer) => return Ok(Some(relayed(answer, id))),
             Err(error) => why = error.to_string(),
         }
     }
-    Err(Error::new(ErrorCode::Unavailable, format!("node {id} does not answer: {why}")))
+    Err(Error::new(
+        ErrorCode::Unavailable,
+        format!("node {id} does not answer: {why}"),
+    ))
 }
 
 fn relayed(answer: ResponseStream, id: u64) -> Response {
-    let names = [header::CONTENT_TYPE, header::CONTENT_LENGTH, header::CONTENT_DISPOSITION, header::RETRY_AFTER];
-    let names = names.into_iter().chain([answer::X_REVISION, answer::X_STALENESS]);
-    let headers = names.filter_map(|name| answer.headers.get(&name).cloned().map(|value| (name, value)));
-    let (status, headers) = (answer.status, headers.chain([(X_NODE, id.into())]).collect::<HeaderMap>());
-    let next =
-        async |mut answer: ResponseStream| Ok::<_, ClientError>(answer.chunk().await?.map(|part| (part, answer)));
-    (status, headers, Body::from_stream(stream::try_unfold(answer, next))).into_response()
+    let names = [
+        header::CONTENT_TYPE,
+        header::CONTENT_LENGTH,
+        header::CONTENT_DISPOSITION,
+        header::RETRY_AFTER,
+    ];
+    let names = names
+        .into_iter()
+        .chain([answer::X_REVISION, answer::X_STALENESS]);
+    let headers = names.filter_map(|name| {
+        answer
+            .headers
+            .get(&name)
+            .cloned()
+            .map(|value| (name, value))
+    });
+    let (status, headers) = (
+        answer.status,
+        headers.chain([(X_NODE, id.into())]).collect::<HeaderMap>(),
+    );
+    let next = async |mut answer: ResponseStream| {
+        Ok::<_, ClientError>(answer.chunk().await?.map(|part| (part, answer)))
+    };
+    (
+        status,
+        headers,
+        Body::from_stream(stream::try_unfold(answer, next)),
+    )
+        .into_response()
 }

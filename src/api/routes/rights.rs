@@ -33,17 +33,24 @@ enum KeyUse {
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_process(Access::Open),
-    answers: &[Success::json::<Rights>(200, "Use of keys in this process, and the key of the request.")],
+    answers: &[Success::json::<Rights>(
+        200,
+        "Use of keys in this process, and the key of the request.",
+    )],
     failures: &[failure::UNAUTHORIZED],
-    ..Route::new("GET", "/v1/access", |request, api| rights.call(request, api))
-        .named("getAccess", "Describe the rights of the caller")
+    ..Route::new("GET", "/v1/access", |request, api| {
+        rights.call(request, api)
+    })
+    .named("getAccess", "Describe the rights of the caller")
 }];
 
 /// `GET /v1/access`: whether this process needs keys, and the key of the request. The route is
 /// open, so that a caller without a key learns that it needs one.
 async fn rights(State(api): State<Api>, headers: HeaderMap) -> Result<Response, Error> {
     let policy = api.limits.access.keys;
-    let find = || credentials::key_of(&headers).and_then(|text| credentials::find(&*api.backend, text, true));
+    let find = || {
+        credentials::key_of(&headers).and_then(|text| credentials::find(&*api.backend, text, true))
+    };
     let key = match policy {
         KeyPolicy::Ignored => None,
         KeyPolicy::Accepted => find().ok(),
@@ -55,5 +62,11 @@ async fn rights(State(api): State<Api>, headers: HeaderMap) -> Result<Response, 
         KeyPolicy::Accepted => KeyUse::Accepted,
         KeyPolicy::Required => KeyUse::Required,
     };
-    Ok(answer::json(StatusCode::OK, &Rights { keys, key: key.map(|key| keys::details(&key)) }))
+    Ok(answer::json(
+        StatusCode::OK,
+        &Rights {
+            keys,
+            key: key.map(|key| keys::details(&key)),
+        },
+    ))
 }

@@ -87,16 +87,26 @@ fn first_attempt() -> u64 {
 }
 
 /// URL whose credentials have the options, so that the directory hides and encrypts them.
-fn with_options(url: Option<&str>, secret: Option<&str>, takes_batches: bool) -> Result<Option<String>, Error> {
-    let mut headers = BTreeMap::from_iter(takes_batches.then(|| (TAKES_BATCHES.to_owned(), String::from("1"))));
+fn with_options(
+    url: Option<&str>,
+    secret: Option<&str>,
+    takes_batches: bool,
+) -> Result<Option<String>, Error> {
+    let mut headers =
+        BTreeMap::from_iter(takes_batches.then(|| (TAKES_BATCHES.to_owned(), String::from("1"))));
     if let Some(secret) = secret {
         if secret.trim().is_empty() {
-            return Err(Error::bad_request("deliver_secret: empty; leave it out for unsigned requests"));
+            return Err(Error::bad_request(
+                "deliver_secret: empty; leave it out for unsigned requests",
+            ));
         }
-        let keys = SigningKeys::of(secret).map_err(|error| Error::bad_request(format!("deliver_secret: {error}")))?;
+        let keys = SigningKeys::of(secret)
+            .map_err(|error| Error::bad_request(format!("deliver_secret: {error}")))?;
         headers.insert(SIGNING_KEYS.to_owned(), keys.to_text());
     }
     let Some(url) = url else { return Ok(None) };
     check_url(url).map_err(|error| Error::bad_request(format!("deliver_url: {error}")))?;
-    with_headers(url, &headers).map(Some).map_err(|why| Error::bad_request(format!("deliver_url: {why}")))
+    with_headers(url, &headers)
+        .map(Some)
+        .map_err(|why| Error::bad_request(format!("deliver_url: {why}")))
 }

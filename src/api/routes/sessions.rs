@@ -9,15 +9,17 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
-use switchboard_directory::{Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Serial};
+use switchboard_directory::{
+    Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Serial,
+};
 use switchboard_peer::lease;
 use switchboard_push::view::View;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::check_reachable_url;
 use switchboard_runtime::random;
 use switchboard_wire::http::{
-    Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody, ReleaseRequest, RenewAnswer,
-    RenewBody, SessionBody,
+    Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody,
+    ReleaseRequest, RenewAnswer, RenewBody, SessionBody,
 };
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
@@ -38,17 +40,24 @@ pub(crate) const ROUTES: &[Route] = &[
         )),
         answers: &[Success::json::<SessionBody>(201, "The new session.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/sessions", |request, api| open.call(request, api))
-            .named("openSession", "Open a session")
+        ..Route::new("POST", "/v1/sessions", |request, api| {
+            open.call(request, api)
+        })
+        .named("openSession", "Open a session")
     },
     Route {
         rule: Rule::of_cluster(Role::Gateway),
         parameters: &[parameter::SESSION],
         body: Some(Content::of::<EndSessionBody>(r#"{"fenced":true}"#).optional()),
-        answers: &[Success::empty(204, "The session and its connections are removed.")],
+        answers: &[Success::empty(
+            204,
+            "The session and its connections are removed.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/sessions/{session}", |request, api| end.call(request, api))
-            .named("endSession", "End a session")
+        ..Route::new("DELETE", "/v1/sessions/{session}", |request, api| {
+            end.call(request, api)
+        })
+        .named("endSession", "End a session")
     },
     Route {
         rule: Rule::of_cluster(Role::Gateway),
@@ -56,25 +65,36 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<RenewBody>(r#"{"handled_revision":905}"#).optional()),
         answers: &[Success::json::<RenewAnswer>(200, "The lease is renewed.")],
         failures: &[failure::CONFLICT, failure::GONE, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/sessions/{session}/renew", |request, api| renew.call(request, api))
-            .named("renewSession", "Renew the lease of a session")
+        ..Route::new("PUT", "/v1/sessions/{session}/renew", |request, api| {
+            renew.call(request, api)
+        })
+        .named("renewSession", "Renew the lease of a session")
     },
     Route {
         rule: Rule::of_cluster(Role::Gateway),
         parameters: &[parameter::SESSION],
-        body: Some(Content::of::<BatchBody>(r#"{"seq":1,"ops":[{"op":"register","serial":7,"user":"alice"}]}"#)),
-        answers: &[Success::json::<BatchAnswer>(200, "Result or error of each operation.")],
+        body: Some(Content::of::<BatchBody>(
+            r#"{"seq":1,"ops":[{"op":"register","serial":7,"user":"alice"}]}"#,
+        )),
+        answers: &[Success::json::<BatchAnswer>(
+            200,
+            "Result or error of each operation.",
+        )],
         failures: &[failure::CONFLICT, failure::FENCED, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/sessions/{session}/batch", |request, api| batch.call(request, api))
-            .named("changeConnections", "Change connections of a session")
+        ..Route::new("POST", "/v1/sessions/{session}/batch", |request, api| {
+            batch.call(request, api)
+        })
+        .named("changeConnections", "Change connections of a session")
     },
 ];
 
 /// `POST /v1/sessions`
 async fn open(State(api): State<Api>, request: Request) -> Result<Response, Error> {
-    let body: session_bodies::OpenSessionBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
-    let (epoch, lease_ms) =
-        open_new(&api, body.opening(body.nonce.clone(), body.attempt)?).await?.map_err(not_opened)?;
+    let body: session_bodies::OpenSessionBody =
+        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let (epoch, lease_ms) = open_new(&api, body.opening(body.nonce.clone(), body.attempt)?)
+        .await?
+        .map_err(not_opened)?;
     let answer = shared_urls::warn(api.backend.view(), epoch, opened(epoch, lease_ms)).await;
     Ok(RevisionHeaders::revision(epoch).json(StatusCode::CREATED, &answer))
 }
@@ -86,11 +106,17 @@ pub(crate) fn not_opened(why: String) -> Error {
 
 /// Opens a session. Returns its epoch and its lease in milliseconds, or why this request can't open
 /// one.
-pub(crate) async fn open_new(api: &Api, body: OpenSessionBody) -> Result<Result<(Epoch, u64), String>, Error> {
+pub(crate) async fn open_new(
+    api: &Api,
+    body: OpenSessionBody,
+) -> Result<Result<(Epoch, u64), String>, Error> {
     if let Some(url) = &body.deliver_url {
         webhooks::check_destination(api, "deliver_url", url).await?;
     }
-    match api.ask(DirectoryRequest::OpenSession(open_session(body)?)).await? {
+    match api
+        .ask(DirectoryRequest::OpenSession(open_session(body)?))
+        .await?
+    {
         Answer::Opened { epoch, lease_ms } => Ok(Ok((epoch, lease_ms.into()))),
         Answer::Taken { epoch } => Err(Error::new(
             ErrorCode::Conflict,
@@ -115,8 +141,18 @@ pub(crate) async fn open_after(
     higher_attempt: u64,
 ) -> Result<Result<Epoch, String>, Error> {
     let mut opened = open_new(api, open.clone()).await?;
-    if opened.as_ref().is_ok_and(|(epoch, _)| former == Some(*epoch)) {
-        opened = open_new(api, OpenSessionBody { attempt: higher_attempt, ..open }).await?;
+    if opened
+        .as_ref()
+        .is_ok_and(|(epoch, _)| former == Some(*epoch))
+    {
+        opened = open_new(
+            api,
+            OpenSessionBody {
+                attempt: higher_attempt,
+                ..open
+            },
+        )
+        .await?;
     }
     Ok(opened.map(|(epoch, _)| epoch))
 }
@@ -143,10 +179,21 @@ pub(crate) fn renew_every_ms(lease_ms: u64) -> u64 {
 
 fn open_session(body: OpenSessionBody) -> Result<OpenSession, Error> {
     let gateway = request::name("gateway", &body.gateway)?;
-    let nonce = body.nonce.map(|nonce| request::name("nonce", &nonce)).transpose()?;
+    let nonce = body
+        .nonce
+        .map(|nonce| request::name("nonce", &nonce))
+        .transpose()?;
     if !lease::LEASES.contains(&Duration::from_millis(body.lease_ms.into())) {
-        let (shortest, longest) = (clock::millis(*lease::LEASES.start()), clock::millis(*lease::LEASES.end()));
-        return Err(request::not_within("lease_ms", body.lease_ms, shortest, longest));
+        let (shortest, longest) = (
+            clock::millis(*lease::LEASES.start()),
+            clock::millis(*lease::LEASES.end()),
+        );
+        return Err(request::not_within(
+            "lease_ms",
+            body.lease_ms,
+            shortest,
+            longest,
+        ));
     }
     if body.attempt == 0 {
         return Err(Error::bad_request("attempt: 0; the first one is 1"));
@@ -155,7 +202,10 @@ fn open_session(body: OpenSessionBody) -> Result<OpenSession, Error> {
         url: client_url(body.url.as_deref())?,
         api: None,
         peer: None,
-        deliver_url: body.deliver_url.map(|url| text("deliver_url", url)).transpose()?,
+        deliver_url: body
+            .deliver_url
+            .map(|url| text("deliver_url", url))
+            .transpose()?,
     };
     Ok(OpenSession {
         gateway,
@@ -168,36 +218,73 @@ fn open_session(body: OpenSessionBody) -> Result<OpenSession, Error> {
 
 fn text(name: &str, text: String) -> Result<Arc<str>, Error> {
     if text.len() > TEXT_BYTES_MAX {
-        return Err(Error::bad_request(format!("{name}: {} bytes; at most {TEXT_BYTES_MAX}", text.len())));
+        return Err(Error::bad_request(format!(
+            "{name}: {} bytes; at most {TEXT_BYTES_MAX}",
+            text.len()
+        )));
     }
     Ok(text.into())
 }
 
 /// URL to which clients of this gateway connect.
 pub(crate) fn client_url(url: Option<&str>) -> Result<Option<Arc<str>>, Error> {
-    let Some(url) = url.map(str::trim).filter(|url| !url.is_empty()) else { return Ok(None) };
+    let Some(url) = url.map(str::trim).filter(|url| !url.is_empty()) else {
+        return Ok(None);
+    };
     check_reachable_url(url).map_err(|why| Error::bad_request(format!("url: {why}")))?;
     text("url", url.to_owned()).map(Some)
 }
 
 /// `PUT /v1/sessions/{s}/renew`
-async fn renew(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
+async fn renew(
+    State(api): State<Api>,
+    session: Segment,
+    request: Request,
+) -> Result<Response, Error> {
     let RenewBody { handled_revision } = request::json_or_default(request, &api.limits).await?;
-    let gone = || Error::new(ErrorCode::Gone, "the session is over: stop serving and open a new one");
+    let gone = || {
+        Error::new(
+            ErrorCode::Gone,
+            "the session is over: stop serving and open a new one",
+        )
+    };
     let epoch = session.session().ok_or_else(gone)?;
-    let answer = renew_lease(&api, epoch, handled_revision).await?.ok_or_else(gone)?;
+    let answer = renew_lease(&api, epoch, handled_revision)
+        .await?
+        .ok_or_else(gone)?;
     Ok(answer::json(StatusCode::OK, &answer))
 }
 
 /// Renews the lease of a session; `None` if the session is over.
-pub(crate) async fn renew_lease(api: &Api, epoch: Epoch, handled: Revision) -> Result<Option<RenewAnswer>, Error> {
+pub(crate) async fn renew_lease(
+    api: &Api,
+    epoch: Epoch,
+    handled: Revision,
+) -> Result<Option<RenewAnswer>, Error> {
     match api.ask(DirectoryRequest::Renew { epoch, handled }).await? {
-        Answer::Renewed { lease_ms, release, revision } => {
+        Answer::Renewed {
+            lease_ms,
+            release,
+            revision,
+        } => {
             let lease_ms = lease_ms.into();
-            let requests: Vec<_> = release.iter().map(|(id, release)| ReleaseRequest::new(*id, release)).collect();
-            let release = requests.iter().map(|request| request.connection.clone()).collect();
+            let requests: Vec<_> = release
+                .iter()
+                .map(|(id, release)| ReleaseRequest::new(*id, release))
+                .collect();
+            let release = requests
+                .iter()
+                .map(|request| request.connection.clone())
+                .collect();
             let (serve_ms, draining) = (serve_ms(lease_ms), is_drained(api.backend.view(), epoch));
-            Ok(Some(RenewAnswer { lease_ms, serve_ms, release, requests, draining, revision }))
+            Ok(Some(RenewAnswer {
+                lease_ms,
+                serve_ms,
+                release,
+                requests,
+                draining,
+                revision,
+            }))
         }
         Answer::Gone => Ok(None),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
@@ -207,16 +294,33 @@ pub(crate) async fn renew_lease(api: &Api, epoch: Epoch, handled: Revision) -> R
 /// Whether the gateway of a session is draining, according to this process's view.
 fn is_drained(view: &dyn View, epoch: Epoch) -> bool {
     let drains = view.drains();
-    view.session(epoch).value.is_some_and(|session| drains.contains_key(&session.gateway))
+    view.session(epoch)
+        .value
+        .is_some_and(|session| drains.contains_key(&session.gateway))
 }
 
 /// `POST /v1/sessions/{s}/batch`
-async fn batch(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
+async fn batch(
+    State(api): State<Api>,
+    session: Segment,
+    request: Request,
+) -> Result<Response, Error> {
     let BatchBody { seq, ops } = request::json_of_session(request, &api.limits).await?;
     let ops = SessionOps::parse(ops, api.limits.batch_ops_max)?;
-    let epoch = session.session().ok_or_else(|| refused(&BatchRefused::Fenced))?;
-    let answer = ops.batch(epoch, seq, api.limits.batch_ops_max)?.apply(&api).await?;
-    Ok(owner_urls::respond(api.backend.view(), answer.revision, &answer.results, &answer).await)
+    let epoch = session
+        .session()
+        .ok_or_else(|| refused(&BatchRefused::Fenced))?;
+    let answer = ops
+        .batch(epoch, seq, api.limits.batch_ops_max)?
+        .apply(&api)
+        .await?;
+    Ok(owner_urls::respond(
+        api.backend.view(),
+        answer.revision,
+        &answer.results,
+        &answer,
+    )
+    .await)
 }
 
 /// Operations of a request.
@@ -239,7 +343,11 @@ impl SessionOps {
             return Err(Error::too_large(message).beyond("batch_ops_max"));
         }
         let serials = ops.iter().map(|op| op.serial).collect();
-        let ops = ops.into_iter().enumerate().map(|(index, op)| batch::op(index, op)).collect::<Result<_, _>>()?;
+        let ops = ops
+            .into_iter()
+            .enumerate()
+            .map(|(index, op)| batch::op(index, op))
+            .collect::<Result<_, _>>()?;
         Ok(Self { serials, ops })
     }
 
@@ -250,17 +358,26 @@ impl SessionOps {
             Op::Join { topics } | Op::Leave { topics } => topics.as_mut_slice(),
             Op::Unregister { .. } | Op::Meta { .. } => &mut [],
         });
-        names.filter(|name| tenant.app().is_some() && !name.is_empty()).for_each(|name| *name = tenant.stored(name));
+        names
+            .filter(|name| tenant.app().is_some() && !name.is_empty())
+            .for_each(|name| *name = tenant.stored(name));
         self
     }
 
     /// Makes them a batch of a session.
-    pub(crate) fn batch(self, epoch: Epoch, seq: Option<u64>, ops_max: usize) -> Result<SessionBatch, Error> {
+    pub(crate) fn batch(
+        self,
+        epoch: Epoch,
+        seq: Option<u64>,
+        ops_max: usize,
+    ) -> Result<SessionBatch, Error> {
         let Self { serials, ops } = self;
         let batch = Batch { epoch, seq, ops };
         if batch.size() > ops_max {
-            let message =
-                format!("ops: {} with their topics, each of which counts; at most {ops_max} a batch", batch.size());
+            let message = format!(
+                "ops: {} with their topics, each of which counts; at most {ops_max} a batch",
+                batch.size()
+            );
             return Err(Error::too_large(message).beyond("batch_ops_max"));
         }
         Ok(SessionBatch { serials, batch })
@@ -289,22 +406,39 @@ fn refused(why: &BatchRefused) -> Error {
     let message = why.to_string();
     let error = match why {
         BatchRefused::Fenced => Error::new(ErrorCode::Fenced, message),
-        BatchRefused::Gap { expected } => Error::new(ErrorCode::Conflict, message).with("expected", *expected),
-        BatchRefused::TooOld { oldest } => Error::new(ErrorCode::Conflict, message).with("oldest", *oldest),
+        BatchRefused::Gap { expected } => {
+            Error::new(ErrorCode::Conflict, message).with("expected", *expected)
+        }
+        BatchRefused::TooOld { oldest } => {
+            Error::new(ErrorCode::Conflict, message).with("oldest", *oldest)
+        }
     };
     error.applied(Applied::No)
 }
 
 /// `DELETE /v1/sessions/{s}`: succeeds also if the session does not exist.
-async fn end(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
+async fn end(
+    State(api): State<Api>,
+    session: Segment,
+    request: Request,
+) -> Result<Response, Error> {
     let EndSessionBody { fenced } = request::json_or_default(request, &api.limits).await?;
-    let Some(epoch) = session.session() else { return Ok(StatusCode::NO_CONTENT.into_response()) };
+    let Some(epoch) = session.session() else {
+        return Ok(StatusCode::NO_CONTENT.into_response());
+    };
     end_session(&api, epoch, fenced).await
 }
 
 /// Ends a session at the request of its process.
 pub(crate) async fn end_session(api: &Api, epoch: Epoch, fenced: bool) -> Result<Response, Error> {
-    match api.ask(DirectoryRequest::EndSession { epoch, reason: Reason::Closed, fenced }).await? {
+    match api
+        .ask(DirectoryRequest::EndSession {
+            epoch,
+            reason: Reason::Closed,
+            fenced,
+        })
+        .await?
+    {
         Answer::Ended { existed: _ } => Ok(StatusCode::NO_CONTENT.into_response()),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }

@@ -28,7 +28,10 @@ fn groups(view: &dyn View) -> impl Iterator<Item = Vec<(Epoch, Arc<str>)>> {
     let mut by_url = BTreeMap::<_, Vec<_>>::new();
     for (epoch, session, _) in view.sessions().value {
         if let Some(url) = &session.addresses.deliver_url {
-            by_url.entry(location_of(url).to_owned()).or_default().push((epoch, Arc::clone(&session.gateway)));
+            by_url
+                .entry(location_of(url).to_owned())
+                .or_default()
+                .push((epoch, Arc::clone(&session.gateway)));
         }
     }
     by_url.into_values().filter(|group| group.len() > 1)
@@ -36,7 +39,10 @@ fn groups(view: &dyn View) -> impl Iterator<Item = Vec<(Epoch, Arc<str>)>> {
 
 /// Sorted names of all gateways that share a URL.
 pub(super) fn names(view: &dyn View) -> Vec<String> {
-    let mut names: Vec<_> = groups(view).flatten().map(|(_, name)| name.to_string()).collect();
+    let mut names: Vec<_> = groups(view)
+        .flatten()
+        .map(|(_, name)| name.to_string())
+        .collect();
     names.sort();
     names
 }

@@ -21,25 +21,36 @@ use crate::rule::Rule;
 use crate::{Api, Backup, Error, StateError, StateHashRequest};
 
 /// File name for browsers and `curl -OJ`.
-const CONTENT_DISPOSITION: HeaderValue = HeaderValue::from_static("attachment; filename=\"switchboard.backup\"");
+const CONTENT_DISPOSITION: HeaderValue =
+    HeaderValue::from_static("attachment; filename=\"switchboard.backup\"");
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_cluster(Role::Admin),
         description: "Only directory nodes have a state.",
         parameters: &[parameter::OF_HASH, parameter::OF_NODE, parameter::CACHED],
-        answers: &[Success::json::<StateHash>(200, "Hash of the state of the answering node.")],
+        answers: &[Success::json::<StateHash>(
+            200,
+            "Hash of the state of the answering node.",
+        )],
         failures: &[failure::COMPACTED, failure::NOT_OFFERED, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/cluster/hash", |request, api| hash.call(request, api))
-            .named("getStateHash", "Hash the state of a node")
+        ..Route::new("GET", "/v1/cluster/hash", |request, api| {
+            hash.call(request, api)
+        })
+        .named("getStateHash", "Hash the state of a node")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("cluster.snapshot"),
         description: "Only directory nodes have a state.",
-        answers: &[Success::json::<SnapshotTaken>(200, "The snapshot is on the disk of the answering node.")],
+        answers: &[Success::json::<SnapshotTaken>(
+            200,
+            "The snapshot is on the disk of the answering node.",
+        )],
         failures: &[failure::NOT_OFFERED, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/cluster/snapshot", |request, api| snapshot.call(request, api))
-            .named("takeSnapshot", "Take a snapshot")
+        ..Route::new("POST", "/v1/cluster/snapshot", |request, api| {
+            snapshot.call(request, api)
+        })
+        .named("takeSnapshot", "Take a snapshot")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).for_recovery(),
@@ -47,8 +58,10 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_NODE, parameter::OF_READS],
         answers: &[Success::of(&["application/octet-stream"], "Backup file.")],
         failures: &[failure::NOT_OFFERED, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/cluster/backup", |request, api| backup.call(request, api))
-            .named("downloadBackup", "Download a backup")
+        ..Route::new("GET", "/v1/cluster/backup", |request, api| {
+            backup.call(request, api)
+        })
+        .named("downloadBackup", "Download a backup")
     },
 ];
 
@@ -61,7 +74,14 @@ async fn hash(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response
     let revision = query.parsed("revision")?;
     let check = query.parsed("check")?.unwrap_or(false);
     fresh.freshen(api.backend.view()).await?;
-    let hash = api.backend.hash(StateHashRequest { revision, check, within: fresh.within() }).await?;
+    let hash = api
+        .backend
+        .hash(StateHashRequest {
+            revision,
+            check,
+            within: fresh.within(),
+        })
+        .await?;
     Ok(RevisionHeaders::revision(hash.revision).json(StatusCode::OK, &hash))
 }
 
@@ -72,20 +92,34 @@ async fn snapshot(State(api): State<Api>) -> Result<Response, Error> {
 }
 
 /// `GET /v1/cluster/backup`
-async fn backup(State(api): State<Api>, query: Query, uri: Uri, request: Request) -> Result<Response, Error> {
+async fn backup(
+    State(api): State<Api>,
+    query: Query,
+    uri: Uri,
+    request: Request,
+) -> Result<Response, Error> {
     if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
     // The backup includes every change acknowledged before the request. With `consistency=cached`,
     // a node without a quorum sends its own state.
-    Freshness::from_query(&query, &api.limits)?.freshen(api.backend.view()).await?;
+    Freshness::from_query(&query, &api.limits)?
+        .freshen(api.backend.view())
+        .await?;
     let stop = ListenerInfo::stop_of(request.extensions());
-    let Backup { revision, bytes, parts } = api.backend.backup().await?;
+    let Backup {
+        revision,
+        bytes,
+        parts,
+    } = api.backend.backup().await?;
     // `Content-Length` shows the reader that a truncated backup is incomplete.
     let parts = parts.take_until(stop.cancelled_owned());
     let mut response = Body::from_stream(parts).into_response();
     let headers: [(HeaderName, HeaderValue); 3] = [
-        (header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream")),
+        (
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/octet-stream"),
+        ),
         (header::CONTENT_LENGTH, bytes.into()),
         (header::CONTENT_DISPOSITION, CONTENT_DISPOSITION),
     ];

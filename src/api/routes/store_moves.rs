@@ -12,7 +12,8 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{Revision, Role, StoreChoice};
 use switchboard_push::store::is_alive;
 use switchboard_wire::http::{
-    Applied, ErrorCode, KEEP_MESSAGES_HEADER, MessageStoreBody, MessageStoreCompacted, MessageStoreMoved, StoreEngine,
+    Applied, ErrorCode, KEEP_MESSAGES_HEADER, MessageStoreBody, MessageStoreCompacted,
+    MessageStoreMoved, StoreEngine,
 };
 use switchboard_wire::peer::{Answer, GroupChange};
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
@@ -45,18 +46,34 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[KEEP_MESSAGES],
         description: "The messages and their positions go along. If the store was dead before, `message` names their loss.",
         body: Some(Content::of::<MessageStoreBody>(r#"{"node":2}"#)),
-        answers: &[Success::json::<MessageStoreMoved>(200, "The node has the store.")],
+        answers: &[Success::json::<MessageStoreMoved>(
+            200,
+            "The node has the store.",
+        )],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/message-store", |request, api| move_store.call(request, api))
-            .named("moveMessageStore", "Move the embedded message store to another directory node")
+        ..Route::new("PUT", "/v1/message-store", |request, api| {
+            move_store.call(request, api)
+        })
+        .named(
+            "moveMessageStore",
+            "Move the embedded message store to another directory node",
+        )
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("store.compact"),
         description: "Afterwards the file has no text of a message that was deleted or had expired before the request.",
-        answers: &[Success::json::<MessageStoreCompacted>(200, "The file is rewritten.")],
+        answers: &[Success::json::<MessageStoreCompacted>(
+            200,
+            "The file is rewritten.",
+        )],
         failures: &[failure::CONFLICT],
-        ..Route::new("POST", "/v1/message-store/compact", |request, api| compact.call(request, api))
-            .named("compactMessageStore", "Rewrite the file of the embedded message store")
+        ..Route::new("POST", "/v1/message-store/compact", |request, api| {
+            compact.call(request, api)
+        })
+        .named(
+            "compactMessageStore",
+            "Rewrite the file of the embedded message store",
+        )
     },
 ];
 
@@ -75,20 +92,28 @@ impl ChangeWithStore {
     /// Moves the store to a node.
     async fn move_to(api: &Api, node: u64, keeps_messages: bool) -> Result<Self, Error> {
         let former = embedded_store(api);
-        let must_keep =
-            former.is_some_and(|store| store.node != node) && (keeps_messages || is_alive(api.backend.store()).await);
+        let must_keep = former.is_some_and(|store| store.node != node)
+            && (keeps_messages || is_alive(api.backend.store()).await);
 
-        let request = if must_keep { RuleRequest::MoveKeepingStore(node) } else { RuleRequest::MoveStore(node) };
+        let request = if must_keep {
+            RuleRequest::MoveKeepingStore(node)
+        } else {
+            RuleRequest::MoveStore(node)
+        };
         Self::request(api, DirectoryRequest::Rule(request), former, must_keep).await
     }
 
     /// Removes a member, after the store has left it.
     pub(super) async fn remove(api: &Api, id: u64, keeps_messages: bool) -> Result<Self, Error> {
         let former = embedded_store(api);
-        let must_keep =
-            former.is_some_and(|store| store.node == id) && (keeps_messages || is_alive(api.backend.store()).await);
+        let must_keep = former.is_some_and(|store| store.node == id)
+            && (keeps_messages || is_alive(api.backend.store()).await);
 
-        let change = if must_keep { GroupChange::RemoveKeepingStore { id } } else { GroupChange::Remove { id } };
+        let change = if must_keep {
+            GroupChange::RemoveKeepingStore { id }
+        } else {
+            GroupChange::Remove { id }
+        };
         Self::request(api, DirectoryRequest::Change(change), former, must_keep).await
     }
 
@@ -106,7 +131,12 @@ impl ChangeWithStore {
                 Answer::Changed(changed) => (changed.map_err(members::refused)?, None),
                 other => return Err(crate::unexpected(&other).applied(Applied::Unknown)),
             };
-            return Ok(Self { revision, former, loss, must_keep });
+            return Ok(Self {
+                revision,
+                former,
+                loss,
+                must_keep,
+            });
         }
     }
 
@@ -114,35 +144,61 @@ impl ChangeWithStore {
     /// messages. This process has had time to show the change.
     pub(super) fn fate(&self, api: &Api, left: u64) -> Result<u64, String> {
         let is_moved = |store: &StoreChoice| {
-            store.node != left && self.former.is_some_and(|former| former.generation == store.generation)
+            store.node != left
+                && self
+                    .former
+                    .is_some_and(|former| former.generation == store.generation)
         };
         // A leader of an earlier release reports no loss, and the answer of another may get lost.
-        let loss = match (&self.loss, api.backend.view().store_choice().filter(is_moved)) {
+        let loss = match (
+            &self.loss,
+            api.backend.view().store_choice().filter(is_moved),
+        ) {
             (None, Some(store)) => return Ok(store.node),
             (Some(why), _) => format!("could not go along, so clients see a gap: {why}"),
-            (None, None) => String::from("are not known to have gone along; the log of the leader tells"),
+            (None, None) => {
+                String::from("are not known to have gone along; the log of the leader tells")
+            }
         };
-        Err(format!("the stored messages of node {left} {loss}. {RESCUE}"))
+        Err(format!(
+            "the stored messages of node {left} {loss}. {RESCUE}"
+        ))
     }
 
     /// Fails if a store that had to keep its messages is lost all the same: with its disk, by
     /// another request, or by a leader of an earlier release.
     pub(super) fn check_kept(&self, api: &Api) -> Result<(), Error> {
-        let Some(former) = self.former.filter(|_| self.must_keep) else { return Ok(()) };
-        let Err(loss) = self.fate(api, former.node) else { return Ok(()) };
+        let Some(former) = self.former.filter(|_| self.must_keep) else {
+            return Ok(());
+        };
+        let Err(loss) = self.fate(api, former.node) else {
+            return Ok(());
+        };
 
-        Err(Error::new(ErrorCode::Conflict, format!("the change is made, but {loss}")).applied(Applied::Unknown))
+        Err(Error::new(
+            ErrorCode::Conflict,
+            format!("the change is made, but {loss}"),
+        )
+        .applied(Applied::Unknown))
     }
 }
 
 fn embedded_store(api: &Api) -> Option<StoreChoice> {
-    api.backend.view().store_choice().filter(|store| !store.is_external)
+    api.backend
+        .view()
+        .store_choice()
+        .filter(|store| !store.is_external)
 }
 
 /// Whether the caller forbids the loss of a store that does not answer this process.
 pub(super) fn keeps_messages(headers: &HeaderMap) -> Result<bool, Error> {
-    let Some(value) = headers.get(KEEP_MESSAGES_HEADER) else { return Ok(false) };
-    let value = value.to_str().ok().and_then(|text| text.to_ascii_lowercase().parse().ok());
+    let Some(value) = headers.get(KEEP_MESSAGES_HEADER) else {
+        return Ok(false);
+    };
+    let value = value
+        .to_str()
+        .ok()
+        .and_then(|text| text.to_ascii_lowercase().parse().ok());
 
     value.ok_or_else(|| Error::bad_request("Switchboard-Keep-Messages: true or false"))
 }
@@ -150,8 +206,13 @@ pub(super) fn keeps_messages(headers: &HeaderMap) -> Result<bool, Error> {
 /// Sentence on a loss that the first removal of a node may have reported, if this one repeats it.
 /// The directory records that a store began empty, but not which node had the former one.
 pub(super) async fn earlier_loss(api: &Api, node: u64) -> Option<String> {
-    api.backend.view().store_choice().filter(|store| !store.is_external && store.generation > 0)?;
-    let Ok(Answer::Cluster(cluster)) = api.backend.ask(DirectoryRequest::Cluster).await else { return None };
+    api.backend
+        .view()
+        .store_choice()
+        .filter(|store| !store.is_external && store.generation > 0)?;
+    let Ok(Answer::Cluster(cluster)) = api.backend.ask(DirectoryRequest::Cluster).await else {
+        return None;
+    };
     cluster.members.iter().all(|member| member.id != node).then(|| {
         format!(
             "node {node} was removed earlier, and the cluster has begun an empty message store at some time. If that \
@@ -171,29 +232,48 @@ pub(super) async fn until_replaced(api: &Api, removed: u64) {
 }
 
 /// `PUT /v1/message-store`
-async fn move_store(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+async fn move_store(
+    State(api): State<Api>,
+    target: AuditTarget,
+    request: Request,
+) -> Result<Response, Error> {
     let keeps_messages = keeps_messages(request.headers())?;
-    let MessageStoreBody { node } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let MessageStoreBody { node } =
+        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(node.to_string());
     members::check_id("node", node)?;
     let change = ChangeWithStore::move_to(&api, node, keeps_messages).await?;
     message_rules::until_in_force(&api, change.revision).await;
     change.check_kept(&api)?;
-    let left = change.former.map(|former| former.node).filter(|left| *left != node);
+    let left = change
+        .former
+        .map(|former| former.node)
+        .filter(|left| *left != node);
     let message = left.and_then(|left| change.fate(&api, left).err());
-    let answer = MessageStoreMoved { engine: StoreEngine::Embedded, node, message };
+    let answer = MessageStoreMoved {
+        engine: StoreEngine::Embedded,
+        node,
+        message,
+    };
     Ok(RevisionHeaders::revision(change.revision).json(StatusCode::OK, &answer))
 }
 
 /// `POST /v1/message-store/compact`
 async fn compact(State(api): State<Api>) -> Result<Response, Error> {
     let refused = |why: &str| Error::new(ErrorCode::Conflict, why).applied(Applied::No);
-    let of_redis = "the cluster keeps its messages in Redis; there, BGREWRITEAOF and BGSAVE rewrite the files";
+    let of_redis =
+        "the cluster keeps its messages in Redis; there, BGREWRITEAOF and BGSAVE rewrite the files";
     let compacted = match api.backend.view().store_choice() {
-        None => return Err(refused("there is no message store yet; the first rule chooses one")),
+        None => {
+            return Err(refused(
+                "there is no message store yet; the first rule chooses one",
+            ));
+        }
         Some(store) if store.is_external => None,
         Some(_) => api.backend.store().compact().await,
     };
-    let compacted = compacted.ok_or_else(|| refused(of_redis))?.map_err(|error| Error::of_store(&error))?;
+    let compacted = compacted
+        .ok_or_else(|| refused(of_redis))?
+        .map_err(|error| Error::of_store(&error))?;
     Ok(answer::json(StatusCode::OK, &compacted))
 }

@@ -8,8 +8,15 @@ use switchboard_wire::http::{MessageStoreReport, StoreState};
 use switchboard_wire::stored::Usage;
 
 /// Asks the store, and adds the answer or its absence to a report that names the store.
-pub(super) async fn complete(report: &mut MessageStoreReport, store: &dyn MessageStore, within: Duration) {
-    let holder = report.place.node.map_or_else(|| String::from("Redis"), |node| format!("node {node}"));
+pub(super) async fn complete(
+    report: &mut MessageStoreReport,
+    store: &dyn MessageStore,
+    within: Duration,
+) {
+    let holder = report
+        .place
+        .node
+        .map_or_else(|| String::from("Redis"), |node| format!("node {node}"));
     let Ok(usage) = Deadline::after(within).limit(store.usage()).await else {
         let ms = within.as_millis();
         report.state = Some(StoreState::Unknown);
@@ -21,21 +28,32 @@ pub(super) async fn complete(report: &mut MessageStoreReport, store: &dyn Messag
     };
     report.state = Some(state_of(&usage));
     report.message = match usage {
-        Ok(Some(Usage { bytes, bytes_max, refusal, full_apps })) => {
-            (report.bytes, report.bytes_max, report.full_apps) = (Some(bytes), bytes_max, full_apps);
+        Ok(Some(Usage {
+            bytes,
+            bytes_max,
+            refusal,
+            full_apps,
+        })) => {
+            (report.bytes, report.bytes_max, report.full_apps) =
+                (Some(bytes), bytes_max, full_apps);
             refusal.or_else(|| shares_refusal(&report.full_apps))
         }
-        Ok(None) if report.place.node.is_some() => {
-            Some(format!("{holder} answers, but runs a release that does not tell its room; upgrade it"))
-        }
-        Ok(None) => Some(String::from("Redis answers, but its INFO does not show used_memory")),
+        Ok(None) if report.place.node.is_some() => Some(format!(
+            "{holder} answers, but runs a release that does not tell its room; upgrade it"
+        )),
+        Ok(None) => Some(String::from(
+            "Redis answers, but its INFO does not show used_memory",
+        )),
         Err(error) => Some(error.to_string()),
     };
 }
 
 fn shares_refusal(apps: &[String]) -> Option<String> {
-    let remedy =
-        "lower the limits of their message rules, or delete streams; `switchboard messages streams` lists the largest";
-    (!apps.is_empty())
-        .then(|| format!("these apps have filled their shares of the store: {}; {remedy}", apps.join(", ")))
+    let remedy = "lower the limits of their message rules, or delete streams; `switchboard messages streams` lists the largest";
+    (!apps.is_empty()).then(|| {
+        format!(
+            "these apps have filled their shares of the store: {}; {remedy}",
+            apps.join(", ")
+        )
+    })
 }

@@ -16,7 +16,9 @@ use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_runtime::clock;
-use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpBody, OpenSessionBody, RenewAnswer, SyncAnswer};
+use switchboard_wire::http::{
+    Applied, BatchAnswer, ErrorCode, OpBody, OpenSessionBody, RenewAnswer, SyncAnswer,
+};
 
 use super::session_bodies::SyncBody;
 use super::sessions::{self, SessionBatch, SessionOps};
@@ -39,15 +41,24 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     )),
     answers: &[Success::json::<SyncAnswer>(200, "The lease is renewed.")],
     failures: &[failure::CONFLICT, failure::TIMEOUT],
-    ..Route::new("POST", "/v1/sessions:sync", |request, api| post.call(request, api))
-        .named("syncSession", "Keep a gateway and its connections registered")
+    ..Route::new("POST", "/v1/sessions:sync", |request, api| {
+        post.call(request, api)
+    })
+    .named(
+        "syncSession",
+        "Keep a gateway and its connections registered",
+    )
 }];
 
 /// `POST /v1/sessions:sync`
 async fn post(State(api): State<Api>, request: Request) -> Result<Response, Error> {
     let mut body: SyncBody = request::json_of_session(request, &api.limits).await?;
     let ops = parse(&api, std::mem::take(&mut body.ops), &body.pending)?;
-    let former = body.session.as_deref().map(|id| request::session("session", id)).transpose()?;
+    let former = body
+        .session
+        .as_deref()
+        .map(|id| request::session("session", id))
+        .transpose()?;
     if let Some(epoch) = former
         && may_be_former(api.backend.view(), epoch, &body.gateway).await
         && let Some(response) = hold(&api, epoch, (ops, body.seq), &body.pending).await?
@@ -57,14 +68,20 @@ async fn post(State(api): State<Api>, request: Request) -> Result<Response, Erro
     let epoch = replace(&api, former, body.opening(Some(body.nonce.clone()), 1)?).await?;
     let answer = first_answer(&api, epoch).await?;
     let headers = RevisionHeaders::revision(answer.revision);
-    Ok(headers.json(StatusCode::OK, &shared_urls::warn(api.backend.view(), epoch, answer).await))
+    Ok(headers.json(
+        StatusCode::OK,
+        &shared_urls::warn(api.backend.view(), epoch, answer).await,
+    ))
 }
 
 /// Checks the lists of a request.
 pub(crate) fn parse(api: &Api, ops: Vec<OpBody>, pending: &[Serial]) -> Result<SessionOps, Error> {
     let ops_max = api.limits.batch_ops_max;
     if pending.len() > ops_max {
-        return Err(Error::too_large(format!("pending: {}; at most {ops_max}", pending.len())).beyond("batch_ops_max"));
+        return Err(
+            Error::too_large(format!("pending: {}; at most {ops_max}", pending.len()))
+                .beyond("batch_ops_max"),
+        );
     }
     SessionOps::parse(ops, ops_max)
 }
@@ -72,8 +89,15 @@ pub(crate) fn parse(api: &Api, ops: Vec<OpBody>, pending: &[Serial]) -> Result<S
 /// Answer to the request that has opened or attached a session. The lease may have begun with an
 /// earlier request, so it is renewed.
 pub(crate) async fn first_answer(api: &Api, epoch: Epoch) -> Result<SyncAnswer, Error> {
-    let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
-    let renewed = sessions::renew_lease(api, epoch, 0).await?.ok_or_else(over)?;
+    let over = || {
+        Error::new(
+            ErrorCode::Unavailable,
+            "the new session is over already; try again",
+        )
+    };
+    let renewed = sessions::renew_lease(api, epoch, 0)
+        .await?
+        .ok_or_else(over)?;
     Ok(answer(epoch, renewed, None, Vec::new()))
 }
 
@@ -87,15 +111,27 @@ async fn may_be_former(view: &dyn View, epoch: Epoch, gateway: &str) -> bool {
 
     // A session with this attempt was opened to follow its own id, and no answer has named it.
     let is_unanswered = |attempt: u64| attempt == epoch.saturating_add(1);
-    view.session(epoch).value.is_some_and(|session| *session.gateway == *gateway && !is_unanswered(session.attempt))
+    view.session(epoch)
+        .value
+        .is_some_and(|session| *session.gateway == *gateway && !is_unanswered(session.attempt))
 }
 
 /// Opens the session after `former`, or finds the one that an earlier copy of the request opened.
 async fn replace(api: &Api, former: Option<Epoch>, open: OpenSessionBody) -> Result<Epoch, Error> {
     // No revision of any cluster overtakes the time in microseconds.
     let highest = clock::wall_ms().saturating_mul(1000);
-    let try_as =
-        async |attempt| sessions::open_after(api, former, OpenSessionBody { attempt, ..open.clone() }, highest).await;
+    let try_as = async |attempt| {
+        sessions::open_after(
+            api,
+            former,
+            OpenSessionBody {
+                attempt,
+                ..open.clone()
+            },
+            highest,
+        )
+        .await
+    };
 
     // Above all numbers that this process used before, and the same in every copy of the request.
     if let Ok(epoch) = try_as(former.map_or(1, |epoch| epoch.saturating_add(1))).await? {
@@ -122,10 +158,20 @@ pub(crate) async fn hold(
     let batch = ops.batch(epoch, seq, api.limits.batch_ops_max)?;
     // Both at once: a lease is also renewed while a full disk or a slow one holds up changes.
     let (applied, renewed) = tokio::join!(apply(api, batch), sessions::renew_lease(api, epoch, 0));
-    let Some(renewed) = renewed? else { return Ok(None) };
+    let Some(renewed) = renewed? else {
+        return Ok(None);
+    };
     let granted = grants(api.backend.view(), epoch, pending).await;
     let answer = answer(epoch, renewed, applied, granted);
-    Ok(Some(owner_urls::respond(api.backend.view(), answer.revision, &answer.results, &answer).await))
+    Ok(Some(
+        owner_urls::respond(
+            api.backend.view(),
+            answer.revision,
+            &answer.results,
+            &answer,
+        )
+        .await,
+    ))
 }
 
 /// Applies a batch, unless it is empty.
@@ -133,7 +179,12 @@ async fn apply(api: &Api, batch: SessionBatch) -> Option<Result<BatchAnswer, Err
     if batch.is_empty() {
         return None;
     }
-    let late = || Error::new(ErrorCode::Timeout, "the operations took too long; send them again");
+    let late = || {
+        Error::new(
+            ErrorCode::Timeout,
+            "the operations took too long; send them again",
+        )
+    };
     let applied = Deadline::after(APPLY_TIMEOUT).limit(batch.apply(api)).await;
     Some(applied.unwrap_or_else(|_| Err(late().applied(Applied::Unknown))))
 }
@@ -141,7 +192,13 @@ async fn apply(api: &Api, batch: SessionBatch) -> Option<Result<BatchAnswer, Err
 /// Revision of each grant, as far as this process has seen it.
 async fn grants(view: &dyn View, epoch: Epoch, pending: &[Serial]) -> Vec<Option<Revision>> {
     let grant = async |serial: &Serial| {
-        let found = view.connection(ConnectionId { epoch, serial: *serial }).await.ok()?;
+        let found = view
+            .connection(ConnectionId {
+                epoch,
+                serial: *serial,
+            })
+            .await
+            .ok()?;
         found.value.map(|found| found.connection.granted)
     };
     join_all(pending.iter().map(grant)).await

@@ -50,7 +50,10 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
         parameters: &[parameter::OF_TOPICS, parameter::OF_READS],
-        answers: &[Success::json::<TopicList>(200, "Topics with the most subscribers first.")],
+        answers: &[Success::json::<TopicList>(
+            200,
+            "Topics with the most subscribers first.",
+        )],
         failures: &[failure::TIMEOUT],
         ..Route::new("GET", "/v1/topics", |request, api| list.call(request, api))
             .named("listTopics", "List the largest topics")
@@ -58,18 +61,25 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Read, Reach::Topic),
         parameters: &[parameter::TOPIC, parameter::OF_READS],
-        answers: &[Success::json::<TopicBody>(200, "The topic, also one without subscribers.")],
+        answers: &[Success::json::<TopicBody>(
+            200,
+            "The topic, also one without subscribers.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/topics/{topic}", |request, api| get.call(request, api))
-            .named("getTopic", "Count the subscribers of a topic")
+        ..Route::new("GET", "/v1/topics/{topic}", |request, api| {
+            get.call(request, api)
+        })
+        .named("getTopic", "Count the subscribers of a topic")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::Topic),
         parameters: &[parameter::TOPIC, parameter::PAGE, parameter::OF_READS],
         answers: &[Success::json::<TopicMembers>(200, "Page of subscribers.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/topics/{topic}/members", |request, api| members.call(request, api))
-            .named("listTopicMembers", "List the subscribers of a topic")
+        ..Route::new("GET", "/v1/topics/{topic}/members", |request, api| {
+            members.call(request, api)
+        })
+        .named("listTopicMembers", "List the subscribers of a topic")
     },
 ];
 
@@ -78,30 +88,47 @@ pub(crate) const OF_USERS: &[Route] = &[
         rule: Rule::of_app(Role::Control, Reach::User).audited("user.subscribe"),
         parameters: &[parameter::USER, parameter::OF_READS],
         body: Some(TOPICS),
-        answers: &[Success::json::<SubscribeAnswer>(200, "Number of changed connections.")],
+        answers: &[Success::json::<SubscribeAnswer>(
+            200,
+            "Number of changed connections.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("POST", "/v1/users/{user}/subscribe", |request, api| subscribe.call(request, api))
-            .named("subscribeUser", "Subscribe a user to topics")
+        ..Route::new("POST", "/v1/users/{user}/subscribe", |request, api| {
+            subscribe.call(request, api)
+        })
+        .named("subscribeUser", "Subscribe a user to topics")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::User).audited("user.unsubscribe"),
         parameters: &[parameter::USER, parameter::OF_READS],
         body: Some(TOPICS),
-        answers: &[Success::json::<SubscribeAnswer>(200, "Number of changed connections.")],
+        answers: &[Success::json::<SubscribeAnswer>(
+            200,
+            "Number of changed connections.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("POST", "/v1/users/{user}/unsubscribe", |request, api| unsubscribe.call(request, api))
-            .named("unsubscribeUser", "End subscriptions of a user")
+        ..Route::new("POST", "/v1/users/{user}/unsubscribe", |request, api| {
+            unsubscribe.call(request, api)
+        })
+        .named("unsubscribeUser", "End subscriptions of a user")
     },
 ];
 
 /// `GET /v1/topics?prefix=&limit=`
-async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(
+    State(api): State<Api>,
+    tenant: Tenant,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let prefix = query.text("prefix").unwrap_or_default();
     let bytes_max = scope::topic_bytes_max(tenant.app());
     if prefix.len() > bytes_max {
-        return Err(Error::bad_request(format!("prefix: at most {bytes_max} bytes")));
+        return Err(Error::bad_request(format!(
+            "prefix: at most {bytes_max} bytes"
+        )));
     }
     let prefix = tenant.prefix(Some(prefix))?.unwrap_or_default();
     if !api.holds_state() {
@@ -118,37 +145,78 @@ pub(crate) async fn largest(
     prefix: &str,
     limit: usize,
 ) -> Result<(TopicList, RevisionHeaders), Error> {
-    let (gateways, _, shows) = fresh.read(api.backend.view(), |view| view.sessions()).await?;
-    let gateways: Vec<Gateway> = gateways.into_iter().map(|(epoch, session, _)| (epoch, session)).collect();
+    let (gateways, _, shows) = fresh
+        .read(api.backend.view(), |view| view.sessions())
+        .await?;
+    let gateways: Vec<Gateway> = gateways
+        .into_iter()
+        .map(|(epoch, session, _)| (epoch, session))
+        .collect();
     // A topic with many subscribers on few gateways is among the largest topics of one of them.
-    let most = GatewayAsk::Most { prefix: prefix.to_owned(), limit: u32::try_from(limit).unwrap_or(u32::MAX) };
+    let most = GatewayAsk::Most {
+        prefix: prefix.to_owned(),
+        limit: u32::try_from(limit).unwrap_or(u32::MAX),
+    };
     let mut also = Vec::new();
     let mut answering = Vec::new();
     for (gateway, answer) in ask_all(api, &gateways, &most).await {
-        let Some(GatewayAnswer::Most(topics)) = answer else { continue };
+        let Some(GatewayAnswer::Most(topics)) = answer else {
+            continue;
+        };
         also.extend(topics.into_iter().map(|(topic, _)| topic));
         answering.push(gateway.clone());
     }
     also.sort();
     also.dedup();
-    let ask = TopicsRequest { prefix: prefix.to_owned(), limit, also };
-    let AtRevision { value: known, revision } = api.backend.topics(ask).await?;
+    let ask = TopicsRequest {
+        prefix: prefix.to_owned(),
+        limit,
+        also,
+    };
+    let AtRevision {
+        value: known,
+        revision,
+    } = api.backend.topics(ask).await?;
     let (mut topics, at_least) = count(api, &known, &answering).await;
-    topics.sort_by(|one, other| other.connections.cmp(&one.connections).then_with(|| one.topic.cmp(&other.topic)));
+    topics.sort_by(|one, other| {
+        other
+            .connections
+            .cmp(&one.connections)
+            .then_with(|| one.topic.cmp(&other.topic))
+    });
     topics.truncate(limit);
-    Ok((TopicList { topics, at_least, revision }, RevisionHeaders { revision: Some(revision), ..shows }))
+    Ok((
+        TopicList {
+            topics,
+            at_least,
+            revision,
+        },
+        RevisionHeaders {
+            revision: Some(revision),
+            ..shows
+        },
+    ))
 }
 
 /// Numbers of subscribers, and whether there may be more.
-pub(crate) async fn count(api: &Api, topics: &[Topic], gateways: &[Gateway]) -> (Vec<TopicCount>, bool) {
+pub(crate) async fn count(
+    api: &Api,
+    topics: &[Topic],
+    gateways: &[Gateway],
+) -> (Vec<TopicCount>, bool) {
     let (mut counted, mut at_least) = (Vec::with_capacity(topics.len()), false);
     for topics in topics.chunks(COUNTS_MAX) {
-        let names = topics.iter().map(|topic| Arc::clone(&topic.topic)).collect();
+        let names = topics
+            .iter()
+            .map(|topic| Arc::clone(&topic.topic))
+            .collect();
         let answers = ask_all(api, gateways, &GatewayAsk::Counts(names)).await;
         let answers: BTreeMap<Epoch, Vec<u64>> = answers
             .into_iter()
             .filter_map(|((epoch, _), answer)| match answer {
-                Some(GatewayAnswer::Counts(counts)) if counts.len() == topics.len() => Some((*epoch, counts)),
+                Some(GatewayAnswer::Counts(counts)) if counts.len() == topics.len() => {
+                    Some((*epoch, counts))
+                }
                 _ => None,
             })
             .collect();
@@ -157,19 +225,41 @@ pub(crate) async fn count(api: &Api, topics: &[Topic], gateways: &[Gateway]) -> 
             at_least |= sessions.iter().any(|epoch| of(epoch).is_none());
             let connections = sessions.iter().map(|epoch| of(epoch).unwrap_or(1)).sum();
             let gateways = sessions.len() as u64;
-            counted.push(TopicCount { topic: scope::bare(topic).to_owned(), connections, gateways });
+            counted.push(TopicCount {
+                topic: scope::bare(topic).to_owned(),
+                connections,
+                gateways,
+            });
         }
     }
     (counted, at_least)
 }
 
 /// `GET /v1/topics/{topic}`: also answers for a topic without subscribers.
-async fn get(State(api): State<Api>, tenant: Tenant, topic: Segment, query: Query) -> Result<Response, Error> {
+async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let topic = tenant.topic(topic.text())?;
-    let (TopicSessions { sessions, revision, is_exact }, shows) = fresh.read_topic(api.backend.view(), &topic).await?;
+    let (
+        TopicSessions {
+            sessions,
+            revision,
+            is_exact,
+        },
+        shows,
+    ) = fresh.read_topic(api.backend.view(), &topic).await?;
     let (mut connections, mut at_least, mut gateways) = (0, false, Vec::new());
-    for ((_, session), answer) in ask_all(&api, &sessions, &GatewayAsk::Counts(vec![Arc::clone(&topic)])).await {
+    for ((_, session), answer) in ask_all(
+        &api,
+        &sessions,
+        &GatewayAsk::Counts(vec![Arc::clone(&topic)]),
+    )
+    .await
+    {
         let count = if let Some(GatewayAnswer::Counts(counts)) = answer {
             counts.first().copied().unwrap_or_default()
         } else {
@@ -181,23 +271,57 @@ async fn get(State(api): State<Api>, tenant: Tenant, topic: Segment, query: Quer
     }
     gateways.sort();
     let topic = scope::bare(&topic).to_owned();
-    Ok(shows.json(StatusCode::OK, &TopicBody { topic, connections, gateways, at_least, revision }))
+    Ok(shows.json(
+        StatusCode::OK,
+        &TopicBody {
+            topic,
+            connections,
+            gateways,
+            at_least,
+            revision,
+        },
+    ))
 }
 
 /// `GET /v1/topics/{topic}/members?limit=&cursor=`
-async fn members(State(api): State<Api>, tenant: Tenant, topic: Segment, query: Query) -> Result<Response, Error> {
+async fn members(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let topic = tenant.topic(topic.text())?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let after = query.parsed::<Cursor>("cursor")?.map(|cursor| cursor.0);
-    let (TopicSessions { sessions: gateways, revision, .. }, shows) =
-        fresh.read_topic(api.backend.view(), &topic).await?;
-    let Page { members, next, unknown } = page(&api, &gateways, &topic, after, limit).await;
-    let member =
-        |member: Member| TopicMember { user: scope::bare(&member.user).to_owned(), connection: member.id.to_string() };
+    let (
+        TopicSessions {
+            sessions: gateways,
+            revision,
+            ..
+        },
+        shows,
+    ) = fresh.read_topic(api.backend.view(), &topic).await?;
+    let Page {
+        members,
+        next,
+        unknown,
+    } = page(&api, &gateways, &topic, after, limit).await;
+    let member = |member: Member| TopicMember {
+        user: scope::bare(&member.user).to_owned(),
+        connection: member.id.to_string(),
+    };
     let members = members.into_iter().map(member).collect();
     let next_cursor = next.map(|next| Cursor(next).to_string());
-    Ok(shows.json(StatusCode::OK, &TopicMembers { members, next_cursor, unknown, revision }))
+    Ok(shows.json(
+        StatusCode::OK,
+        &TopicMembers {
+            members,
+            next_cursor,
+            unknown,
+            revision,
+        },
+    ))
 }
 
 /// Page of subscribers.
@@ -217,9 +341,18 @@ pub(crate) async fn page(
     after: Option<ConnectionId>,
     limit: usize,
 ) -> Page {
-    let mut page = Page { members: Vec::new(), next: None, unknown: Vec::new() };
-    for (epoch, session) in gateways.iter().filter(|(epoch, _)| after.is_none_or(|after| *epoch >= after.epoch)) {
-        let mut last = after.filter(|after| after.epoch == *epoch).map(|after| after.serial);
+    let mut page = Page {
+        members: Vec::new(),
+        next: None,
+        unknown: Vec::new(),
+    };
+    for (epoch, session) in gateways
+        .iter()
+        .filter(|(epoch, _)| after.is_none_or(|after| *epoch >= after.epoch))
+    {
+        let mut last = after
+            .filter(|after| after.epoch == *epoch)
+            .map(|after| after.serial);
         loop {
             let left = limit - page.members.len();
             let ask = GatewayAsk::Members {
@@ -228,13 +361,20 @@ pub(crate) async fn page(
                 // For a full page, the request only has to show whether there is a next one.
                 limit: u32::try_from(left.max(1)).unwrap_or(u32::MAX),
             };
-            let answer = api.backend.ask_gateway(*epoch, session, ask, api.limits.gateway_timeout).await;
+            let answer = api
+                .backend
+                .ask_gateway(*epoch, session, ask, api.limits.gateway_timeout)
+                .await;
             let Some(GatewayAnswer::Members { members, more }) = answer else {
                 page.unknown.push(session.gateway.to_string());
                 break;
             };
             if left == 0 {
-                page.next = page.members.last().filter(|_| !members.is_empty()).map(|member| member.id);
+                page.next = page
+                    .members
+                    .last()
+                    .filter(|_| !members.is_empty())
+                    .map(|member| member.id);
                 break;
             }
             last = members.last().map(|member| member.id.serial).or(last);
@@ -284,18 +424,35 @@ async fn change(
 ) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let user = caller.tenant.user(user.text())?;
-    let SubscribeBody { topics } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let SubscribeBody { topics } =
+        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     if topics.is_empty() || topics.len() > OP_TOPICS_MAX {
-        return Err(Error::bad_request(format!("topics: {} names; 1 to {OP_TOPICS_MAX} are allowed", topics.len())));
+        return Err(Error::bad_request(format!(
+            "topics: {} names; 1 to {OP_TOPICS_MAX} are allowed",
+            topics.len()
+        )));
     }
     let mut topics = caller.tenant.topics(&topics)?;
-    topics.iter().try_for_each(|topic| caller.check_topic(topic))?;
+    topics
+        .iter()
+        .try_for_each(|topic| caller.check_topic(topic))?;
     topics.sort_unstable();
     topics.dedup();
     let view = api.backend.view();
     let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
-    let answer = subscriptions::change(&api, &user, found, &SubscriptionChange { topics, begins }, revision).await?;
-    Ok(RevisionHeaders { revision: Some(answer.revision), ..shows }.json(StatusCode::OK, &answer))
+    let answer = subscriptions::change(
+        &api,
+        &user,
+        found,
+        &SubscriptionChange { topics, begins },
+        revision,
+    )
+    .await?;
+    Ok(RevisionHeaders {
+        revision: Some(answer.revision),
+        ..shows
+    }
+    .json(StatusCode::OK, &answer))
 }
 
 async fn ask_all<'g>(
@@ -304,7 +461,15 @@ async fn ask_all<'g>(
     ask: &GatewayAsk,
 ) -> Vec<(&'g Gateway, Option<GatewayAnswer>)> {
     let asked = gateways.iter().map(|gateway| async move {
-        let answer = api.backend.ask_gateway(gateway.0, &gateway.1, ask.clone(), api.limits.gateway_timeout).await;
+        let answer = api
+            .backend
+            .ask_gateway(
+                gateway.0,
+                &gateway.1,
+                ask.clone(),
+                api.limits.gateway_timeout,
+            )
+            .await;
         (gateway, answer)
     });
     join_all(asked).await

@@ -44,39 +44,75 @@ struct UserTopic {
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Read, Reach::User),
     parameters: &[parameter::USER, parameter::OF_READS],
-    answers: &[Success::json::<UserTopics>(200, "Topics of all connections of the user.")],
+    answers: &[Success::json::<UserTopics>(
+        200,
+        "Topics of all connections of the user.",
+    )],
     failures: &[failure::TIMEOUT],
-    ..Route::new("GET", "/v1/users/{user}/topics", |request, api| get.call(request, api))
-        .named("listUserTopics", "List the topics of a user")
+    ..Route::new("GET", "/v1/users/{user}/topics", |request, api| {
+        get.call(request, api)
+    })
+    .named("listUserTopics", "List the topics of a user")
 }];
 
 /// `GET /v1/users/{user}/topics`
-async fn get(State(api): State<Api>, caller: Caller, user: Segment, query: Query) -> Result<Response, Error> {
+async fn get(
+    State(api): State<Api>,
+    caller: Caller,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let user = caller.tenant.user(user.text())?;
-    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+    let (fresh, view) = (
+        Freshness::from_query(&query, &api.limits)?,
+        api.backend.view(),
+    );
     let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
     let (counts, unknown) = ask_gateways(&api, found).await;
-    let visible =
-        counts.iter().filter(|(topic, _)| !scope::bare(topic).is_empty() && caller.check_topic(topic).is_ok());
-    let topics = visible.map(|(topic, count)| UserTopic { topic: scope::bare(topic).to_owned(), connections: *count });
-    Ok(shows.json(StatusCode::OK, &UserTopics { topics: topics.collect(), unknown, revision }))
+    let visible = counts
+        .iter()
+        .filter(|(topic, _)| !scope::bare(topic).is_empty() && caller.check_topic(topic).is_ok());
+    let topics = visible.map(|(topic, count)| UserTopic {
+        topic: scope::bare(topic).to_owned(),
+        connections: *count,
+    });
+    Ok(shows.json(
+        StatusCode::OK,
+        &UserTopics {
+            topics: topics.collect(),
+            unknown,
+            revision,
+        },
+    ))
 }
 
 /// Numbers of subscribed connections by topic, and the gateways that did not answer.
-async fn ask_gateways(api: &Api, mut found: Vec<LocatedConnection>) -> (BTreeMap<Arc<str>, u64>, Vec<String>) {
+async fn ask_gateways(
+    api: &Api,
+    mut found: Vec<LocatedConnection>,
+) -> (BTreeMap<Arc<str>, u64>, Vec<String>) {
     found.sort_by_key(|found| found.id);
-    let groups: Vec<_> = found.chunk_by(|one, next| one.id.epoch == next.id.epoch).collect();
+    let groups: Vec<_> = found
+        .chunk_by(|one, next| one.id.epoch == next.id.epoch)
+        .collect();
     let mut asked = Vec::with_capacity(groups.len());
     for group in &groups {
         let ask = GatewayAsk::TopicsOf(group.iter().map(|found| found.id).collect());
-        asked.push(api.backend.ask_gateway(group[0].id.epoch, &group[0].session, ask, api.limits.gateway_timeout));
+        asked.push(api.backend.ask_gateway(
+            group[0].id.epoch,
+            &group[0].session,
+            ask,
+            api.limits.gateway_timeout,
+        ));
     }
     let answers = join_all(asked).await;
     let (mut counts, mut unknown) = (BTreeMap::new(), Vec::new());
     for (group, answer) in groups.iter().zip(answers) {
         match answer {
             Some(GatewayAnswer::Most(topics)) => {
-                topics.into_iter().for_each(|(topic, count)| *counts.entry(topic).or_default() += count);
+                topics
+                    .into_iter()
+                    .for_each(|(topic, count)| *counts.entry(topic).or_default() += count);
             }
             _ => unknown.push(group[0].session.gateway.to_string()),
         }

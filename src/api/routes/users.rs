@@ -27,18 +27,28 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Read, Reach::User),
         parameters: &[parameter::USER, parameter::OF_READS],
-        answers: &[Success::json::<UserBody>(200, "State of the user, also of one who never connected.")],
+        answers: &[Success::json::<UserBody>(
+            200,
+            "State of the user, also of one who never connected.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/users/{user}", |request, api| get.call(request, api))
-            .named("getUser", "Look up a user")
+        ..Route::new("GET", "/v1/users/{user}", |request, api| {
+            get.call(request, api)
+        })
+        .named("getUser", "Look up a user")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::User),
         parameters: &[parameter::USER, parameter::OF_READS],
-        answers: &[Success::empty(200, "The user is online."), Success::empty(404, "The user is offline.")],
+        answers: &[
+            Success::empty(200, "The user is online."),
+            Success::empty(404, "The user is offline."),
+        ],
         failures: &[failure::TIMEOUT],
-        ..Route::new("HEAD", "/v1/users/{user}", |request, api| head.call(request, api))
-            .named("isUserOnline", "Check whether a user is online")
+        ..Route::new("HEAD", "/v1/users/{user}", |request, api| {
+            head.call(request, api)
+        })
+        .named("isUserOnline", "Check whether a user is online")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::Request),
@@ -46,23 +56,38 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<UsersQuery>(r#"{"users":["alice","bob"]}"#)),
         answers: &[Success::json::<UsersBody>(200, "State of each user.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("POST", "/v1/users:lookup", |request, api| lookup.call(request, api))
-            .named("getUsers", "Look up several users")
+        ..Route::new("POST", "/v1/users:lookup", |request, api| {
+            lookup.call(request, api)
+        })
+        .named("getUsers", "Look up several users")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::User),
         parameters: &[parameter::USER, parameter::OF_READS],
-        answers: &[Success::json::<HistoryBody>(200, "Retained events of the user, the oldest first.")],
+        answers: &[Success::json::<HistoryBody>(
+            200,
+            "Retained events of the user, the oldest first.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/users/{user}/history", |request, api| history.call(request, api))
-            .named("getUserHistory", "List the latest events of a user")
+        ..Route::new("GET", "/v1/users/{user}/history", |request, api| {
+            history.call(request, api)
+        })
+        .named("getUserHistory", "List the latest events of a user")
     },
 ];
 
 /// `GET /v1/users/{user}`
-async fn get(State(api): State<Api>, tenant: Tenant, user: Segment, query: Query) -> Result<Response, Error> {
+async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
-    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+    let (fresh, view) = (
+        Freshness::from_query(&query, &api.limits)?,
+        api.backend.view(),
+    );
     let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
     let mut body = body(&user, &found, revision);
     tell_last_seen(&*api.backend, &tenant, &fresh, [&mut body], revision).await;
@@ -70,42 +95,102 @@ async fn get(State(api): State<Api>, tenant: Tenant, user: Segment, query: Query
 }
 
 /// `HEAD /v1/users/{user}`
-async fn head(State(api): State<Api>, tenant: Tenant, user: Segment, query: Query) -> Result<Response, Error> {
+async fn head(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
-    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+    let (fresh, view) = (
+        Freshness::from_query(&query, &api.limits)?,
+        api.backend.view(),
+    );
     let (found, _, shows) = fresh.read_found(view, view.user(&user)).await?;
-    let status = if found.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
+    let status = if found.is_empty() {
+        StatusCode::NOT_FOUND
+    } else {
+        StatusCode::OK
+    };
     Ok(shows.onto(status.into_response()))
 }
 
 /// `POST /v1/users:lookup`
-async fn lookup(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
-    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
-    let UsersQuery { users } = request::json(request, api.limits.lookup_bytes_max, &api.limits).await?;
+async fn lookup(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let (fresh, view) = (
+        Freshness::from_query(&query, &api.limits)?,
+        api.backend.view(),
+    );
+    let UsersQuery { users } =
+        request::json(request, api.limits.lookup_bytes_max, &api.limits).await?;
     if users.len() > api.limits.lookup_users_max {
-        let why = format!("users: {}; at most {} a lookup", users.len(), api.limits.lookup_users_max);
+        let why = format!(
+            "users: {}; at most {} a lookup",
+            users.len(),
+            api.limits.lookup_users_max
+        );
         return Err(Error::too_large(why).beyond("lookup_users_max"));
     }
     let users = caller.tenant.users(&users)?;
     users.iter().try_for_each(|user| caller.check_user(user))?;
     let (mut users, revision, shows) = fresh.read_found(view, look_all(view, users)).await?;
     let newest = users.values().filter_map(|body| body.revision).max();
-    tell_last_seen(&*api.backend, &caller.tenant, &fresh, users.values_mut(), newest.unwrap_or(revision)).await;
+    tell_last_seen(
+        &*api.backend,
+        &caller.tenant,
+        &fresh,
+        users.values_mut(),
+        newest.unwrap_or(revision),
+    )
+    .await;
     Ok(shows.json(StatusCode::OK, &UsersBody { users, revision }))
 }
 
 /// `GET /v1/users/{user}/history`
-async fn history(State(api): State<Api>, tenant: Tenant, user: Segment, query: Query) -> Result<Response, Error> {
+async fn history(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let ((), revision, shows) =
-        fresh.read(api.backend.view(), |view| AtRevision { value: (), revision: view.revision() }).await?;
-    let history = Deadline::after(fresh.within()).limit(api.backend.history(&user, revision)).await;
+    let ((), revision, shows) = fresh
+        .read(api.backend.view(), |view| AtRevision {
+            value: (),
+            revision: view.revision(),
+        })
+        .await?;
+    let history = Deadline::after(fresh.within())
+        .limit(api.backend.history(&user, revision))
+        .await;
     let late = |_| Error::new(ErrorCode::Timeout, "the history could not be read in time");
-    let History { lines, oldest_revision } = history.map_err(late)??;
-    let events = lines.iter().map(|line| serde_json::from_slice(line)).collect::<Result<_, _>>();
-    let events = events.map_err(|_| Error::new(ErrorCode::Unavailable, "the history has a line that can't be read"))?;
-    Ok(shows.json(StatusCode::OK, &HistoryBody { events, oldest_revision }))
+    let History {
+        lines,
+        oldest_revision,
+    } = history.map_err(late)??;
+    let events = lines
+        .iter()
+        .map(|line| serde_json::from_slice(line))
+        .collect::<Result<_, _>>();
+    let events = events.map_err(|_| {
+        Error::new(
+            ErrorCode::Unavailable,
+            "the history has a line that can't be read",
+        )
+    })?;
+    Ok(shows.json(
+        StatusCode::OK,
+        &HistoryBody {
+            events,
+            oldest_revision,
+        },
+    ))
 }
 
 /// Adds the time of the last connection to the bodies of offline users.
@@ -120,7 +205,10 @@ async fn tell_last_seen<'a>(
     if offline.is_empty() {
         return;
     }
-    let stored: Vec<_> = offline.iter().map(|body| tenant.stored(&body.user)).collect();
+    let stored: Vec<_> = offline
+        .iter()
+        .map(|body| tenant.stored(&body.user))
+        .collect();
     let users: Vec<&str> = stored.iter().map(|user| &**user).collect();
     let seen = backend.last_seen(&users, revision, fresh.is_cached()).await;
     for (body, seen) in offline.iter_mut().zip(seen) {
@@ -135,14 +223,21 @@ async fn look_all(
     users: Vec<Arc<str>>,
 ) -> Result<AtRevision<BTreeMap<String, UserBody>>, FreshnessError> {
     let now = view.revision();
-    let found = view.users(&users.iter().map(|user| &**user).collect::<Vec<_>>()).await?;
+    let found = view
+        .users(&users.iter().map(|user| &**user).collect::<Vec<_>>())
+        .await?;
     let bodies: BTreeMap<_, _> = users
         .into_iter()
         .zip(found)
-        .map(|(user, AtRevision { value, revision })| (scope::bare(&user).to_owned(), body(&user, &value, revision)))
+        .map(|(user, AtRevision { value, revision })| {
+            (scope::bare(&user).to_owned(), body(&user, &value, revision))
+        })
         .collect();
     let oldest = bodies.values().filter_map(|body| body.revision).min();
-    Ok(AtRevision { value: bodies, revision: oldest.unwrap_or(now) })
+    Ok(AtRevision {
+        value: bodies,
+        revision: oldest.unwrap_or(now),
+    })
 }
 
 fn body(user: &str, found: &[LocatedConnection], revision: Revision) -> UserBody {

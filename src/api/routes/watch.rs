@@ -60,20 +60,38 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     description: "Each line, or each `data` of a server-sent event, is an `Event`. With `Accept: text/event-stream` \
                       errors are events of the stream, too.",
     parameters: &[OF_WATCH],
-    answers: &[Success::of(&["application/x-ndjson", "text/event-stream"], "Stream of events without an end.")],
+    answers: &[Success::of(
+        &["application/x-ndjson", "text/event-stream"],
+        "Stream of events without an end.",
+    )],
     failures: &[failure::COMPACTED],
-    ..Route::new("GET", "/v1/watch", |request, api| watch.call(request, api)).named("watch", "Follow all changes")
+    ..Route::new("GET", "/v1/watch", |request, api| watch.call(request, api))
+        .named("watch", "Follow all changes")
 }];
 
 /// `GET /v1/watch`
-async fn watch(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
+async fn watch(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
     let wanted = feed_request(&caller.tenant, &query, request.headers())?;
     check_users(&caller, &wanted)?;
     let form = StreamFormat::accepted(request.headers());
     let stop = ListenerInfo::stop_of(request.extensions());
-    let permit = api.watches.try_take(caller.tenant.app(), 1).filter(|_| api.limits.has_headroom());
+    let permit = api
+        .watches
+        .try_take(caller.tenant.app(), 1)
+        .filter(|_| api.limits.has_headroom());
     let end = Validity::of(&caller).into_end(Arc::clone(&api.backend));
-    let full = || Error::new(ErrorCode::RateLimited, "too many watches are open on this process").beyond("watches_max");
+    let full = || {
+        Error::new(
+            ErrorCode::RateLimited,
+            "too many watches are open on this process",
+        )
+        .beyond("watches_max")
+    };
     if sse::is_asked_for(request.headers()) {
         let frames = match permit {
             Some(permit) => event_source::frames(api, wanted, stop, permit).boxed(),
@@ -83,7 +101,10 @@ async fn watch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     }
     let permit = permit.ok_or_else(full)?;
     let feed = api.backend.feed(wanted).await?;
-    Ok(answer(frames(feed, form, stop, permit).take_until(end), form))
+    Ok(answer(
+        frames(feed, form, stop, permit).take_until(end),
+        form,
+    ))
 }
 
 /// Checks that the caller reaches every user whose changes the feed can contain. With a filter for
@@ -96,9 +117,14 @@ fn check_users(caller: &Caller, wanted: &FeedRequest) -> Result<(), Error> {
     }
 }
 
-fn answer(frames: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static, form: StreamFormat) -> Response {
+fn answer(
+    frames: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static,
+    form: StreamFormat,
+) -> Response {
     let mut response = Body::from_stream(frames).into_response();
-    response.headers_mut().insert(header::CONTENT_TYPE, form.content_type());
+    response
+        .headers_mut()
+        .insert(header::CONTENT_TYPE, form.content_type());
     response
 }
 
@@ -106,10 +132,12 @@ impl From<FeedError> for Error {
     fn from(refused: FeedError) -> Self {
         let message = refused.to_string();
         match refused {
-            FeedError::Compacted { oldest } => Self::new(ErrorCode::Compacted, message).with("oldest_revision", oldest),
-            FeedError::Ahead { now, oldest, .. } => {
-                Self::new(ErrorCode::Compacted, message).with("oldest_revision", oldest).with("revision", now)
+            FeedError::Compacted { oldest } => {
+                Self::new(ErrorCode::Compacted, message).with("oldest_revision", oldest)
             }
+            FeedError::Ahead { now, oldest, .. } => Self::new(ErrorCode::Compacted, message)
+                .with("oldest_revision", oldest)
+                .with("revision", now),
             FeedError::Unavailable(_) => Self::new(ErrorCode::Unavailable, message),
         }
     }
@@ -118,22 +146,50 @@ impl From<FeedError> for Error {
 fn feed_request(tenant: &Tenant, query: &Query, headers: &HeaderMap) -> Result<FeedRequest, Error> {
     // A browser that reconnects repeats its URL. The header has the last change that it received.
     let from = match headers.get("last-event-id").filter(|id| !id.is_empty()) {
-        Some(id) => Some(marks::parse("Last-Event-ID", id.to_str().unwrap_or_default())?),
-        None => query.text("from_revision").map(|text| marks::parse("from_revision", text)).transpose()?,
+        Some(id) => Some(marks::parse(
+            "Last-Event-ID",
+            id.to_str().unwrap_or_default(),
+        )?),
+        None => query
+            .text("from_revision")
+            .map(|text| marks::parse("from_revision", text))
+            .transpose()?,
     };
     let (from, settled) = from.unzip();
     let mut types = Vec::new();
-    for name in query.text("types").unwrap_or_default().split(',').map(str::trim).filter(|name| !name.is_empty()) {
+    for name in query
+        .text("types")
+        .unwrap_or_default()
+        .split(',')
+        .map(str::trim)
+        .filter(|name| !name.is_empty())
+    {
         check_type(name)?;
         types.push(name.to_owned());
     }
-    let user = query.text("user").map(|user| tenant.user(user)).transpose()?.map(|user| user.to_string());
+    let user = query
+        .text("user")
+        .map(|user| tenant.user(user))
+        .transpose()?
+        .map(|user| user.to_string());
     let offline_after = query.millis("offline_after_ms")?.unwrap_or_default();
     if offline_after > OFFLINE_AFTER_MAX {
-        return Err(Error::bad_request(format!("offline_after_ms: 0 to {}", OFFLINE_AFTER_MAX.as_millis())));
+        return Err(Error::bad_request(format!(
+            "offline_after_ms: 0 to {}",
+            OFFLINE_AFTER_MAX.as_millis()
+        )));
     }
-    let prefix = tenant.prefix(query.text("prefix"))?.map(|prefix| prefix.to_string());
-    Ok(FeedRequest { from, types, user, prefix, offline_after, settled: settled.flatten() })
+    let prefix = tenant
+        .prefix(query.text("prefix"))?
+        .map(|prefix| prefix.to_string());
+    Ok(FeedRequest {
+        from,
+        types,
+        user,
+        prefix,
+        offline_after,
+        settled: settled.flatten(),
+    })
 }
 
 /// Checks the name of a type of changes.
@@ -141,7 +197,10 @@ pub(crate) fn check_type(name: &str) -> Result<(), Error> {
     if TYPES.contains(&name) {
         return Ok(());
     }
-    Err(Error::bad_request(format!("types: {name:?} is none of {}", TYPES.join(", "))))
+    Err(Error::bad_request(format!(
+        "types: {name:?} is none of {}",
+        TYPES.join(", ")
+    )))
 }
 
 /// Format of the stream.
@@ -153,7 +212,11 @@ enum StreamFormat {
 
 impl StreamFormat {
     fn accepted(headers: &HeaderMap) -> Self {
-        if sse::accepts(headers, NDJSON) { Self::Lines } else { Self::ServerSentEvents }
+        if sse::accepts(headers, NDJSON) {
+            Self::Lines
+        } else {
+            Self::ServerSentEvents
+        }
     }
 
     fn content_type(self) -> HeaderValue {
@@ -166,7 +229,10 @@ impl StreamFormat {
     fn frame(self, item: &FeedItem) -> Bytes {
         let mut frame = Vec::with_capacity(item.json.len() + 48);
         if self == Self::ServerSentEvents {
-            let mark = item.resume.as_deref().map_or_else(|| marks::text(item.mark).into(), Cow::Borrowed);
+            let mark = item
+                .resume
+                .as_deref()
+                .map_or_else(|| marks::text(item.mark).into(), Cow::Borrowed);
             frame.extend_from_slice(format!("id: {mark}\ndata: ").as_bytes());
         }
         lines::append_json(&mut frame, &item.json);
@@ -196,8 +262,14 @@ fn frames(
     stop: CancellationToken,
     permit: SharePermit,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> {
-    let watching = WatchBody { feed, form, stop, _permit: permit };
-    let opened = stream::iter((form == StreamFormat::ServerSentEvents).then(|| Ok(form.heartbeat())));
+    let watching = WatchBody {
+        feed,
+        form,
+        stop,
+        _permit: permit,
+    };
+    let opened =
+        stream::iter((form == StreamFormat::ServerSentEvents).then(|| Ok(form.heartbeat())));
     opened.chain(stream::unfold(watching, |mut watching| async move {
         let silence = sleep_until(Instant::now() + HEARTBEAT);
         let frame = tokio::select! {
@@ -212,14 +284,22 @@ fn frames(
 
 /// Start and filters of a watch.
 const OF_WATCH: &[Parameter] = &[
-    query("from_revision", "Mark after which the watch starts; default: now.", |_| json!({"type": "string"})),
+    query(
+        "from_revision",
+        "Mark after which the watch starts; default: now.",
+        |_| json!({"type": "string"}),
+    ),
     query(
         "types",
         "Only these types of events, separated by commas.",
         |_| json!({"type": "string", "examples": [TYPES[..2].join(",")]}),
     ),
     query("user", "Only events of this user.", |_| user()),
-    query("prefix", "Only events of users whose ID starts with this text.", |_| json!({"type": "string"})),
+    query(
+        "prefix",
+        "Only events of users whose ID starts with this text.",
+        |_| json!({"type": "string"}),
+    ),
     query(
         "offline_after_ms",
         "Time that a user has to stay offline before `user.offline`.",

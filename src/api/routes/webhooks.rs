@@ -25,8 +25,8 @@ use switchboard_runtime::secrets::is_sealed;
 use switchboard_runtime::signature::Signer;
 use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{
-    Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
-    WebhookList, WebhookStatus,
+    Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody,
+    WebhookFailing, WebhookList, WebhookStatus,
 };
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
@@ -70,43 +70,67 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Control, Reach::All),
         parameters: &[parameter::OF_READS],
-        answers: &[Success::json::<WebhookList>(200, "Webhooks in the order of their registration.")],
+        answers: &[Success::json::<WebhookList>(
+            200,
+            "Webhooks in the order of their registration.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/webhooks", |request, api| list.call(request, api))
-            .named("listWebhooks", "List webhooks")
+        ..Route::new("GET", "/v1/webhooks", |request, api| {
+            list.call(request, api)
+        })
+        .named("listWebhooks", "List webhooks")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::All).audited("webhook.create"),
         description: "The response has the generated secret, which no other response shows.",
-        body: Some(Content::of::<NewWebhook>(r#"{"url":"https://example.com/changes","types":["user.online"]}"#)),
-        answers: &[Success::json::<WebhookAnswer>(201, "Events after `revision` are posted.")],
+        body: Some(Content::of::<NewWebhook>(
+            r#"{"url":"https://example.com/changes","types":["user.online"]}"#,
+        )),
+        answers: &[Success::json::<WebhookAnswer>(
+            201,
+            "Events after `revision` are posted.",
+        )],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/webhooks", |request, api| create.call(request, api))
-            .named("createWebhook", "Register a webhook")
+        ..Route::new("POST", "/v1/webhooks", |request, api| {
+            create.call(request, api)
+        })
+        .named("createWebhook", "Register a webhook")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::All),
         parameters: &[parameter::WEBHOOK, parameter::OF_READS],
-        answers: &[Success::json::<WebhookStatus>(200, "The webhook with its progress.")],
+        answers: &[Success::json::<WebhookStatus>(
+            200,
+            "The webhook with its progress.",
+        )],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/webhooks/{id}", |request, api| get.call(request, api))
-            .named("getWebhook", "Get the status of a webhook")
+        ..Route::new("GET", "/v1/webhooks/{id}", |request, api| {
+            get.call(request, api)
+        })
+        .named("getWebhook", "Get the status of a webhook")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::All).audited("webhook.remove"),
         parameters: &[parameter::WEBHOOK],
         answers: &[Success::empty(204, "The webhook is removed.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/webhooks/{id}", |request, api| delete.call(request, api))
-            .named("deleteWebhook", "Remove a webhook")
+        ..Route::new("DELETE", "/v1/webhooks/{id}", |request, api| {
+            delete.call(request, api)
+        })
+        .named("deleteWebhook", "Remove a webhook")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::All),
         parameters: &[parameter::WEBHOOK, parameter::OF_READS],
-        answers: &[Success::json::<DeadLetters>(200, "Events that were given up, the newest first.")],
+        answers: &[Success::json::<DeadLetters>(
+            200,
+            "Events that were given up, the newest first.",
+        )],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/webhooks/{id}/dead", |request, api| dead.call(request, api))
-            .named("listDeadLetters", "List the dead letters of a webhook")
+        ..Route::new("GET", "/v1/webhooks/{id}/dead", |request, api| {
+            dead.call(request, api)
+        })
+        .named("listDeadLetters", "List the dead letters of a webhook")
     },
 ];
 
@@ -117,23 +141,54 @@ async fn create(
     target: AuditTarget,
     request: Request,
 ) -> Result<Response, Error> {
-    let NewWebhook { url, headers, types, user, prefix, offline_after_ms, secret: given } =
-        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let NewWebhook {
+        url,
+        headers,
+        types,
+        user,
+        prefix,
+        offline_after_ms,
+        secret: given,
+    } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(without_secrets(&url));
-    let url = with_headers(&url, &headers).map_err(|why| Error::bad_request(format!("headers: {why}")))?;
-    let body = WebhookBody { url, types, user, prefix, offline_after_ms, secret: None };
-    let drawn = given.is_none().then(|| format!("whsec_{}", STANDARD.encode(random::secret())));
+    let url = with_headers(&url, &headers)
+        .map_err(|why| Error::bad_request(format!("headers: {why}")))?;
+    let body = WebhookBody {
+        url,
+        types,
+        user,
+        prefix,
+        offline_after_ms,
+        secret: None,
+    };
+    let drawn = given
+        .is_none()
+        .then(|| format!("whsec_{}", STANDARD.encode(random::secret())));
     let secret = given.or_else(|| drawn.clone()).unwrap_or_default();
     let webhook = webhook(&tenant, &body, &secret)?;
     check_destination(&api, "url", &body.url).await?;
     let answer = match body.offline_after_ms {
         0 => api.ask(DirectoryRequest::PutWebhook(webhook)).await,
-        offline_after_ms => api.ask(DirectoryRequest::PutDelayedWebhook { webhook, offline_after_ms }).await,
+        offline_after_ms => {
+            api.ask(DirectoryRequest::PutDelayedWebhook {
+                webhook,
+                offline_after_ms,
+            })
+            .await
+        }
     };
     match answer? {
         Answer::WebhookPut(Ok(id)) => {
-            let webhook = WebhookBody { url: without_password(&body.url), secret: drawn, ..body };
-            let answer = WebhookAnswer { id: name(id), webhook, revision: id };
+            let webhook = WebhookBody {
+                url: without_password(&body.url),
+                secret: drawn,
+                ..body
+            };
+            let answer = WebhookAnswer {
+                id: name(id),
+                webhook,
+                revision: id,
+            };
             Ok(RevisionHeaders::revision(id).json(StatusCode::CREATED, &answer))
         }
         Answer::WebhookPut(Err(refused)) => {
@@ -149,16 +204,29 @@ async fn create(
 }
 
 fn webhook(tenant: &Tenant, body: &WebhookBody, secret: &str) -> Result<Webhook, Error> {
-    let WebhookBody { url, types, user, prefix, offline_after_ms, secret: _ } = body;
+    let WebhookBody {
+        url,
+        types,
+        user,
+        prefix,
+        offline_after_ms,
+        secret: _,
+    } = body;
     check_url("url", url)?;
     if *offline_after_ms > OFFLINE_AFTER_MS_MAX {
-        return Err(Error::bad_request(format!("offline_after_ms: 0 to {OFFLINE_AFTER_MS_MAX}")));
+        return Err(Error::bad_request(format!(
+            "offline_after_ms: 0 to {OFFLINE_AFTER_MS_MAX}"
+        )));
     }
     if !(1..=WEBHOOK_SECRET_BYTES_MAX).contains(&secret.len()) {
-        return Err(Error::bad_request(format!("secret: 1 to {WEBHOOK_SECRET_BYTES_MAX} bytes")));
+        return Err(Error::bad_request(format!(
+            "secret: 1 to {WEBHOOK_SECRET_BYTES_MAX} bytes"
+        )));
     }
     if is_sealed(secret) {
-        return Err(Error::bad_request("secret: it begins like an encrypted one; choose another one"));
+        return Err(Error::bad_request(
+            "secret: it begins like an encrypted one; choose another one",
+        ));
     }
     Signer::new(secret).map_err(|error| Error::bad_request(format!("secret: {error}")))?;
     if prefix.as_ref().is_some_and(|prefix| !is_user(prefix)) {
@@ -203,10 +271,19 @@ pub(crate) async fn check_destination(api: &Api, field: &str, url: &str) -> Resu
 }
 
 /// `GET /v1/webhooks`
-async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(
+    State(api): State<Api>,
+    tenant: Tenant,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
     let all = |directory: &Directory| {
-        let known = directory.webhooks().filter(|(_, known)| known.webhook.app() == tenant.app());
-        known.map(|(id, known)| status((id, known, directory.offline_after_ms(id)))).collect()
+        let known = directory
+            .webhooks()
+            .filter(|(_, known)| known.webhook.app() == tenant.app());
+        known
+            .map(|(id, known)| status((id, known, directory.offline_after_ms(id))))
+            .collect()
     };
     let (webhooks, revision, shows) = match look(&api, &query, &uri, all).await? {
         LocalOrForwarded::Here(found) => found,
@@ -216,7 +293,13 @@ async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) ->
 }
 
 /// `GET /v1/webhooks/{id}`
-async fn get(State(api): State<Api>, tenant: Tenant, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    id: Segment,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
     match one(&api, &tenant, &id, &query, &uri).await? {
         LocalOrForwarded::Here((found, _, shows)) => {
             Ok(shows.json(StatusCode::OK, &status((found.0, &found.1, found.2))))
@@ -226,23 +309,48 @@ async fn get(State(api): State<Api>, tenant: Tenant, id: Segment, query: Query, 
 }
 
 /// `GET /v1/webhooks/{id}/dead`
-async fn dead(State(api): State<Api>, tenant: Tenant, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn dead(
+    State(api): State<Api>,
+    tenant: Tenant,
+    id: Segment,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
     match one(&api, &tenant, &id, &query, &uri).await? {
         LocalOrForwarded::Here(((_, known, _), revision, shows)) => {
             let letters = known.letters.iter().rev().map(letter).collect();
-            Ok(shows.json(StatusCode::OK, &DeadLetters { letters, dead: known.report.dead, revision }))
+            Ok(shows.json(
+                StatusCode::OK,
+                &DeadLetters {
+                    letters,
+                    dead: known.report.dead,
+                    revision,
+                },
+            ))
         }
         LocalOrForwarded::Elsewhere(answer) => Ok(answer),
     }
 }
 
 /// `DELETE /v1/webhooks/{id}`
-async fn delete(State(api): State<Api>, tenant: Tenant, id: Segment, uri: Uri) -> Result<Response, Error> {
-    let number = id.number("w-").ok_or_else(|| missing(&id).applied(Applied::No))?;
+async fn delete(
+    State(api): State<Api>,
+    tenant: Tenant,
+    id: Segment,
+    uri: Uri,
+) -> Result<Response, Error> {
+    let number = id
+        .number("w-")
+        .ok_or_else(|| missing(&id).applied(Applied::No))?;
     if tenant.app().is_some() || !api.backend.apps().is_empty() {
         // The app of a webhook never changes, and no number is used again.
-        match one(&api, &tenant, &id, &Query::default(), &uri).await.map_err(|error| error.applied(Applied::No))? {
-            LocalOrForwarded::Elsewhere(answer) if !answer.status().is_success() => return Ok(answer),
+        match one(&api, &tenant, &id, &Query::default(), &uri)
+            .await
+            .map_err(|error| error.applied(Applied::No))?
+        {
+            LocalOrForwarded::Elsewhere(answer) if !answer.status().is_success() => {
+                return Ok(answer);
+            }
             _ => {}
         }
     }
@@ -250,9 +358,9 @@ async fn delete(State(api): State<Api>, tenant: Tenant, id: Segment, uri: Uri) -
         Answer::WebhookRemoved(true, revision) => {
             Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
         }
-        Answer::WebhookRemoved(false, revision) => {
-            Err(missing(&id).applied(Applied::No).with("as_of_revision", revision))
-        }
+        Answer::WebhookRemoved(false, revision) => Err(missing(&id)
+            .applied(Applied::No)
+            .with("as_of_revision", revision)),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }
 }
@@ -271,13 +379,22 @@ pub(crate) async fn look<T>(
 ) -> Result<LocalOrForwarded<T>, Error> {
     let fresh = Freshness::from_query(query, &api.limits)?;
     if !api.holds_state() {
-        return api.pass_on(uri, &fresh).await.map(LocalOrForwarded::Elsewhere);
+        return api
+            .pass_on(uri, &fresh)
+            .await
+            .map(LocalOrForwarded::Elsewhere);
     }
     let look = |_: &dyn View| {
         let directory = api.state();
-        AtRevision { value: find(&directory), revision: directory.revision() }
+        AtRevision {
+            value: find(&directory),
+            revision: directory.revision(),
+        }
     };
-    fresh.read(api.backend.view(), look).await.map(LocalOrForwarded::Here)
+    fresh
+        .read(api.backend.view(), look)
+        .await
+        .map(LocalOrForwarded::Here)
 }
 
 async fn one(
@@ -289,19 +406,32 @@ async fn one(
 ) -> Result<LocalOrForwarded<(Revision, Arc<Registered>, u32)>, Error> {
     let number = id.number("w-").ok_or_else(|| missing(id))?;
     let known = |directory: &Directory| {
-        let known = directory.webhook(number).filter(|known| known.webhook.app() == tenant.app())?;
-        Some((number, Arc::clone(known), directory.offline_after_ms(number)))
+        let known = directory
+            .webhook(number)
+            .filter(|known| known.webhook.app() == tenant.app())?;
+        Some((
+            number,
+            Arc::clone(known),
+            directory.offline_after_ms(number),
+        ))
     };
     let found = look(api, query, uri, known).await?;
     match found {
-        LocalOrForwarded::Here((Some(known), revision, shows)) => Ok(LocalOrForwarded::Here((known, revision, shows))),
-        LocalOrForwarded::Here((None, revision, _)) => Err(missing(id).with("as_of_revision", revision)),
+        LocalOrForwarded::Here((Some(known), revision, shows)) => {
+            Ok(LocalOrForwarded::Here((known, revision, shows)))
+        }
+        LocalOrForwarded::Here((None, revision, _)) => {
+            Err(missing(id).with("as_of_revision", revision))
+        }
         LocalOrForwarded::Elsewhere(answer) => Ok(LocalOrForwarded::Elsewhere(answer)),
     }
 }
 
 fn missing(id: &Segment) -> Error {
-    Error::new(ErrorCode::NotFound, format!("there is no webhook {}; see /v1/webhooks", id.text()))
+    Error::new(
+        ErrorCode::NotFound,
+        format!("there is no webhook {}; see /v1/webhooks", id.text()),
+    )
 }
 
 fn name(id: Revision) -> String {
@@ -310,21 +440,31 @@ fn name(id: Revision) -> String {
 
 /// Status of a webhook, from its number and its grace period for offline users.
 fn status((id, known, offline_after_ms): (Revision, &Registered, u32)) -> WebhookStatus {
-    let Registered { webhook, report, letters: _ } = known;
+    let Registered {
+        webhook,
+        report,
+        letters: _,
+    } = known;
     let text = |text: &Arc<str>| text.to_string();
     let bare = |name: &Arc<str>| scope::bare(name).to_owned();
-    let behind =
-        report.behind.iter().map(|(user, place)| WebhookBehind { user: user.as_ref().map(bare), mark: mark(*place) });
-    let failing = report
-        .failing
-        .as_ref()
-        .map(|failing| WebhookFailing { since: clock::rfc3339(failing.since_ms), error: text(&failing.error) });
+    let behind = report.behind.iter().map(|(user, place)| WebhookBehind {
+        user: user.as_ref().map(bare),
+        mark: mark(*place),
+    });
+    let failing = report.failing.as_ref().map(|failing| WebhookFailing {
+        since: clock::rfc3339(failing.since_ms),
+        error: text(&failing.error),
+    });
     WebhookStatus {
         id: name(id),
         url: without_password(&webhook.url),
         types: webhook.types.iter().map(text).collect(),
         user: webhook.user.as_ref().map(bare),
-        prefix: webhook.prefix.as_ref().map(bare).filter(|prefix| !prefix.is_empty()),
+        prefix: webhook
+            .prefix
+            .as_ref()
+            .map(bare)
+            .filter(|prefix| !prefix.is_empty()),
         offline_after_ms,
         signed: !webhook.secret.reveal().is_empty(),
         delivered: report.delivered,
@@ -342,7 +482,13 @@ fn mark(place: FeedPlace) -> String {
 }
 
 fn letter(letter: &DeadLetter) -> DeadLetterBody {
-    let event = RawValue::from_string(letter.event.to_string()).unwrap_or_else(|_| RawValue::NULL.to_owned());
+    let event = RawValue::from_string(letter.event.to_string())
+        .unwrap_or_else(|_| RawValue::NULL.to_owned());
     let (at, error) = (clock::rfc3339(letter.at_ms), letter.error.to_string());
-    DeadLetterBody { event, at, attempts: letter.attempts, error }
+    DeadLetterBody {
+        event,
+        at,
+        attempts: letter.attempts,
+        error,
+    }
 }

@@ -44,7 +44,10 @@ struct AttachBody {
 }
 
 /// Greets the process, and answers its `attach`.
-pub(super) async fn attach<'a>(socket: &mut Socket, peer: &'a Peer) -> Result<AttachedStream<'a>, End> {
+pub(super) async fn attach<'a>(
+    socket: &mut Socket,
+    peer: &'a Peer,
+) -> Result<AttachedStream<'a>, End> {
     let hello = json!({
         "type": "hello",
         "gateway": *peer.carrier.name,
@@ -54,20 +57,40 @@ pub(super) async fn attach<'a>(socket: &mut Socket, peer: &'a Peer) -> Result<At
         "push_bytes_max": peer.api.limits.push_bytes_max,
     });
     frames::write(socket, [Frame::Text(hello.to_string().into())]).await?;
-    let first = Deadline::after(ATTACH_WITHIN).limit(frames::next(socket)).await;
+    let first = Deadline::after(ATTACH_WITHIN)
+        .limit(frames::next(socket))
+        .await;
     let first = first.map_err(|_| End::Violation("no `attach` within 10 s".into()))??;
     let mut heads = first.heads()?;
-    let head = heads.next().filter(|head| head.kind == "attach" && heads.next().is_none());
-    let head = head.ok_or_else(|| End::Violation("the first frame must be `attach`, alone in its message".into()))?;
+    let head = heads
+        .next()
+        .filter(|head| head.kind == "attach" && heads.next().is_none());
+    let head = head.ok_or_else(|| {
+        End::Violation("the first frame must be `attach`, alone in its message".into())
+    })?;
     let (id, body) = (head.id()?, head.body());
-    let result = await_with_heartbeats(socket, peer, async { carry_out(peer, body?).await }).await?;
-    let response = result.as_ref().map(|(_, answer)| answer::json(StatusCode::OK, answer)).map_err(Clone::clone);
-    frames::write(socket, [Frame::Text(frames::response(&peer.api, id, response))]).await?;
-    result.map(|(attached, _)| attached).map_err(|_| End::Detached)
+    let result =
+        await_with_heartbeats(socket, peer, async { carry_out(peer, body?).await }).await?;
+    let response = result
+        .as_ref()
+        .map(|(_, answer)| answer::json(StatusCode::OK, answer))
+        .map_err(Clone::clone);
+    frames::write(
+        socket,
+        [Frame::Text(frames::response(&peer.api, id, response))],
+    )
+    .await?;
+    result
+        .map(|(attached, _)| attached)
+        .map_err(|_| End::Detached)
 }
 
 /// Awaits the result of an `attach`. Without heartbeats, a slow one would look like a lost carrier.
-async fn await_with_heartbeats<T>(socket: &mut Socket, peer: &Peer, work: impl Future<Output = T>) -> Result<T, End> {
+async fn await_with_heartbeats<T>(
+    socket: &mut Socket,
+    peer: &Peer,
+    work: impl Future<Output = T>,
+) -> Result<T, End> {
     let mut work = pin!(work);
     loop {
         tokio::select! {
@@ -80,8 +103,19 @@ async fn await_with_heartbeats<T>(socket: &mut Socket, peer: &Peer, work: impl F
 }
 
 /// Attaches the session of the process, or a new one if that is over.
-async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>, SyncAnswer), Error> {
-    let AttachBody { gateway, nonce, attachment: number, session, url, lease_ms, arrays } = body;
+async fn carry_out(
+    peer: &Peer,
+    body: AttachBody,
+) -> Result<(AttachedStream<'_>, SyncAnswer), Error> {
+    let AttachBody {
+        gateway,
+        nonce,
+        attachment: number,
+        session,
+        url,
+        lease_ms,
+        arrays,
+    } = body;
     if number == 0 {
         return Err(Error::bad_request("attachment: 0; the first one is 1"));
     }
@@ -96,9 +130,14 @@ async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>,
         app: app.map(Into::into),
         url: sessions::client_url(url.as_deref())?,
     });
-    let process = (request::name("gateway", &gateway)?, request::name("nonce", &nonce)?);
+    let process = (
+        request::name("gateway", &gateway)?,
+        request::name("nonce", &nonce)?,
+    );
     let lease = Duration::from_millis(lease_ms.into()).min(*LEASES.end());
-    let former = session.map(|id| request::session("session", &id)).transpose()?;
+    let former = session
+        .map(|id| request::session("session", &id))
+        .transpose()?;
 
     let mut attached = None;
     if let Some(epoch) = former
@@ -108,29 +147,52 @@ async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>,
     }
     if attached.is_none() {
         // A late copy has a lower number, and so replaces no session.
-        let open =
-            OpenSessionBody { gateway, nonce: Some(nonce), url: None, deliver_url: None, lease_ms, attempt: number };
-        let opened = sessions::open_after(&peer.api, former, open, number.saturating_add(1)).await?;
+        let open = OpenSessionBody {
+            gateway,
+            nonce: Some(nonce),
+            url: None,
+            deliver_url: None,
+            lease_ms,
+            attempt: number,
+        };
+        let opened =
+            sessions::open_after(&peer.api, former, open, number.saturating_add(1)).await?;
         let epoch = opened.map_err(sessions::not_opened)?;
         attached = propose(peer, epoch, &process, (&attachment, lease)).await?;
     }
-    let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
+    let over = || {
+        Error::new(
+            ErrorCode::Unavailable,
+            "the new session is over already; try again",
+        )
+    };
     let (place, revision) = attached.ok_or_else(over)?;
 
     // A gateway that lags may have attached the session to a later app with the same id. It learns
     // of that before it shows the attachment.
     if app.is_some() {
-        peer.api.backend.view().reach(revision, LINEARIZE_MAX).await?;
+        peer.api
+            .backend
+            .view()
+            .reach(revision, LINEARIZE_MAX)
+            .await?;
     }
 
     let answer = sync::first_answer(&peer.api, place.stream.id.epoch).await?;
-    Ok((AttachedStream::new(peer, place, process, revision, arrays), answer))
+    Ok((
+        AttachedStream::new(peer, place, process, revision, arrays),
+        answer,
+    ))
 }
 
 /// Whether a process can have had this session. A process learns only of attached sessions, so it
 /// has the id of any other one from an earlier cluster.
 async fn may_be_former(view: &dyn View, epoch: Epoch) -> bool {
-    let is_attached = || view.session(epoch).value.is_some_and(|session| session.attachment.is_some());
+    let is_attached = || {
+        view.session(epoch)
+            .value
+            .is_some_and(|session| session.attachment.is_some())
+    };
     is_attached() || view.refresh(LINEARIZE_MAX).await.is_err() || is_attached()
 }
 
@@ -143,13 +205,25 @@ async fn propose(
 ) -> Result<Option<(StreamPlace, Revision)>, Error> {
     let fenced = |why: &str| Error::new(ErrorCode::Fenced, why).applied(Applied::No);
     // The stream has its place before any sender knows of it.
-    let id = AttachmentId { epoch, number: attachment.number };
+    let id = AttachmentId {
+        epoch,
+        number: attachment.number,
+    };
     let place = peer
         .carrier
         .add(id, attachment.app.clone(), lease)
         .ok_or_else(|| fenced("attachment: the number is in use"))?;
-    let (gateway, nonce, attachment) = (Arc::clone(gateway), Arc::clone(nonce), Arc::clone(attachment));
-    let command = AttachmentCommand::Attach { epoch, gateway, nonce, attachment };
+    let (gateway, nonce, attachment) = (
+        Arc::clone(gateway),
+        Arc::clone(nonce),
+        Arc::clone(attachment),
+    );
+    let command = AttachmentCommand::Attach {
+        epoch,
+        gateway,
+        nonce,
+        attachment,
+    };
     match peer.api.ask(DirectoryRequest::Attachment(command)).await? {
         Answer::Changed(Ok(revision)) => Ok(Some((place, revision))),
         Answer::Changed(Err(refused)) => Err(fenced(&refused.why)),

@@ -91,7 +91,15 @@ impl<'a> AttachedStream<'a> {
         arrays: bool,
     ) -> Self {
         let requests = Semaphore::new(REQUESTS_MAX);
-        Self { peer, place, process, revision, arrays, requests, is_confirmed: false.into() }
+        Self {
+            peer,
+            place,
+            process,
+            revision,
+            arrays,
+            requests,
+            is_confirmed: false.into(),
+        }
     }
 
     fn stream(&self) -> &CarriedStream {
@@ -117,7 +125,9 @@ impl<'a> AttachedStream<'a> {
         let mut socket = sink.reunite(source).expect("both halves are of one socket");
         let closing = async {
             if !matches!(end, End::Lost | End::Unauthorized) {
-                let _ = Deadline::after(CLOSE_WITHIN).limit(frames::write(&mut socket, last)).await;
+                let _ = Deadline::after(CLOSE_WITHIN)
+                    .limit(frames::write(&mut socket, last))
+                    .await;
             }
             frames::close(&mut socket, &end).await;
             drop(socket);
@@ -125,8 +135,14 @@ impl<'a> AttachedStream<'a> {
         tokio::join!(closing, end_session(peer, (id, revision), patience));
     }
 
-    async fn run(&self, sink: &mut SplitSink<Socket, Message>, source: &mut SplitStream<Socket>) -> End {
-        let Peer { api, caller, stop, .. } = self.peer;
+    async fn run(
+        &self,
+        sink: &mut SplitSink<Socket, Message>,
+        source: &mut SplitStream<Socket>,
+    ) -> End {
+        let Peer {
+            api, caller, stop, ..
+        } = self.peer;
         let pushes = Pushes::new(self.peer, self.stream(), &self.process);
         // A `select!` would poll all parts for each frame.
         let mut parts = FuturesUnordered::from_iter([
@@ -138,7 +154,9 @@ impl<'a> AttachedStream<'a> {
             stop.cancelled().map(|()| End::Stopping).boxed(),
         ]);
 
-        let ended = Validity::of(caller).limit(&*api.backend, parts.next()).await;
+        let ended = Validity::of(caller)
+            .limit(&*api.backend, parts.next())
+            .await;
         ended.map_or(End::Unauthorized, |end| end.expect("the list has parts"))
     }
 
@@ -151,7 +169,10 @@ impl<'a> AttachedStream<'a> {
             };
             let taken = message.and_then(|message| {
                 self.is_confirmed.store(true, Ordering::Relaxed);
-                message.heads()?.try_for_each(|head| self.take(&head, &message, pushes).map(|it| requests.extend(it)))
+                message.heads()?.try_for_each(|head| {
+                    self.take(&head, &message, pushes)
+                        .map(|it| requests.extend(it))
+                })
             });
             if let Err(end) = taken {
                 return end;
@@ -160,20 +181,38 @@ impl<'a> AttachedStream<'a> {
     }
 
     /// Handles a frame, and returns the rest of the work for a request.
-    fn take(&self, head: &Head<'_>, frame: &Incoming, pushes: &Pushes<'_>) -> Result<Option<BoxFuture<'_, ()>>, End> {
+    fn take(
+        &self,
+        head: &Head<'_>,
+        frame: &Incoming,
+        pushes: &Pushes<'_>,
+    ) -> Result<Option<BoxFuture<'_, ()>>, End> {
         match &*head.kind {
             "result" => {
-                let body = head.body_text().map(|text| frame.json.slice_ref(text.as_bytes()));
-                self.stream().settle(head.re()?, Some(body.unwrap_or_default()));
+                let body = head
+                    .body_text()
+                    .map(|text| frame.json.slice_ref(text.as_bytes()));
+                self.stream()
+                    .settle(head.re()?, Some(body.unwrap_or_default()));
             }
             "ack" => self.stream().acknowledge(head.seq()?),
-            _ if self.stream().is_overrun() => return Err(End::Violation("the process reads no responses".into())),
+            _ if self.stream().is_overrun() => {
+                return Err(End::Violation("the process reads no responses".into()));
+            }
             "push" => pushes.add(head.id()?, head, frame),
-            "sync" => return Ok(Some(self.respond(head.id()?, self.sync(head.body(), frame.json.len())))),
+            "sync" => {
+                return Ok(Some(
+                    self.respond(head.id()?, self.sync(head.body(), frame.json.len())),
+                ));
+            }
             "end" => return Ok(Some(self.respond(head.id()?, self.end(head.body())))),
             kind => {
-                let unknown = Error::bad_request(format!("type: an attached stream takes no request {kind:?}"));
-                head.id().into_iter().for_each(|id| self.tell(id, Err(unknown.clone())));
+                let unknown = Error::bad_request(format!(
+                    "type: an attached stream takes no request {kind:?}"
+                ));
+                head.id()
+                    .into_iter()
+                    .for_each(|id| self.tell(id, Err(unknown.clone())));
             }
         }
         Ok(None)
@@ -186,7 +225,10 @@ impl<'a> AttachedStream<'a> {
     ) -> BoxFuture<'s, ()> {
         let Ok(place) = self.requests.try_acquire() else {
             let why = "too many requests are open on this stream; send one `sync` after the other";
-            self.tell(id, Err(Error::new(ErrorCode::RateLimited, why).applied(Applied::No)));
+            self.tell(
+                id,
+                Err(Error::new(ErrorCode::RateLimited, why).applied(Applied::No)),
+            );
             return Box::pin(std::future::ready(()));
         };
         Box::pin(response.map(move |response| {
@@ -196,7 +238,8 @@ impl<'a> AttachedStream<'a> {
     }
 
     fn tell(&self, id: u64, response: Result<Response, Error>) {
-        self.stream().tell(frames::response(&self.peer.api, id, response));
+        self.stream()
+            .tell(frames::response(&self.peer.api, id, response));
     }
 
     async fn sync(&self, body: Result<SyncBody, Error>, bytes: usize) -> Result<Response, Error> {
@@ -204,15 +247,26 @@ impl<'a> AttachedStream<'a> {
         let Peer { api, caller, .. } = self.peer;
 
         // The operations exist twice: as values, and encoded for the leader.
-        let room = (bytes > SYNC_FREE_BYTES).then(|| body_budget::take_for_lists(api, &caller.tenant, 2 * bytes));
+        let room = (bytes > SYNC_FREE_BYTES)
+            .then(|| body_budget::take_for_lists(api, &caller.tenant, 2 * bytes));
         let _room = room.transpose()?;
 
         let ops = sync::parse(api, ops, &pending)?.in_app(&caller.tenant);
         if standing(self.peer, self.stream().id, self.revision) == Standing::Replaced {
-            return Err(Error::new(ErrorCode::Fenced, "the session has a later attachment").applied(Applied::No));
+            return Err(
+                Error::new(ErrorCode::Fenced, "the session has a later attachment")
+                    .applied(Applied::No),
+            );
         }
-        let over = || Error::new(ErrorCode::Gone, "the session is over: stop serving, and attach on a new stream");
-        sync::hold(api, self.stream().id.epoch, (ops, seq), &pending).await?.ok_or_else(over)
+        let over = || {
+            Error::new(
+                ErrorCode::Gone,
+                "the session is over: stop serving, and attach on a new stream",
+            )
+        };
+        sync::hold(api, self.stream().id.epoch, (ops, seq), &pending)
+            .await?
+            .ok_or_else(over)
     }
 
     async fn end(&self, body: Result<EndSessionBody, Error>) -> Result<Response, Error> {
@@ -277,20 +331,33 @@ fn standing(peer: &Peer, id: AttachmentId, revision: Revision) -> Standing {
     match at.value {
         _ if at.revision < revision => Standing::Current,
         None => Standing::Ended,
-        Some(session) if session.attachment.as_ref().is_some_and(|of| of.number > id.number) => Standing::Replaced,
+        Some(session)
+            if session
+                .attachment
+                .as_ref()
+                .is_some_and(|of| of.number > id.number) =>
+        {
+            Standing::Replaced
+        }
         Some(_) => Standing::Current,
     }
 }
 
 /// Ends the session of a closed stream, unless its process attaches again within `patience`.
 /// Without a patience, or without a majority, the lease decides.
-async fn end_session(peer: &Peer, (id, revision): (AttachmentId, Revision), patience: Option<Duration>) {
+async fn end_session(
+    peer: &Peer,
+    (id, revision): (AttachmentId, Revision),
+    patience: Option<Duration>,
+) {
     let Some(patience) = patience else { return };
     sleep(patience).await;
     if standing(peer, id, revision) != Standing::Current {
         return;
     }
-    let lose = peer.api.ask(DirectoryRequest::Attachment(AttachmentCommand::Lose(id)));
+    let lose = peer
+        .api
+        .ask(DirectoryRequest::Attachment(AttachmentCommand::Lose(id)));
     if let Ok(Ok(Answer::Changed(Ok(_)))) = Deadline::after(END_WITHIN).limit(lose).await {
         tracing::info!(epoch = id.epoch, "a session has ended with its stream");
     }

@@ -60,10 +60,19 @@ impl End {
             Self::Stopping => (1001, "the gateway stops"),
             Self::Violation(why) => (1008, &why[..why.floor_char_boundary(REASON_BYTES_MAX)]),
             Self::TooLarge => (1009, "a frame exceeds frame_bytes_max"),
-            Self::Unauthorized => (4401, "the key is revoked or has expired, or its app is disabled or removed"),
-            Self::Detached => (4410, "the session is over, or is not attached to this stream"),
+            Self::Unauthorized => (
+                4401,
+                "the key is revoked or has expired, or its app is disabled or removed",
+            ),
+            Self::Detached => (
+                4410,
+                "the session is over, or is not attached to this stream",
+            ),
         };
-        Some(CloseFrame { code: code.into(), reason: reason.into() })
+        Some(CloseFrame {
+            code: code.into(),
+            reason: reason.into(),
+        })
     }
 }
 
@@ -97,24 +106,36 @@ pub(super) struct Head<'a> {
 
 impl Incoming {
     fn of_binary(mut bytes: Bytes) -> Result<Self, End> {
-        let length = bytes.try_get_u32().ok().map(|length| length as usize).filter(|length| *length <= bytes.len());
-        let length =
-            length.ok_or_else(|| End::Violation("a binary frame begins with the length of its JSON".into()))?;
-        Ok(Self { json: bytes.split_to(length), payload: Some(bytes) })
+        let length = bytes
+            .try_get_u32()
+            .ok()
+            .map(|length| length as usize)
+            .filter(|length| *length <= bytes.len());
+        let length = length.ok_or_else(|| {
+            End::Violation("a binary frame begins with the length of its JSON".into())
+        })?;
+        Ok(Self {
+            json: bytes.split_to(length),
+            payload: Some(bytes),
+        })
     }
 
     /// Frames of the message, in their order.
     pub(super) fn heads(&self) -> Result<impl Iterator<Item = Head<'_>>, End> {
         // Serde checks each part of bytes for UTF-8, but trusts a text.
-        let text = str::from_utf8(&self.json).map_err(|_| End::Violation("a frame is not UTF-8".into()))?;
+        let text = str::from_utf8(&self.json)
+            .map_err(|_| End::Violation("a frame is not UTF-8".into()))?;
         let parsed = if !text.trim_ascii_start().starts_with('[') {
             serde_json::from_str(text).map(|head| (Some(head), Vec::new()))
         } else if self.payload.is_none() && text.len() <= ARRAY_BYTES_MAX {
             serde_json::from_str(text).map(|heads| (None, heads))
         } else {
-            return Err(End::Violation(format!("an array is a text message of at most {ARRAY_BYTES_MAX} bytes")));
+            return Err(End::Violation(format!(
+                "an array is a text message of at most {ARRAY_BYTES_MAX} bytes"
+            )));
         };
-        let (lone, many) = parsed.map_err(|error| End::Violation(format!("malformed frame: {error}")))?;
+        let (lone, many) =
+            parsed.map_err(|error| End::Violation(format!("malformed frame: {error}")))?;
         Ok(lone.into_iter().chain(many))
     }
 }
@@ -158,11 +179,16 @@ pub(super) async fn next(
 ) -> Result<Incoming, End> {
     loop {
         return match socket.next().await {
-            Some(Ok(Message::Text(text))) => Ok(Incoming { json: text.into(), payload: None }),
+            Some(Ok(Message::Text(text))) => Ok(Incoming {
+                json: text.into(),
+                payload: None,
+            }),
             Some(Ok(Message::Binary(bytes))) => Incoming::of_binary(bytes),
             Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => continue,
             Some(Err(tungstenite::Error::Capacity(_))) => Err(End::TooLarge),
-            Some(Err(tungstenite::Error::Utf8(_))) => Err(End::Violation("a text frame is not UTF-8".into())),
+            Some(Err(tungstenite::Error::Utf8(_))) => {
+                Err(End::Violation("a text frame is not UTF-8".into()))
+            }
             Some(Ok(Message::Close(_)) | Err(_)) | None => Err(End::Lost),
         };
     }
@@ -173,7 +199,9 @@ pub(super) fn in_arrays(frames: Vec<Frame>) -> impl Iterator<Item = Frame> {
     let mut frames = frames.into_iter().peekable();
     std::iter::from_fn(move || {
         let mut message = frames.next()?;
-        let Frame::Text(json) = &mut message else { return Some(message) };
+        let Frame::Text(json) = &mut message else {
+            return Some(message);
+        };
         let first_bytes = json.len();
         // The brackets and a comma take three bytes.
         let fits = |next: &Frame, bytes| matches!(next, Frame::Text(next) if bytes + next.len() + 3 <= ARRAY_BYTES_MAX);
@@ -217,12 +245,17 @@ pub(super) async fn close(socket: &mut Socket, end: &End) {
 
 /// Frame with the status and the body of an HTTP response.
 pub(super) fn response(api: &Api, id: u64, response: Result<Response, Error>) -> Vec<u8> {
-    if let Err(Error { limit: Some(limit), .. }) = &response {
+    if let Err(Error {
+        limit: Some(limit), ..
+    }) = &response
+    {
         telemetry::limit_exceeded(&api.process, limit);
     }
     let response = response.into_response();
     let status = response.status();
-    let body = axum::body::to_bytes(response.into_body(), usize::MAX).now_or_never().and_then(Result::ok);
+    let body = axum::body::to_bytes(response.into_body(), usize::MAX)
+        .now_or_never()
+        .and_then(Result::ok);
     response_of(id, status, &body.expect("these bodies are in memory"))
 }
 
@@ -230,7 +263,11 @@ pub(super) fn response(api: &Api, id: u64, response: Result<Response, Error>) ->
 pub(super) fn response_of(id: u64, status: StatusCode, body: &[u8]) -> Vec<u8> {
     let status = status.as_u16();
     let mut frame = Vec::with_capacity(body.len() + 80);
-    write!(frame, r#"{{"type":"response","re":{id},"status":{status},"body":"#).expect("a vector takes all bytes");
+    write!(
+        frame,
+        r#"{{"type":"response","re":{id},"status":{status},"body":"#
+    )
+    .expect("a vector takes all bytes");
     frame.extend_from_slice(if body.is_empty() { b"null" } else { body });
     frame.push(b'}');
     frame

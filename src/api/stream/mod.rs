@@ -36,8 +36,10 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Gateway, Reach::All),
     description: "A WebSocket on which a process with its own clients holds a session. Only gateways serve it.",
     answers: &[Success::empty(101, "The connection is a session stream.")],
-    ..Route::new("GET", "/v1/sessions:stream", |request, api| upgrade.call(request, api))
-        .named("openSessionStream", "Open a session stream")
+    ..Route::new("GET", "/v1/sessions:stream", |request, api| {
+        upgrade.call(request, api)
+    })
+    .named("openSessionStream", "Open a session stream")
 }];
 
 /// Process at the other end of a stream, and the gateway that serves it.
@@ -50,12 +52,21 @@ struct Peer {
 }
 
 /// `GET /v1/sessions:stream`
-async fn upgrade(State(api): State<Api>, caller: Caller, mut request: Request) -> Result<Response, Error> {
-    let accepted = create_response_with_body(&request, Body::empty)
-        .map_err(|error| Error::bad_request(format!("this route takes only a WebSocket handshake: {error}")))?;
+async fn upgrade(
+    State(api): State<Api>,
+    caller: Caller,
+    mut request: Request,
+) -> Result<Response, Error> {
+    let accepted = create_response_with_body(&request, Body::empty).map_err(|error| {
+        Error::bad_request(format!(
+            "this route takes only a WebSocket handshake: {error}"
+        ))
+    })?;
     let unavailable = |why: &str| Error::new(ErrorCode::Unavailable, why);
     let Some(carrier) = api.backend.carrier().cloned() else {
-        return Err(unavailable("a directory node carries no session streams; use the API of a gateway"));
+        return Err(unavailable(
+            "a directory node carries no session streams; use the API of a gateway",
+        ));
     };
     if *carrier.is_draining.borrow() {
         return Err(unavailable("this gateway is draining; use another one"));
@@ -66,8 +77,19 @@ async fn upgrade(State(api): State<Api>, caller: Caller, mut request: Request) -
                    files allow; use another one";
             Error::new(ErrorCode::RateLimited, why).beyond("watches_max")
         })?;
-    let (stop, tasks) = (ListenerInfo::stop_of(request.extensions()), Arc::clone(&carrier.tasks));
-    let (upgraded, peer) = (hyper::upgrade::on(&mut request), Peer { api, carrier, caller, stop });
+    let (stop, tasks) = (
+        ListenerInfo::stop_of(request.extensions()),
+        Arc::clone(&carrier.tasks),
+    );
+    let (upgraded, peer) = (
+        hyper::upgrade::on(&mut request),
+        Peer {
+            api,
+            carrier,
+            caller,
+            stop,
+        },
+    );
     tasks.run(async move {
         serve(upgraded, &peer).await;
         drop(permit);
@@ -81,7 +103,12 @@ async fn serve(upgraded: OnUpgrade, peer: &Peer) {
     let mut socket = frames::socket(upgraded).await;
 
     let validity = Validity::of(&peer.caller);
-    let attached = validity.limit(&*peer.api.backend, Box::pin(attach::attach(&mut socket, peer))).await;
+    let attached = validity
+        .limit(
+            &*peer.api.backend,
+            Box::pin(attach::attach(&mut socket, peer)),
+        )
+        .await;
     match attached.unwrap_or(Err(frames::End::Unauthorized)) {
         Ok(attached) => attached.serve(socket).await,
         Err(end) => frames::close(&mut socket, &end).await,

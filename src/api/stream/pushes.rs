@@ -88,10 +88,16 @@ impl Hold {
     async fn next(&self, matters: bool) -> Self {
         match self {
             Self::UntilDeparture(departure) => {
-                departure.left().map(|()| Self::Until(Deadline::after(HOLD_MAX), Arc::clone(departure))).await
+                departure
+                    .left()
+                    .map(|()| Self::Until(Deadline::after(HOLD_MAX), Arc::clone(departure)))
+                    .await
             }
             Self::Until(deadline, departure) if matters => {
-                deadline.limit(departure.entered()).map(|_| Self::None).await
+                deadline
+                    .limit(departure.entered())
+                    .map(|_| Self::None)
+                    .await
             }
             Self::Until(..) | Self::None => pending().await,
         }
@@ -99,10 +105,25 @@ impl Hold {
 }
 
 impl<'a> Pushes<'a> {
-    pub(super) fn new(peer: &'a Peer, stream: &'a CarriedStream, process: &'a (Arc<str>, Arc<str>)) -> Self {
+    pub(super) fn new(
+        peer: &'a Peer,
+        stream: &'a CarriedStream,
+        process: &'a (Arc<str>, Arc<str>),
+    ) -> Self {
         let share = QueueShare::new(&peer.api.open_pushes, peer.caller.tenant.app());
-        let state = State { waiting: VecDeque::new(), open: 0, bytes: 0, share };
-        Self { peer, stream, process, state: Lock::new(state), added: Notify::new() }
+        let state = State {
+            waiting: VecDeque::new(),
+            open: 0,
+            bytes: 0,
+            share,
+        };
+        Self {
+            peer,
+            stream,
+            process,
+            state: Lock::new(state),
+            added: Notify::new(),
+        }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -111,8 +132,12 @@ impl<'a> Pushes<'a> {
 
     /// Queues the push of a frame, or answers it with its error.
     pub(super) fn add(&self, id: u64, head: &Head<'_>, frame: &Incoming) {
-        if let Err(refused) = self.push_of(id, head, frame).and_then(|push| self.queue(push)) {
-            self.stream.tell(frames::response(&self.peer.api, id, Err(refused)));
+        if let Err(refused) = self
+            .push_of(id, head, frame)
+            .and_then(|push| self.queue(push))
+        {
+            self.stream
+                .tell(frames::response(&self.peer.api, id, Err(refused)));
         }
     }
 
@@ -123,65 +148,115 @@ impl<'a> Pushes<'a> {
 
         // A part of the frame would keep the whole read buffer of the socket.
         let source = Bytes::copy_from_slice(head.body_text().unwrap_or("{}").as_bytes());
-        let mut push: StreamPush<'_> = frames::parse_body(str::from_utf8(&source).expect("it is a copy of a text"))?;
+        let mut push: StreamPush<'_> =
+            frames::parse_body(str::from_utf8(&source).expect("it is a copy of a text"))?;
         let beside_payload = source.len() - push.data.map_or(0, |data| data.get().len());
         if let Some(payload) = &frame.payload {
             push.data_b64 = Some(Text(STANDARD.encode(payload).into()));
         }
 
         let address = self.address_of(&push, push.elements(&source)?)?;
-        let body = PushBody { rate_per_s: push.rate_per_s, ..push.into_body() };
+        let body = PushBody {
+            rate_per_s: push.rate_per_s,
+            ..push.into_body()
+        };
         body.check_size(&api.limits)?;
         let request = caller.sends(body.request(&source, address, &caller.tenant, &api.limits)?);
-        Ok((Ticket { id, bytes: request.bytes() + beside_payload }, request))
+        Ok((
+            Ticket {
+                id,
+                bytes: request.bytes() + beside_payload,
+            },
+            request,
+        ))
     }
 
     /// Target of a push, and the id that the route of this target would give it.
-    fn address_of(&self, push: &StreamPush<'_>, elements: Vec<Bytes>) -> Result<(Target, PushId), Error> {
-        let (tenant, key) = (&self.peer.caller.tenant, push.idempotency_key.as_deref().map(str::as_bytes));
+    fn address_of(
+        &self,
+        push: &StreamPush<'_>,
+        elements: Vec<Bytes>,
+    ) -> Result<(Target, PushId), Error> {
+        let (tenant, key) = (
+            &self.peer.caller.tenant,
+            push.idempotency_key.as_deref().map(str::as_bytes),
+        );
         let one_receiver = || {
-            Error::bad_request("user, connection, topic, topics, session, sessions_of, all: a push names exactly one")
+            Error::bad_request(
+                "user, connection, topic, topics, session, sessions_of, all: a push names exactly one",
+            )
         };
         let named = |kind: &str, name: Arc<str>, target: fn(Arc<str>) -> Target| {
             PushId::new(key, &[kind, &name]).map(|id| (target(name), id))
         };
-        match (&push.user, &push.connection, &push.topic, &push.topics, &push.session, push.all) {
+        match (
+            &push.user,
+            &push.connection,
+            &push.topic,
+            &push.topics,
+            &push.session,
+            push.all,
+        ) {
             (None, None, None, None, None, false) if let Some(names) = &push.sessions_of => {
-                targets::processes(tenant, (names, push.fallback.as_deref()), elements, Some(self.process.clone()), key)
+                targets::processes(
+                    tenant,
+                    (names, push.fallback.as_deref()),
+                    elements,
+                    Some(self.process.clone()),
+                    key,
+                )
             }
             _ if push.sessions_of.is_some() => Err(one_receiver()),
-            (Some(user), None, None, None, None, false) => named("user", tenant.user(user)?, Target::User),
-            (None, Some(text), None, None, None, false) => {
-                let id =
-                    request::connection(text)?.ok_or_else(|| no_such_connection(text, self.peer.api.backend.view()))?;
-                Ok((Target::Connection(id), PushId::new(key, &["connection", text])?))
+            (Some(user), None, None, None, None, false) => {
+                named("user", tenant.user(user)?, Target::User)
             }
-            (None, None, Some(topic), None, None, false) => named("topic", tenant.topic(topic)?, Target::Topic),
+            (None, Some(text), None, None, None, false) => {
+                let id = request::connection(text)?
+                    .ok_or_else(|| no_such_connection(text, self.peer.api.backend.view()))?;
+                Ok((
+                    Target::Connection(id),
+                    PushId::new(key, &["connection", text])?,
+                ))
+            }
+            (None, None, Some(topic), None, None, false) => {
+                named("topic", tenant.topic(topic)?, Target::Topic)
+            }
             (None, None, None, Some(names), None, false) => {
                 let topics = targets::topics(tenant, ("topics", names))?;
                 targets::id_of_list(key, &topics).map(|id| (Target::Topics(topics), id))
             }
             (None, None, None, None, Some(text), false) => {
                 let target = Target::Session(request::session("session", text)?);
-                Ok((target, PushId::new(key, &[&tenant.stored("session"), text])?))
+                Ok((
+                    target,
+                    PushId::new(key, &[&tenant.stored("session"), text])?,
+                ))
             }
-            (None, None, None, None, None, true) => {
-                Ok((tenant.everybody(), PushId::new(key, &[&tenant.stored("all")])?))
-            }
+            (None, None, None, None, None, true) => Ok((
+                tenant.everybody(),
+                PushId::new(key, &[&tenant.stored("all")])?,
+            )),
             _ => Err(one_receiver()),
         }
     }
 
     fn queue(&self, push: Numbered) -> Result<(), Error> {
         let state = &mut *self.state.lock();
-        let no_room = |why| Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("open_pushes");
+        let no_room = |why| {
+            Error::new(ErrorCode::RateLimited, why)
+                .applied(Applied::No)
+                .beyond("open_pushes")
+        };
         if state.open >= PUSHES_MAX || state.bytes > BYTES_MAX {
-            let why =
-                format!("this stream has {PUSHES_MAX} open pushes, or {BYTES_MAX} bytes of them; wait for responses");
+            let why = format!(
+                "this stream has {PUSHES_MAX} open pushes, or {BYTES_MAX} bytes of them; wait for responses"
+            );
             return Err(no_room(why));
         }
         if !state.share.try_cover(state.bytes + push.0.bytes) {
-            return Err(no_room(String::from("the open pushes of this app fill its share; wait for responses")));
+            return Err(no_room(String::from(
+                "the open pushes of this app fill its share; wait for responses",
+            )));
         }
 
         state.open += 1;
@@ -219,10 +294,17 @@ impl<'a> Pushes<'a> {
     fn take_batch(&self) -> Option<Vec<Numbered>> {
         let waiting = &mut self.state.lock().waiting;
         let kind = |(_, push): &Numbered| {
-            (push.target.is_many(), push.target.is_for_processes(), push.message.ack == Ack::Client)
+            (
+                push.target.is_many(),
+                push.target.is_for_processes(),
+                push.message.ack == Ack::Client,
+            )
         };
         let first = kind(waiting.front()?);
-        let count = waiting.iter().take_while(|push| kind(push) == first).count();
+        let count = waiting
+            .iter()
+            .take_while(|push| kind(push) == first)
+            .count();
         Some(waiting.drain(..count).collect())
     }
 

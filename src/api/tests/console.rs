@@ -9,13 +9,26 @@ async fn the_page_and_its_files_are_served_to_everybody() {
     let api = Api::start().await;
     let page = api.get("/").await;
     let html = String::from_utf8(page.body.to_vec()).unwrap();
-    assert_eq!((page.status, page.header("content-type")), (200, Some("text/html; charset=utf-8")));
+    assert_eq!(
+        (page.status, page.header("content-type")),
+        (200, Some("text/html; charset=utf-8"))
+    );
     assert_eq!(page.header("cache-control"), Some("no-cache"));
     let policy = page.header("content-security-policy").unwrap();
-    assert!(policy.contains("frame-ancestors 'none'") && !policy.contains("unsafe") && policy.ends_with("'self'"));
-    let links = ["src=\"", "href=\""].map(|attribute| html.split(attribute).skip(1).collect::<Vec<_>>()).concat();
+    assert!(
+        policy.contains("frame-ancestors 'none'")
+            && !policy.contains("unsafe")
+            && policy.ends_with("'self'")
+    );
+    let links = ["src=\"", "href=\""]
+        .map(|attribute| html.split(attribute).skip(1).collect::<Vec<_>>())
+        .concat();
     assert!(links.len() > 2, "{html}");
-    for path in links.iter().map(|rest| rest.split('"').next().unwrap()).chain(["console/switchboard.js"]) {
+    for path in links
+        .iter()
+        .map(|rest| rest.split('"').next().unwrap())
+        .chain(["console/switchboard.js"])
+    {
         let file = api.get(&format!("/{path}")).await;
         assert_eq!(file.status, 200, "{path}");
         let tag = [("if-none-match", file.header("etag").unwrap())];
@@ -24,7 +37,10 @@ async fn the_page_and_its_files_are_served_to_everybody() {
     }
     let head = api.call(Method::HEAD, "/", NONE, "").await;
     assert_eq!((head.status, head.body.len()), (200, 0));
-    assert_eq!(api.call(Method::POST, "/", NONE, "").await.error(), (405, "method_not_allowed".into()));
+    assert_eq!(
+        api.call(Method::POST, "/", NONE, "").await.error(),
+        (405, "method_not_allowed".into())
+    );
 }
 
 #[tokio::test]
@@ -47,14 +63,28 @@ async fn no_path_leads_out_of_the_console() {
 #[tokio::test]
 async fn the_policy_allows_the_address_of_a_gateway_and_no_other() {
     let api = Api::start().await;
-    let opened = api.post("/v1/sessions", json!({"gateway": "gw", "url": "wss://gw.example:8443/ws"})).await;
+    let opened = api
+        .post(
+            "/v1/sessions",
+            json!({"gateway": "gw", "url": "wss://gw.example:8443/ws"}),
+        )
+        .await;
     assert_eq!(opened.status, 201, "{:?}", opened.body);
     for (client, end) in [
-        ("wss://gw.example:8443/ws", "connect-src 'self' wss://gw.example:8443"),
+        (
+            "wss://gw.example:8443/ws",
+            "connect-src 'self' wss://gw.example:8443",
+        ),
         ("wss://other.example/ws", "connect-src 'self'"),
         ("*", "connect-src 'self'"),
     ] {
         let page = api.get(&format!("/?client={client}")).await;
-        assert!(page.header("content-security-policy").unwrap().ends_with(end), "{client}: {:?}", page.headers);
+        assert!(
+            page.header("content-security-policy")
+                .unwrap()
+                .ends_with(end),
+            "{client}: {:?}",
+            page.headers
+        );
     }
 }

@@ -8,7 +8,8 @@ async fn a_gateway_is_drained_as_asked_and_undrained() {
     let (session, _) = api.session("gw-1").await;
     api.session("gw-2").await;
     api.register(&session, &["a", "b"]).await;
-    let plan = json!({"rate_per_s": 7, "deadline_ms": 9000, "redirect_to": ["gw-2"], "jitter_ms": 100});
+    let plan =
+        json!({"rate_per_s": 7, "deadline_ms": 9000, "redirect_to": ["gw-2"], "jitter_ms": 100});
     let got = api.post("/v1/gateways/gw-1/drain", plan).await;
     let revision = api.backend.revision();
     assert_eq!(
@@ -19,22 +20,49 @@ async fn a_gateway_is_drained_as_asked_and_undrained() {
     let shown = async || {
         let body = api.get("/v1/gateways").await.json();
         let of = |gateway: &Value| (gateway["draining"].clone(), gateway["weight"].clone());
-        body["gateways"].as_array().unwrap().iter().map(of).collect::<Vec<_>>()
+        body["gateways"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(of)
+            .collect::<Vec<_>>()
     };
-    assert_eq!(shown().await, [(json!(true), json!(0.0)), (json!(false), json!(1.0))]);
-    let defaults = api.call(Method::POST, "/v1/gateways/gw-2/drain", &[], "").await.json();
-    assert_eq!((&defaults["rate_per_s"], &defaults["deadline_ms"]), (&json!(500), &json!(60_000)));
-    assert_eq!(shown().await, [(json!(true), json!(0.0)), (json!(true), json!(0.0))], "nobody takes clients");
+    assert_eq!(
+        shown().await,
+        [(json!(true), json!(0.0)), (json!(false), json!(1.0))]
+    );
+    let defaults = api
+        .call(Method::POST, "/v1/gateways/gw-2/drain", &[], "")
+        .await
+        .json();
+    assert_eq!(
+        (&defaults["rate_per_s"], &defaults["deadline_ms"]),
+        (&json!(500), &json!(60_000))
+    );
+    assert_eq!(
+        shown().await,
+        [(json!(true), json!(0.0)), (json!(true), json!(0.0))],
+        "nobody takes clients"
+    );
 
-    let draining =
-        async || api.call(Method::PUT, &format!("{session}/renew"), &[], "").await.json()["draining"].clone();
+    let draining = async || {
+        api.call(Method::PUT, &format!("{session}/renew"), &[], "")
+            .await
+            .json()["draining"]
+            .clone()
+    };
     assert_eq!(draining().await, true, "a gateway of one's own hears of it");
 
     for _ in 0..2 {
-        let got = api.call(Method::DELETE, "/v1/gateways/gw-1/drain", &[], "").await;
+        let got = api
+            .call(Method::DELETE, "/v1/gateways/gw-1/drain", &[], "")
+            .await;
         assert_eq!((got.status, got.body.len()), (204, 0), "it may be repeated");
     }
-    assert_eq!(shown().await, [(json!(false), json!(1.0)), (json!(true), json!(0.0))]);
+    assert_eq!(
+        shown().await,
+        [(json!(false), json!(1.0)), (json!(true), json!(0.0))]
+    );
     assert_eq!(draining().await, Value::Null);
 }
 
@@ -42,12 +70,24 @@ async fn a_gateway_is_drained_as_asked_and_undrained() {
 async fn a_mark_outlives_the_session_of_its_gateway() {
     let api = Api::start().await;
     let (session, _) = api.session("gw-1").await;
-    assert_eq!(api.call(Method::DELETE, &session, &[], "").await.status, 204);
-    let got = api.call(Method::POST, "/v1/gateways/gw-1/drain", &[], "").await.json();
-    assert_eq!((&got["live"], &got["connections"]), (&json!(false), &Value::Null));
+    assert_eq!(
+        api.call(Method::DELETE, &session, &[], "").await.status,
+        204
+    );
+    let got = api
+        .call(Method::POST, "/v1/gateways/gw-1/drain", &[], "")
+        .await
+        .json();
+    assert_eq!(
+        (&got["live"], &got["connections"]),
+        (&json!(false), &Value::Null)
+    );
     let again = json!({"gateway": "gw-1", "nonce": "another"});
     assert_eq!(api.post("/v1/sessions", again).await.status, 201);
-    assert_eq!(api.get("/v1/gateways").await.json()["gateways"][0]["draining"], true);
+    assert_eq!(
+        api.get("/v1/gateways").await.json()["gateways"][0]["draining"],
+        true
+    );
 }
 
 #[tokio::test]
@@ -64,11 +104,24 @@ async fn a_drain_that_makes_no_sense_is_refused() {
         json!({"redirect_to": vec!["gw-2"; 65]}),
         json!({"rate": 5}),
     ] {
-        assert_eq!(api.post("/v1/gateways/gw-1/drain", body.clone()).await.error().0, 400, "{body}");
+        assert_eq!(
+            api.post("/v1/gateways/gw-1/drain", body.clone())
+                .await
+                .error()
+                .0,
+            400,
+            "{body}"
+        );
     }
     for method in [Method::POST, Method::DELETE] {
         let got = api.call(method, "/v1/gateways/gw-9/drain", &[], "").await;
-        assert_eq!((got.error(), &got.json()["error"]["applied"]), ((404, "not_found".into()), &json!("no")));
+        assert_eq!(
+            (got.error(), &got.json()["error"]["applied"]),
+            ((404, "not_found".into()), &json!("no"))
+        );
     }
-    assert_eq!(api.get("/v1/gateways").await.json()["gateways"][0]["draining"], false);
+    assert_eq!(
+        api.get("/v1/gateways").await.json()["gateways"][0]["draining"],
+        false
+    );
 }

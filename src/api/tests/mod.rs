@@ -62,8 +62,14 @@ impl ApiResponse {
     /// Status and code of an error. Also checks the format of the body.
     fn error(&self) -> (u16, String) {
         let body = self.json();
-        assert!(body["error"]["message"].is_string() && body["error"]["temporary"].is_boolean(), "{body}");
-        (self.status, body["error"]["code"].as_str().unwrap().to_owned())
+        assert!(
+            body["error"]["message"].is_string() && body["error"]["temporary"].is_boolean(),
+            "{body}"
+        );
+        (
+            self.status,
+            body["error"]["code"].as_str().unwrap().to_owned(),
+        )
     }
 }
 
@@ -77,18 +83,48 @@ impl Api {
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.address().to_string();
         let stop = CancellationToken::new();
-        let served = tokio::spawn(serve(listener, router(backend.clone(), limits), serving, stop.clone()));
-        Self { backend, address, client: Client::new(), stop, served }
+        let served = tokio::spawn(serve(
+            listener,
+            router(backend.clone(), limits),
+            serving,
+            stop.clone(),
+        ));
+        Self {
+            backend,
+            address,
+            client: Client::new(),
+            stop,
+            served,
+        }
     }
 
-    async fn call(&self, method: Method, path: &str, headers: &[(&str, &str)], body: impl Into<Bytes>) -> ApiResponse {
+    async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        headers: &[(&str, &str)],
+        body: impl Into<Bytes>,
+    ) -> ApiResponse {
         let headers = headers
             .iter()
-            .map(|(name, value)| (HeaderName::try_from(*name).unwrap(), HeaderValue::try_from(*value).unwrap()))
+            .map(|(name, value)| {
+                (
+                    HeaderName::try_from(*name).unwrap(),
+                    HeaderValue::try_from(*value).unwrap(),
+                )
+            })
             .collect();
         let url = format!("http://{}{path}", self.address);
-        let answer = self.client.request(method, &url, headers, body.into(), patience()).await.unwrap();
-        ApiResponse { status: answer.status.as_u16(), headers: answer.headers, body: answer.body }
+        let answer = self
+            .client
+            .request(method, &url, headers, body.into(), patience())
+            .await
+            .unwrap();
+        ApiResponse {
+            status: answer.status.as_u16(),
+            headers: answer.headers,
+            body: answer.body,
+        }
     }
 
     async fn get(&self, path: &str) -> ApiResponse {
@@ -105,24 +141,39 @@ impl Api {
 
     /// Opens a session, and returns its path and epoch.
     async fn session(&self, gateway: &str) -> (String, u64) {
-        let got = self.post("/v1/sessions", json!({"gateway": gateway, "url": "ws://x/ws"})).await;
+        let got = self
+            .post(
+                "/v1/sessions",
+                json!({"gateway": gateway, "url": "ws://x/ws"}),
+            )
+            .await;
         assert_eq!(got.status, StatusCode::CREATED);
         let body = got.json();
-        (format!("/v1/sessions/{}", body["session"].as_str().unwrap()), body["epoch"].as_u64().unwrap())
+        (
+            format!("/v1/sessions/{}", body["session"].as_str().unwrap()),
+            body["epoch"].as_u64().unwrap(),
+        )
     }
 
     /// Registers users with serials from 1, and returns their connection ids.
     async fn register(&self, session: &str, users: &[&str]) -> Vec<String> {
         let op = |(serial, user)| json!({"op": "register", "serial": serial + 1, "user": user, "device": "web"});
         let ops: Vec<_> = users.iter().enumerate().map(op).collect();
-        let got = self.post(&format!("{session}/batch"), json!({"seq": 1, "ops": ops})).await;
+        let got = self
+            .post(&format!("{session}/batch"), json!({"seq": 1, "ops": ops}))
+            .await;
         let results = got.json()["results"].as_array().unwrap().clone();
-        results.iter().map(|result| result["connection"].as_str().unwrap().to_owned()).collect()
+        results
+            .iter()
+            .map(|result| result["connection"].as_str().unwrap().to_owned())
+            .collect()
     }
 
     /// Sends one operation, and returns its result.
     async fn op(&self, session: &str, op: Value) -> Value {
-        let got = self.post(&format!("{session}/batch"), json!({"ops": [op]})).await;
+        let got = self
+            .post(&format!("{session}/batch"), json!({"ops": [op]}))
+            .await;
         assert_eq!(got.status, StatusCode::OK, "{:?}", got.body);
         got.json()["results"][0].clone()
     }
@@ -132,7 +183,10 @@ impl Api {
         let mut stream = net::connect(&self.address).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         let mut answer = Vec::new();
-        timeout(patience(), stream.read_to_end(&mut answer)).await.expect("the server closes the connection").unwrap();
+        timeout(patience(), stream.read_to_end(&mut answer))
+            .await
+            .expect("the server closes the connection")
+            .unwrap();
         String::from_utf8(answer).unwrap()
     }
 }

@@ -7,7 +7,9 @@ use super::*;
 /// Sends a request of the gateway `gw`, with more fields.
 async fn sync(api: &Api, more: Value) -> Value {
     let mut body = json!({"gateway": "gw", "nonce": "me"});
-    body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    body.as_object_mut()
+        .unwrap()
+        .extend(more.as_object().unwrap().clone());
     let got = api.post("/v1/sessions:sync", body).await;
     assert_eq!(got.status, 200, "{:?}", got.body);
     got.json()
@@ -26,7 +28,11 @@ async fn one_request_opens_renews_and_changes() {
     let expected = json!({"session": format!("s-{revision}"), "serve_ms": 2400, "renew_every_ms": 600, "results": [],
                           "granted": [], "requests": [], "draining": false, "revision": revision});
     assert_eq!(opened, expected);
-    assert_eq!(sync(&api, json!({})).await["session"], session, "a repeated request opens no second session");
+    assert_eq!(
+        sync(&api, json!({})).await["session"],
+        session,
+        "a repeated request opens no second session"
+    );
 
     let ops = json!([register(1, "alice"), {"op": "unregister", "serial": 9}]);
     let done = sync(&api, json!({"session": session, "ops": ops})).await;
@@ -35,14 +41,23 @@ async fn one_request_opens_renews_and_changes() {
                           {"ok": true, "existed": false}]);
     assert_eq!((&done["session"], &done["results"]), (&session, &expected));
     let again = sync(&api, json!({"session": session, "ops": ops})).await;
-    assert_eq!(again["results"], expected, "a repeated request takes effect once");
+    assert_eq!(
+        again["results"], expected,
+        "a repeated request takes effect once"
+    );
 
     let (other, _) = api.session("other").await;
     api.op(&other, register(1, "alice")).await;
     let asked = sync(&api, json!({"session": session})).await;
-    assert_eq!(asked["requests"], json!([{"connection": alice, "code": 4004}]));
+    assert_eq!(
+        asked["requests"],
+        json!([{"connection": alice, "code": 4004}])
+    );
     api.post("/v1/gateways/gw/drain", json!({})).await;
-    assert_eq!(sync(&api, json!({"session": session})).await["draining"], json!(true));
+    assert_eq!(
+        sync(&api, json!({"session": session})).await["draining"],
+        json!(true)
+    );
 }
 
 #[tokio::test]
@@ -51,10 +66,19 @@ async fn a_gateway_learns_when_a_waiting_connection_is_granted() {
     let (other, _) = api.session("other").await;
     api.op(&other, register(1, "alice")).await;
     let session = sync(&api, json!({})).await["session"].clone();
-    let asked = sync(&api, json!({"session": session, "ops": [register(1, "alice")], "pending": [1, 2]})).await;
-    assert_eq!((&asked["results"][0]["pending"], &asked["granted"]), (&json!(true), &json!([null, null])));
-    api.op(&other, json!({"op": "unregister", "serial": 1})).await;
-    let granted = sync(&api, json!({"session": session, "pending": [2, 1]})).await["granted"].clone();
+    let asked = sync(
+        &api,
+        json!({"session": session, "ops": [register(1, "alice")], "pending": [1, 2]}),
+    )
+    .await;
+    assert_eq!(
+        (&asked["results"][0]["pending"], &asked["granted"]),
+        (&json!(true), &json!([null, null]))
+    );
+    api.op(&other, json!({"op": "unregister", "serial": 1}))
+        .await;
+    let granted =
+        sync(&api, json!({"session": session, "pending": [2, 1]})).await["granted"].clone();
     assert_eq!(granted, json!([null, api.backend.revision()]));
 }
 
@@ -62,22 +86,44 @@ async fn a_gateway_learns_when_a_waiting_connection_is_granted() {
 async fn a_session_that_is_over_is_replaced_once_and_late_copies_change_nothing() {
     let api = Api::start().await;
     let first = sync(&api, json!({})).await["session"].clone();
-    let since = sync(&api, json!({"session": first, "ops": [register(1, "alice")]})).await["results"][0].clone();
-    api.call(Method::DELETE, &format!("/v1/sessions/{}", first.as_str().unwrap()), &[], "").await;
+    let since = sync(
+        &api,
+        json!({"session": first, "ops": [register(1, "alice")]}),
+    )
+    .await["results"][0]
+        .clone();
+    api.call(
+        Method::DELETE,
+        &format!("/v1/sessions/{}", first.as_str().unwrap()),
+        &[],
+        "",
+    )
+    .await;
 
     let late = json!({"session": first, "ops": [register(2, "bob")]});
     let second = sync(&api, late.clone()).await;
     assert_ne!(second["session"], first);
-    assert_eq!(second["results"], json!([]), "the new session begins without connections");
+    assert_eq!(
+        second["results"],
+        json!([]),
+        "the new session begins without connections"
+    );
     for copy in [late, json!({})] {
         assert_eq!(sync(&api, copy).await["session"], second["session"]);
     }
-    assert_eq!(api.get("/v1/users/bob").await.json()["online"], json!(false));
+    assert_eq!(
+        api.get("/v1/users/bob").await.json()["online"],
+        json!(false)
+    );
 
     let mut again = register(1, "alice");
     again["since"] = since["granted"].clone();
     let back = sync(&api, json!({"session": second["session"], "ops": [again]})).await;
-    assert_eq!(back["results"][0]["ok"], json!(true), "the socket does not block itself: {back}");
+    assert_eq!(
+        back["results"][0]["ok"],
+        json!(true),
+        "the socket does not block itself: {back}"
+    );
 }
 
 #[tokio::test]
@@ -86,12 +132,28 @@ async fn a_gateway_whose_session_ended_before_it_knew_the_session_gets_another()
     let mut known = json!({});
     for _ in 0..2 {
         let lost = sync(&api, known.clone()).await["session"].clone();
-        api.call(Method::DELETE, &format!("/v1/sessions/{}", lost.as_str().unwrap()), &[], "").await;
+        api.call(
+            Method::DELETE,
+            &format!("/v1/sessions/{}", lost.as_str().unwrap()),
+            &[],
+            "",
+        )
+        .await;
         let session = sync(&api, known.clone()).await["session"].clone();
         assert_ne!(session, lost);
-        assert_eq!(sync(&api, known.clone()).await["session"], session, "copies find it");
+        assert_eq!(
+            sync(&api, known.clone()).await["session"],
+            session,
+            "copies find it"
+        );
         known = json!({"session": lost});
-        api.call(Method::DELETE, &format!("/v1/sessions/{}", session.as_str().unwrap()), &[], "").await;
+        api.call(
+            Method::DELETE,
+            &format!("/v1/sessions/{}", session.as_str().unwrap()),
+            &[],
+            "",
+        )
+        .await;
     }
 }
 
@@ -102,19 +164,59 @@ async fn a_request_that_can_not_be_meant_is_refused_and_another_process_keeps_it
     for (body, status, named) in [
         (json!({"gateway": "gw"}), 400, "nonce"),
         (json!({"gateway": "", "nonce": "me"}), 400, "gateway: empty"),
-        (json!({"gateway": "gw", "nonce": "me", "session": "812"}), 400, "such as s-812"),
-        (json!({"gateway": "gw", "nonce": "me", "session": session, "ops": [{"op": "dance"}]}), 400, "ops[0]"),
-        (json!({"gateway": "gw", "nonce": "me", "session": session, "pending": vec![1; 4097]}), 413, "4096"),
-        (json!({"gateway": "gw", "nonce": "you"}), 409, "another process"),
+        (
+            json!({"gateway": "gw", "nonce": "me", "session": "812"}),
+            400,
+            "such as s-812",
+        ),
+        (
+            json!({"gateway": "gw", "nonce": "me", "session": session, "ops": [{"op": "dance"}]}),
+            400,
+            "ops[0]",
+        ),
+        (
+            json!({"gateway": "gw", "nonce": "me", "session": session, "pending": vec![1; 4097]}),
+            413,
+            "4096",
+        ),
+        (
+            json!({"gateway": "gw", "nonce": "you"}),
+            409,
+            "another process",
+        ),
     ] {
         let got = api.post("/v1/sessions:sync", body.clone()).await;
         assert_eq!(got.error().0, status, "{body}");
-        assert!(got.json()["error"]["message"].as_str().unwrap().contains(named), "{:?}", got.body);
+        assert!(
+            got.json()["error"]["message"]
+                .as_str()
+                .unwrap()
+                .contains(named),
+            "{:?}",
+            got.body
+        );
     }
-    let gap = sync(&api, json!({"session": session, "seq": 2, "ops": [register(1, "alice")]})).await;
-    assert_eq!((&gap["error"]["code"], &gap["results"]), (&json!("conflict"), &json!([])));
-    assert_eq!(gap["serve_ms"], json!(2400), "the lease is renewed all the same");
-    api.backend.tell(|told| told.failure = Some(Failure::NoQuorum));
-    let failed = api.post("/v1/sessions:sync", json!({"gateway": "gw", "nonce": "me", "session": session})).await;
+    let gap = sync(
+        &api,
+        json!({"session": session, "seq": 2, "ops": [register(1, "alice")]}),
+    )
+    .await;
+    assert_eq!(
+        (&gap["error"]["code"], &gap["results"]),
+        (&json!("conflict"), &json!([]))
+    );
+    assert_eq!(
+        gap["serve_ms"],
+        json!(2400),
+        "the lease is renewed all the same"
+    );
+    api.backend
+        .tell(|told| told.failure = Some(Failure::NoQuorum));
+    let failed = api
+        .post(
+            "/v1/sessions:sync",
+            json!({"gateway": "gw", "nonce": "me", "session": session}),
+        )
+        .await;
     assert_eq!(failed.error(), (503, "unavailable".into()));
 }

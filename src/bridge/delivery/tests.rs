@@ -26,19 +26,32 @@ struct Api {
 impl Api {
     fn planning(user: &str, attempts: &[Attempt]) -> Arc<Self> {
         let api = Self::default();
-        api.planned.lock().insert(user.to_owned(), attempts.to_vec());
+        api.planned
+            .lock()
+            .insert(user.to_owned(), attempts.to_vec());
         Arc::new(api)
     }
 
     fn answer(&self, push: &Push) -> Attempt {
-        let Receiver::User(user) = &push.receiver else { panic!("no message has a topic") };
+        let Receiver::User(user) = &push.receiver else {
+            panic!("no message has a topic")
+        };
         self.may_gather.lock().push(push.gathering.is_some());
-        let planned = self.planned.lock().get_mut(&**user).filter(|left| !left.is_empty()).map(|left| left.remove(0));
+        let planned = self
+            .planned
+            .lock()
+            .get_mut(&**user)
+            .filter(|left| !left.is_empty())
+            .map(|left| left.remove(0));
         let attempt = planned.unwrap_or(Attempt::Done(Outcome::Delivered));
         if matches!(attempt, Attempt::Done(_)) {
             let body: Value = serde_json::from_slice(&push.body).unwrap();
             let number = body["data"]["n"].as_u64().unwrap();
-            self.pushed.lock().entry(user.to_string()).or_default().push(number);
+            self.pushed
+                .lock()
+                .entry(user.to_string())
+                .or_default()
+                .push(number);
         }
         attempt
     }
@@ -60,10 +73,16 @@ impl Api {
         });
         let bury: BuryFn = Arc::new(move |letter| {
             let error = burying.burial_error.lock().clone();
-            burying.buried.lock().extend(error.is_none().then_some(letter.reason));
+            burying
+                .buried
+                .lock()
+                .extend(error.is_none().then_some(letter.reason));
             std::future::ready(error.map_or(Ok(()), Err)).boxed()
         });
-        let rules = Rules { users: vec!["field:user".parse().unwrap()], ..Rules::default() };
+        let rules = Rules {
+            users: vec!["field:user".parse().unwrap()],
+            ..Rules::default()
+        };
         let outlet = Outlet {
             rules: Arc::new(rules),
             push,
@@ -75,7 +94,10 @@ impl Api {
     }
 }
 
-const MANY: DeliveryLimits = DeliveryLimits { messages: 1000, bytes: 1 << 20 };
+const MANY: DeliveryLimits = DeliveryLimits {
+    messages: 1000,
+    bytes: 1 << 20,
+};
 
 fn numbered(user: &str, n: u64) -> Message {
     message(&format!(r#"{{"user":"{user}","n":{n}}}"#))
@@ -100,8 +122,14 @@ async fn messages_of_a_user_stay_in_order_while_others_overtake() {
     }
     let began = Instant::now();
     assert_eq!(all_settled(&mut deliveries).await, [11, 12, 13, 1, 2, 3]);
-    assert_eq!((api.pushed_to("ann"), api.pushed_to("bob")), (vec![1, 2, 3], vec![1, 2, 3]));
-    assert!(began.elapsed() < Duration::from_secs(6), "different users go in parallel");
+    assert_eq!(
+        (api.pushed_to("ann"), api.pushed_to("bob")),
+        (vec![1, 2, 3], vec![1, 2, 3])
+    );
+    assert!(
+        began.elapsed() < Duration::from_secs(6),
+        "different users go in parallel"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,7 +154,13 @@ async fn what_can_never_be_delivered_is_a_dead_letter_and_holds_up_nobody() {
     assert_eq!((receipts, api.pushed_to("ann")), (vec![1, 2, 3], vec![2]));
     let mut buried = api.buried.lock().clone();
     buried.sort_unstable();
-    assert_eq!(buried, ["it names no receiver in field:user", "user \"ann\": too large"]);
+    assert_eq!(
+        buried,
+        [
+            "it names no receiver in field:user",
+            "user \"ann\": too large"
+        ]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -135,30 +169,49 @@ async fn an_outage_lasts_as_long_as_it_wants_and_an_unreached_user_half_a_minute
     let api = Api::planning("ann", &outage);
     let mut deliveries = api.deliveries(MANY);
     deliveries.add(numbered("ann", 1), 1);
-    assert_eq!((all_settled(&mut deliveries).await, api.pushed_to("ann")), (vec![1], vec![1]));
+    assert_eq!(
+        (all_settled(&mut deliveries).await, api.pushed_to("ann")),
+        (vec![1], vec![1])
+    );
 
-    let api = Api::planning("ann", &vec![Attempt::Unreached(String::from("timeout")); 1000]);
+    let api = Api::planning(
+        "ann",
+        &vec![Attempt::Unreached(String::from("timeout")); 1000],
+    );
     let mut deliveries = api.deliveries(MANY);
     deliveries.add(numbered("ann", 1), 1);
     let began = Instant::now();
     all_settled(&mut deliveries).await;
-    assert!((30..45).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
+    assert!(
+        (30..45).contains(&began.elapsed().as_secs()),
+        "{:?}",
+        began.elapsed()
+    );
     assert_eq!(*api.buried.lock(), ["user \"ann\": timeout"]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_source_waits_for_room_in_messages_and_bytes() {
     let api = Arc::new(Api::default());
-    let mut deliveries = api.deliveries(DeliveryLimits { messages: 2, bytes: 1 << 20 });
+    let mut deliveries = api.deliveries(DeliveryLimits {
+        messages: 2,
+        bytes: 1 << 20,
+    });
     deliveries.add(numbered("ann", 1), 1);
     assert!(deliveries.has_room());
     deliveries.add(numbered("ann", 2), 2);
     assert!(!deliveries.has_room());
     deliveries.settled().await;
     assert!(deliveries.has_room());
-    let mut deliveries = api.deliveries(DeliveryLimits { messages: 1000, bytes: 100 });
+    let mut deliveries = api.deliveries(DeliveryLimits {
+        messages: 1000,
+        bytes: 100,
+    });
     deliveries.add(numbered("ann", 3), 3);
-    assert!(!deliveries.has_room(), "a message takes more than 100 bytes");
+    assert!(
+        !deliveries.has_room(),
+        "a message takes more than 100 bytes"
+    );
     deliveries.settled().await;
     assert!(deliveries.has_room() && deliveries.count() == 0);
 }
@@ -171,9 +224,15 @@ async fn a_dead_letter_that_is_refused_waits_alone_and_is_reported() {
     deliveries.add(numbered("ann", 1), 1);
     deliveries.add(numbered("ann", 2), 2);
     assert_eq!(deliveries.settled().await, 2);
-    assert_eq!(api.health.check().unwrap_err(), "dead letters can't be stored: WRONGTYPE");
+    assert_eq!(
+        api.health.check().unwrap_err(),
+        "dead letters can't be stored: WRONGTYPE"
+    );
     *api.burial_error.lock() = None;
-    assert_eq!((deliveries.settled().await, api.health.check()), (1, Ok(())));
+    assert_eq!(
+        (deliveries.settled().await, api.health.check()),
+        (1, Ok(()))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -181,22 +240,37 @@ async fn silent_users_do_not_delay_the_next_one() {
     let api = Arc::new(Api::default());
     let mut deliveries = api.deliveries(MANY);
     for user in (0..500).map(|n| format!("silent-{n}")) {
-        api.planned.lock().insert(user.clone(), vec![Attempt::Unreached(String::new()); 100]);
+        api.planned
+            .lock()
+            .insert(user.clone(), vec![Attempt::Unreached(String::new()); 100]);
         deliveries.add(numbered(&user, 0), 0);
     }
     tokio::time::sleep(Duration::from_secs(5)).await;
     let began = Instant::now();
     deliveries.add(numbered("ann", 1), 1);
-    assert_eq!((deliveries.settled().await, began.elapsed().as_secs()), (1, 1));
+    assert_eq!(
+        (deliveries.settled().await, began.elapsed().as_secs()),
+        (1, 1)
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_message_for_several_users_is_settled_after_the_last() {
-    let api = Api::planning("bob", &vec![Attempt::Unavailable(String::from("no majority")); 3]);
+    let api = Api::planning(
+        "bob",
+        &vec![Attempt::Unavailable(String::from("no majority")); 3],
+    );
     let mut deliveries = api.deliveries(MANY);
     deliveries.add(message(r#"{"user":["ann","bob","ann"],"n":1}"#), 1);
     deliveries.add(numbered("ann", 2), 2);
     assert_eq!(deliveries.settled().await, 2);
     assert_eq!(api.health.check().unwrap_err(), "pushes wait: no majority");
-    assert_eq!((deliveries.settled().await, api.pushed_to("ann"), api.pushed_to("bob")), (1, vec![1, 2], vec![1]));
+    assert_eq!(
+        (
+            deliveries.settled().await,
+            api.pushed_to("ann"),
+            api.pushed_to("bob")
+        ),
+        (1, vec![1, 2], vec![1])
+    );
 }

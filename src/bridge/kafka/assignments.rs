@@ -37,9 +37,13 @@ pub(super) struct Assignments {
 impl ClientContext for Assignments {
     fn stats(&self, statistics: Statistics) {
         for (name, topic) in statistics.topics {
-            let own = topic.partitions.values().filter(|partition| partition.desired);
+            let own = topic
+                .partitions
+                .values()
+                .filter(|partition| partition.desired);
             let lag: i64 = own.map(|partition| partition.consumer_lag.max(0)).sum();
-            gauge!("switchboard_bridge_lag", "source" => name).set(u32::try_from(lag).unwrap_or(u32::MAX));
+            gauge!("switchboard_bridge_lag", "source" => name)
+                .set(u32::try_from(lag).unwrap_or(u32::MAX));
         }
     }
 }
@@ -55,7 +59,9 @@ impl ConsumerContext for Assignments {
     }
 
     fn post_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        let Rebalance::Assign(partitions) = rebalance else { return };
+        let Rebalance::Assign(partitions) = rebalance else {
+            return;
+        };
         self.is_member.store(true, Ordering::Relaxed);
         // A partition keeps its pause while it belongs to another bridge.
         let set = if self.is_paused.load(Ordering::Relaxed) {
@@ -74,7 +80,11 @@ impl Assignments {
     pub(super) fn note_read(&self, partition: &Partition, offset: i64) {
         let expected = self.expected.lock().insert(partition.clone(), offset + 1);
         if let Some(from) = expected.filter(|from| *from < offset) {
-            self.gaps.lock().entry(partition.clone()).or_default().push(from..offset);
+            self.gaps
+                .lock()
+                .entry(partition.clone())
+                .or_default()
+                .push(from..offset);
         }
     }
 
@@ -85,7 +95,13 @@ impl Assignments {
             let (topic, number) = (&partition.0, partition.1);
             match consumer.fetch_watermarks(topic, number, WITHIN) {
                 Ok((oldest, _)) => {
-                    trimmed(topic, number, gaps.iter().map(|gap| (gap.end.min(oldest) - gap.start).max(0)).sum());
+                    trimmed(
+                        topic,
+                        number,
+                        gaps.iter()
+                            .map(|gap| (gap.end.min(oldest) - gap.start).max(0))
+                            .sum(),
+                    );
                 }
                 Err(_) => self.gaps.lock().entry(partition).or_default().extend(gaps),
             }
@@ -94,28 +110,48 @@ impl Assignments {
 
     /// Commits the start of partitions without an offset, which would otherwise begin anew after a
     /// restart, and counts the records that the brokers have deleted unread.
-    fn begin(&self, consumer: &BaseConsumer<Self>, assigned: &TopicPartitionList) -> Result<(), KafkaError> {
+    fn begin(
+        &self,
+        consumer: &BaseConsumer<Self>,
+        assigned: &TopicPartitionList,
+    ) -> Result<(), KafkaError> {
         let mut first = TopicPartitionList::new();
         // Another bridge may have read these partitions meanwhile.
-        self.expected.lock().retain(|(topic, partition), _| assigned.find_partition(topic, *partition).is_none());
-        for place in consumer.committed_offsets(assigned.clone(), WITHIN)?.elements() {
+        self.expected
+            .lock()
+            .retain(|(topic, partition), _| assigned.find_partition(topic, *partition).is_none());
+        for place in consumer
+            .committed_offsets(assigned.clone(), WITHIN)?
+            .elements()
+        {
             let (topic, partition) = (place.topic(), place.partition());
             let start = match place.offset() {
                 Offset::Offset(committed) => {
-                    let (oldest, _) = consumer.fetch_watermarks(topic, partition, WITHIN).unwrap_or_default();
+                    let (oldest, _) = consumer
+                        .fetch_watermarks(topic, partition, WITHIN)
+                        .unwrap_or_default();
                     trimmed(topic, partition, oldest - committed);
-                    self.expected.lock().insert((topic.into(), partition), oldest.max(committed));
+                    self.expected
+                        .lock()
+                        .insert((topic.into(), partition), oldest.max(committed));
                     Some(oldest).filter(|oldest| *oldest > committed)
                 }
                 _ => self.starts.lock().get(&(topic.into(), partition)).copied(),
             };
-            if let (Some(start), Some(mut own)) = (start, assigned.find_partition(topic, partition)) {
-                self.expected.lock().insert((topic.into(), partition), start);
+            if let (Some(start), Some(mut own)) = (start, assigned.find_partition(topic, partition))
+            {
+                self.expected
+                    .lock()
+                    .insert((topic.into(), partition), start);
                 own.set_offset(Offset::Offset(start))?;
                 first.add_partition_offset(topic, partition, Offset::Offset(start))?;
             }
         }
-        if first.count() == 0 { Ok(()) } else { consumer.commit(&first, CommitMode::Sync) }
+        if first.count() == 0 {
+            Ok(())
+        } else {
+            consumer.commit(&first, CommitMode::Sync)
+        }
     }
 }
 
@@ -123,6 +159,11 @@ impl Assignments {
 fn trimmed(topic: &str, partition: i32, count: i64) {
     if let Ok(count @ 1..) = u64::try_from(count) {
         Outcome::Trimmed.count(count);
-        tracing::warn!(topic, partition, count, "records were deleted before they were pushed");
+        tracing::warn!(
+            topic,
+            partition,
+            count,
+            "records were deleted before they were pushed"
+        );
     }
 }

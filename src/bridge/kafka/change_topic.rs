@@ -52,7 +52,9 @@ impl ChangeTopic {
     pub(super) fn new(settings: &KafkaSettings, topic: &str) -> Result<Self, KafkaError> {
         let mut config = settings.client(&[("auto.offset.reset", "earliest")]);
         config.set("group.id", format!("{}-changes-{topic}", settings.group));
-        config.set("enable.auto.commit", "false").set("enable.partition.eof", "true");
+        config
+            .set("enable.auto.commit", "false")
+            .set("enable.partition.eof", "true");
         Ok(Self {
             topic: topic.into(),
             producer: settings.producer()?,
@@ -64,7 +66,11 @@ impl ChangeTopic {
     }
 
     async fn commit(&mut self, position: &Position) -> Result<(), String> {
-        let (topic, ends, mark) = (Arc::clone(&self.topic), self.ends.clone(), position.to_string());
+        let (topic, ends, mark) = (
+            Arc::clone(&self.topic),
+            self.ends.clone(),
+            position.to_string(),
+        );
         let consumer = Arc::clone(&self.consumer);
         apart(move || {
             let mut offsets = TopicPartitionList::new();
@@ -82,13 +88,22 @@ impl ChangeTopic {
 }
 
 /// Committed position. A new topic begins with its next record.
-fn committed(producer: &FutureProducer, consumer: &BaseConsumer, topic: &str) -> Result<Checkpoint, KafkaError> {
+fn committed(
+    producer: &FutureProducer,
+    consumer: &BaseConsumer,
+    topic: &str,
+) -> Result<Checkpoint, KafkaError> {
     // If the brokers create missing topics, they do so for a producer only.
     let metadata = producer.client().fetch_metadata(Some(topic), WITHIN)?;
-    let found = metadata.topics().first().filter(|topic| topic.error().is_none());
+    let found = metadata
+        .topics()
+        .first()
+        .filter(|topic| topic.error().is_none());
     let partitions = found.map_or(&[][..], |topic| topic.partitions());
     if partitions.is_empty() {
-        return Err(KafkaError::MetadataFetch(rdkafka::types::RDKafkaErrorCode::UnknownTopicOrPartition));
+        return Err(KafkaError::MetadataFetch(
+            rdkafka::types::RDKafkaErrorCode::UnknownTopicOrPartition,
+        ));
     }
     let mut asked = TopicPartitionList::new();
     for partition in partitions {
@@ -127,13 +142,19 @@ fn read(
         match consumer.poll(WITHIN) {
             Some(Ok(record)) => {
                 // Gaps have no number, and are written again at worst.
-                let change = record.payload().and_then(|json| serde_json::from_slice::<ChangeIdentity>(json).ok());
+                let change = record
+                    .payload()
+                    .and_then(|json| serde_json::from_slice::<ChangeIdentity>(json).ok());
                 written.extend(change.map(|ChangeIdentity { revision, n }| (revision, n)));
                 ends.insert(record.partition(), record.offset() + 1);
             }
             Some(Err(KafkaError::PartitionEOF(_))) => unread -= 1,
             Some(Err(error)) => return Err(error),
-            None => return Err(KafkaError::MessageConsumption(rdkafka::types::RDKafkaErrorCode::OperationTimedOut)),
+            None => {
+                return Err(KafkaError::MessageConsumption(
+                    rdkafka::types::RDKafkaErrorCode::OperationTimedOut,
+                ));
+            }
         }
     }
     consumer.unassign()?;
@@ -141,8 +162,13 @@ fn read(
 }
 
 /// Puts a record into the queue of the producer, behind all others.
-fn send(producer: &FutureProducer, record: FutureRecord<'_, str, [u8]>) -> Result<DeliveryFuture, String> {
-    producer.send_result(record).map_err(|(error, _)| error.to_string())
+fn send(
+    producer: &FutureProducer,
+    record: FutureRecord<'_, str, [u8]>,
+) -> Result<DeliveryFuture, String> {
+    producer
+        .send_result(record)
+        .map_err(|(error, _)| error.to_string())
 }
 
 impl ChangeLog for ChangeTopic {
@@ -151,7 +177,11 @@ impl ChangeLog for ChangeTopic {
     }
 
     async fn position(&mut self) -> Result<Option<Position>, String> {
-        let (producer, consumer, topic) = (self.producer.clone(), Arc::clone(&self.consumer), Arc::clone(&self.topic));
+        let (producer, consumer, topic) = (
+            self.producer.clone(),
+            Arc::clone(&self.consumer),
+            Arc::clone(&self.topic),
+        );
         let found = apart(move || {
             let Checkpoint { mut ends, position } = committed(&producer, &consumer, &topic)?;
             let written = read(&consumer, &topic, &mut ends)?;
@@ -165,7 +195,10 @@ impl ChangeLog for ChangeTopic {
     async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), String> {
         let mut sent = Vec::with_capacity(changes.len());
         let mut has_gap = false;
-        for change in changes.iter().filter(|change| !self.written.remove(&change.identity)) {
+        for change in changes
+            .iter()
+            .filter(|change| !self.written.remove(&change.identity))
+        {
             let record = || FutureRecord::<str, [u8]>::to(&self.topic).payload(&change.json[..]);
             if let Some(subject) = &change.subject {
                 sent.push(send(&self.producer, record().key(subject))?);
@@ -177,11 +210,19 @@ impl ChangeLog for ChangeTopic {
                 }
             }
         }
-        for stored in try_join_all(sent).await.map_err(|_| String::from("the producer has ended"))? {
+        for stored in try_join_all(sent)
+            .await
+            .map_err(|_| String::from("the producer has ended"))?
+        {
             let stored = stored.map_err(|(error, _)| error.to_string())?;
             self.ends.insert(stored.partition, stored.offset + 1);
         }
-        if changes.is_empty() || has_gap || self.committed.is_none_or(|committed| committed.elapsed() >= COMMIT_EVERY) {
+        if changes.is_empty()
+            || has_gap
+            || self
+                .committed
+                .is_none_or(|committed| committed.elapsed() >= COMMIT_EVERY)
+        {
             self.commit(position).await?;
         }
         Ok(())

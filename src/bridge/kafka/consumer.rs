@@ -55,10 +55,17 @@ pub(super) fn create(settings: &KafkaSettings) -> Result<GroupConsumer, KafkaErr
         // Records that wait in memory, besides those that are being pushed.
         ("queued.max.messages.kbytes", "32768"),
     ];
-    defaults.extend(of_patterns.iter().map(|(name, value)| (*name, value.as_str())));
+    defaults.extend(
+        of_patterns
+            .iter()
+            .map(|(name, value)| (*name, value.as_str())),
+    );
     let mut config = settings.client(&defaults);
     // The position is committed from time to time, and only passes records with an outcome.
-    config.set("group.id", &settings.group).set("enable.auto.commit", "true").set("enable.auto.offset.store", "false");
+    config
+        .set("group.id", &settings.group)
+        .set("enable.auto.commit", "true")
+        .set("enable.auto.offset.store", "false");
     config.create_with_context(Assignments::default())
 }
 
@@ -71,7 +78,11 @@ pub(super) async fn run(
     stop: CancellationToken,
 ) {
     let consumer = Arc::new(consumer);
-    if stop.run_until_cancelled(join(&consumer, &settings, &brokers)).await.is_some() {
+    if stop
+        .run_until_cancelled(join(&consumer, &settings, &brokers))
+        .await
+        .is_some()
+    {
         tokio::select! {
             () = pass_on(&consumer, &settings.group, &mut deliveries, &group, &stop) => {}
             () = check(&consumer, &settings.topics, &brokers) => {}
@@ -89,9 +100,13 @@ pub(super) async fn run(
 
 /// Notes where the partitions end now, and subscribes.
 async fn join(consumer: &Arc<GroupConsumer>, settings: &KafkaSettings, health: &PartHealth) {
-    let reset = settings.properties.iter().rfind(|(name, _)| name == "auto.offset.reset");
-    let from_start =
-        reset.map_or(settings.from_start, |(_, to)| matches!(&**to, "earliest" | "smallest" | "beginning"));
+    let reset = settings
+        .properties
+        .iter()
+        .rfind(|(name, _)| name == "auto.offset.reset");
+    let from_start = reset.map_or(settings.from_start, |(_, to)| {
+        matches!(&**to, "earliest" | "smallest" | "beginning")
+    });
     let mut backoff = Backoff::default();
     loop {
         let (consumer, settings) = (Arc::clone(consumer), settings.clone());
@@ -99,7 +114,13 @@ async fn join(consumer: &Arc<GroupConsumer>, settings: &KafkaSettings, health: &
             for topic in settings.topics.iter().filter(|_| !from_start) {
                 note_ends(&consumer, &settings, topic)?;
             }
-            consumer.subscribe(&settings.topics.iter().map(String::as_str).collect::<Vec<_>>())
+            consumer.subscribe(
+                &settings
+                    .topics
+                    .iter()
+                    .map(String::as_str)
+                    .collect::<Vec<_>>(),
+            )
         });
         match joined.await {
             Ok(()) => return,
@@ -109,10 +130,19 @@ async fn join(consumer: &Arc<GroupConsumer>, settings: &KafkaSettings, health: &
     }
 }
 
-fn note_ends(consumer: &GroupConsumer, settings: &KafkaSettings, topic: &str) -> Result<(), KafkaError> {
-    let metadata = consumer.fetch_metadata(Some(topic).filter(|topic| !is_pattern(topic)), WITHIN)?;
+fn note_ends(
+    consumer: &GroupConsumer,
+    settings: &KafkaSettings,
+    topic: &str,
+) -> Result<(), KafkaError> {
+    let metadata =
+        consumer.fetch_metadata(Some(topic).filter(|topic| !is_pattern(topic)), WITHIN)?;
     let (mut all, prefix) = (TopicPartitionList::new(), patterns::prefix(topic));
-    for topic in metadata.topics().iter().filter(|topic| topic.name().starts_with(prefix)) {
+    for topic in metadata
+        .topics()
+        .iter()
+        .filter(|topic| topic.name().starts_with(prefix))
+    {
         for partition in topic.partitions() {
             all.add_partition(topic.name(), partition.id());
         }
@@ -121,16 +151,28 @@ fn note_ends(consumer: &GroupConsumer, settings: &KafkaSettings, topic: &str) ->
         return Ok(());
     }
     // A client never finds the leaders of the topics that it leaves out, and a pattern lists them.
-    let create = || settings.client(&[]).remove(patterns::LEFT_OUT).create::<BaseConsumer>();
+    let create = || {
+        settings
+            .client(&[])
+            .remove(patterns::LEFT_OUT)
+            .create::<BaseConsumer>()
+    };
     let of_all_topics = is_pattern(topic).then(create).transpose()?;
     // A partition with an offset needs no start, and its leader may be down.
     for place in consumer.committed_offsets(all, WITHIN)?.elements() {
         if !matches!(place.offset(), Offset::Offset(_)) {
             let (_, end) = match &of_all_topics {
-                Some(client) => client.fetch_watermarks(place.topic(), place.partition(), WITHIN)?,
+                Some(client) => {
+                    client.fetch_watermarks(place.topic(), place.partition(), WITHIN)?
+                }
                 None => consumer.fetch_watermarks(place.topic(), place.partition(), WITHIN)?,
             };
-            consumer.context().starts.lock().entry((place.topic().into(), place.partition())).or_insert(end);
+            consumer
+                .context()
+                .starts
+                .lock()
+                .entry((place.topic().into(), place.partition()))
+                .or_insert(end);
         }
     }
     Ok(())
@@ -142,11 +184,18 @@ async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHe
     loop {
         let mut problems = Vec::new();
         for topic in topics {
-            let (consumer, name) = (Arc::clone(consumer), Some(topic.clone()).filter(|topic| !is_pattern(topic)));
+            let (consumer, name) = (
+                Arc::clone(consumer),
+                Some(topic.clone()).filter(|topic| !is_pattern(topic)),
+            );
             let asked = apart(move || consumer.fetch_metadata(name.as_deref(), WITHIN)).await;
             let problem = match asked {
                 Ok(_) if is_pattern(topic) => None,
-                Ok(found) => found.topics().iter().find_map(|topic| topic.error()).map(|error| format!("{error:?}")),
+                Ok(found) => found
+                    .topics()
+                    .iter()
+                    .find_map(|topic| topic.error())
+                    .map(|error| format!("{error:?}")),
                 Err(error) => Some(error),
             };
             problems.extend(problem.map(|problem| format!("topic {topic}: {problem}")));
@@ -169,7 +218,11 @@ async fn pass_on(
     health: &PartHealth,
     stop: &CancellationToken,
 ) {
-    let Assignments { is_member, is_paused, .. } = &**consumer.context();
+    let Assignments {
+        is_member,
+        is_paused,
+        ..
+    } = &**consumer.context();
     let mut partitions = HashMap::<Partition, Offsets>::new();
     let (mut backoff, mut full_until) = (Backoff::default(), Deadline::after(FULL_MAX));
     // Time until which the last error counts, and whether it has ended all reading.
@@ -181,7 +234,13 @@ async fn pass_on(
             full_until = Deadline::after(FULL_MAX);
         }
         if has_room && is_paused.load(Ordering::Relaxed) {
-            is_paused.store(consumer.assignment().and_then(|all| consumer.resume(&all)).is_err(), Ordering::Relaxed);
+            is_paused.store(
+                consumer
+                    .assignment()
+                    .and_then(|all| consumer.resume(&all))
+                    .is_err(),
+                Ordering::Relaxed,
+            );
         }
         let reads = has_room || is_paused.load(Ordering::Relaxed);
         tokio::select! {
@@ -226,13 +285,23 @@ fn received(record: &BorrowedMessage<'_>, group: &str) -> Message {
     let (topic, partition, offset) = (record.topic(), record.partition(), record.offset());
     // A topic that was deleted and created again has the same offsets, with other times.
     let time = record.timestamp().to_millis().unwrap_or_default();
-    let headers = record.headers().into_iter().flat_map(|headers| headers.iter());
+    let headers = record
+        .headers()
+        .into_iter()
+        .flat_map(|headers| headers.iter());
     Message {
         channel: topic.into(),
         place: format!("{partition}/{offset}"),
         identity: format!("kafka\n{group}\n{topic}\n{partition}\n{offset}\n{time}"),
         key: record.key().map(<[u8]>::to_vec),
-        headers: headers.map(|header| (header.key.to_owned(), header.value.unwrap_or_default().to_vec())).collect(),
+        headers: headers
+            .map(|header| {
+                (
+                    header.key.to_owned(),
+                    header.value.unwrap_or_default().to_vec(),
+                )
+            })
+            .collect(),
         // A record without a payload deletes its key in a compacted topic.
         content: Content::Payload(record.payload().unwrap_or(b"null").to_vec()),
     }

@@ -50,7 +50,9 @@ pub struct KafkaSettings {
 impl fmt::Debug for KafkaSettings {
     /// Omits the properties, which contain passwords.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("KafkaSettings").field("brokers", &self.brokers).finish_non_exhaustive()
+        f.debug_struct("KafkaSettings")
+            .field("brokers", &self.brokers)
+            .finish_non_exhaustive()
     }
 }
 
@@ -59,7 +61,10 @@ impl fmt::Debug for KafkaSettings {
 /// # Errors
 /// The number of a line of another form.
 pub fn properties(text: &str) -> Result<Vec<(String, String)>, String> {
-    let lines = text.lines().enumerate().map(|(number, line)| (number + 1, line.trim()));
+    let lines = text
+        .lines()
+        .enumerate()
+        .map(|(number, line)| (number + 1, line.trim()));
     let meant = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
     let pair = |(number, line): (usize, &str)| match line.split_once('=') {
         Some((name, value)) => Ok((name.trim().to_owned(), value.trim().to_owned())),
@@ -86,12 +91,17 @@ impl KafkaSettings {
     /// Producer that stores records once and in order.
     fn producer(&self) -> Result<FutureProducer, KafkaError> {
         // Keys get the same partitions as with clients in Java.
-        let mut config = self.client(&[("partitioner", "murmur2_random"), ("message.timeout.ms", "30000")]);
+        let mut config = self.client(&[
+            ("partitioner", "murmur2_random"),
+            ("message.timeout.ms", "30000"),
+        ]);
         config.set("enable.idempotence", "true").create()
     }
 
     fn bury(&self) -> Result<Option<BuryFn>, KafkaError> {
-        let Some(topic) = &self.dead_letters else { return Ok(None) };
+        let Some(topic) = &self.dead_letters else {
+            return Ok(None);
+        };
         let (topic, producer) = (Arc::<str>::from(topic.as_str()), self.producer()?);
         Ok(Some(Arc::new(move |letter| {
             let (topic, producer) = (Arc::clone(&topic), producer.clone());
@@ -105,20 +115,45 @@ impl KafkaSettings {
 async fn store(producer: &FutureProducer, topic: &str, letter: &DeadLetter) -> Result<(), String> {
     let DeadLetter { message, reason } = letter;
     let mut headers = OwnedHeaders::new();
-    let own = [("dead-reason", reason.as_bytes()), ("dead-topic", message.channel.as_bytes())];
-    let own = own.into_iter().chain([("dead-offset", message.place.as_bytes())]);
+    let own = [
+        ("dead-reason", reason.as_bytes()),
+        ("dead-topic", message.channel.as_bytes()),
+    ];
+    let own = own
+        .into_iter()
+        .chain([("dead-offset", message.place.as_bytes())]);
     for (key, value) in own {
-        headers = headers.insert(Header { key, value: Some(value) });
+        headers = headers.insert(Header {
+            key,
+            value: Some(value),
+        });
     }
-    let Content::Payload(payload) = &message.content else { return Ok(()) };
-    let add = |all: OwnedHeaders, (key, value): &(String, Vec<u8>)| all.insert(Header { key, value: Some(value) });
+    let Content::Payload(payload) = &message.content else {
+        return Ok(());
+    };
+    let add = |all: OwnedHeaders, (key, value): &(String, Vec<u8>)| {
+        all.insert(Header {
+            key,
+            value: Some(value),
+        })
+    };
     let all = message.headers.iter().fold(headers.clone(), add);
-    let mut record = FutureRecord::<[u8], [u8]>::to(topic).payload(payload).headers(all);
+    let mut record = FutureRecord::<[u8], [u8]>::to(topic)
+        .payload(payload)
+        .headers(all);
     record.key = message.key.as_deref();
     let stored = match producer.send(record, WITHIN).await {
         Err((KafkaError::MessageProduction(RDKafkaErrorCode::MessageSizeTooLarge), _)) => {
-            let headers = headers.insert(Header { key: "dead-omitted-bytes", value: Some(&payload.len().to_string()) });
-            producer.send(FutureRecord::<[u8], [u8]>::to(topic).headers(headers), WITHIN).await
+            let headers = headers.insert(Header {
+                key: "dead-omitted-bytes",
+                value: Some(&payload.len().to_string()),
+            });
+            producer
+                .send(
+                    FutureRecord::<[u8], [u8]>::to(topic).headers(headers),
+                    WITHIN,
+                )
+                .await
         }
         stored => stored,
     };
@@ -126,21 +161,39 @@ async fn store(producer: &FutureProducer, topic: &str, letter: &DeadLetter) -> R
 }
 
 /// Runs the bridge until `stop`, and finishes what is under way.
-pub(crate) async fn run(settings: KafkaSettings, bridge: Bridge, stop: CancellationToken) -> Result<(), String> {
+pub(crate) async fn run(
+    settings: KafkaSettings,
+    bridge: Bridge,
+    stop: CancellationToken,
+) -> Result<(), String> {
     let unusable = |error: KafkaError| format!("the settings for Kafka can't be used: {error}");
     let mut tasks = JoinSet::new();
     if !settings.topics.is_empty() {
-        let deliveries = Deliveries::new(bridge.outlet(settings.bury().map_err(unusable)?), DeliveryLimits::shared(1));
+        let deliveries = Deliveries::new(
+            bridge.outlet(settings.bury().map_err(unusable)?),
+            DeliveryLimits::shared(1),
+        );
         let consumer = consumer::create(&settings).map_err(unusable)?;
-        let parts = [format!("Kafka {}", settings.brokers), format!("group {}", settings.group)];
+        let parts = [
+            format!("Kafka {}", settings.brokers),
+            format!("group {}", settings.group),
+        ];
         let health = parts.map(|name| bridge.health.part(name));
-        tasks.spawn(consumer::run(consumer, settings.clone(), deliveries, health, stop.clone()));
+        tasks.spawn(consumer::run(
+            consumer,
+            settings.clone(),
+            deliveries,
+            health,
+            stop.clone(),
+        ));
     }
     if let Some(topic) = &settings.changes_to {
         let log = ChangeTopic::new(&settings, topic).map_err(unusable)?;
         let health = bridge.health.part(format!("changes to {topic}"));
         let (bridge, stop) = (bridge.clone(), stop.clone());
-        tasks.spawn(async move { changes::copy(log, &bridge.api, &bridge.changes, health, stop).await });
+        tasks.spawn(
+            async move { changes::copy(log, &bridge.api, &bridge.changes, health, stop).await },
+        );
     }
     stop.cancelled().await;
     let ended = async { while tasks.join_next().await.is_some() {} };
@@ -152,8 +205,13 @@ pub(crate) async fn run(settings: KafkaSettings, bridge: Bridge, stop: Cancellat
 }
 
 /// Runs a blocking call of librdkafka apart from the async threads.
-async fn apart<T: Send + 'static>(work: impl FnOnce() -> Result<T, KafkaError> + Send + 'static) -> Result<T, String> {
-    threads::apart(work).await.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
+async fn apart<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, KafkaError> + Send + 'static,
+) -> Result<T, String> {
+    threads::apart(work)
+        .await
+        .map_err(|error| error.to_string())?
+        .map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -164,7 +222,13 @@ mod tests {
     fn properties_are_lines_with_names_and_values() {
         let text = "# for the cluster\nsasl.username = bridge\r\n\nsasl.password=a=b \n";
         let pairs = [("sasl.username", "bridge"), ("sasl.password", "a=b")];
-        assert_eq!(properties(text).unwrap(), pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
-        assert_eq!(properties("a=b\nhush").unwrap_err(), "line 2 is not of the form name=value");
+        assert_eq!(
+            properties(text).unwrap(),
+            pairs.map(|(name, value)| (name.to_owned(), value.to_owned()))
+        );
+        assert_eq!(
+            properties("a=b\nhush").unwrap_err(),
+            "line 2 is not of the form name=value"
+        );
     }
 }

@@ -38,7 +38,10 @@ mod tests {
     fn a_position_never_passes_a_record_without_an_outcome() {
         let mut offsets = Offsets::default();
         (5..9).for_each(|offset| offsets.begin(offset));
-        assert_eq!([6, 5, 8, 7].map(|offset| offsets.settle(offset)), [5, 7, 7, 9]);
+        assert_eq!(
+            [6, 5, 8, 7].map(|offset| offsets.settle(offset)),
+            [5, 7, 7, 9]
+        );
     }
 
     #[test]

@@ -79,11 +79,16 @@ impl Backlog {
         if self.starts.len() == MARKS_MAX {
             self.starts.pop_front();
         }
-        self.starts.push_back(Start { mark, number: self.next });
+        self.starts.push_back(Start {
+            mark,
+            number: self.next,
+        });
     }
 
     pub(super) fn has_mark(&self, mark: &str) -> bool {
-        self.starts.iter().any(|start| start.mark.as_deref() == Some(mark))
+        self.starts
+            .iter()
+            .any(|start| start.mark.as_deref() == Some(mark))
     }
 
     /// Counts a message that belongs to another source.
@@ -97,40 +102,75 @@ impl Backlog {
         self.next += 1;
         while self.entries.len() >= self.limits.messages || self.bytes >= self.limits.bytes {
             // The reader is pushing the oldest messages. Its successor needs the newest ones.
-            let Some(&oldest) = self.entries.keys().next().filter(|_| !self.is_read) else { return false };
+            let Some(&oldest) = self.entries.keys().next().filter(|_| !self.is_read) else {
+                return false;
+            };
             self.settle(oldest);
-            self.evicted = if self.evicted.is_empty() { oldest } else { self.evicted.start }..oldest + 1;
+            self.evicted = if self.evicted.is_empty() {
+                oldest
+            } else {
+                self.evicted.start
+            }..oldest + 1;
         }
-        let start = self.starts.back().and_then(|start| Some((start.mark.as_ref()?, start.number)));
-        message.identity = start.map_or_else(random::nonce, |(mark, first)| format!("{mark}\n{}", number - first));
+        let start = self
+            .starts
+            .back()
+            .and_then(|start| Some((start.mark.as_ref()?, start.number)));
+        message.identity = start.map_or_else(random::nonce, |(mark, first)| {
+            format!("{mark}\n{}", number - first)
+        });
         self.bytes += message.size();
-        self.entries.insert(number, Entry { message: Arc::new(message), has_place: start.is_some() });
+        self.entries.insert(
+            number,
+            Entry {
+                message: Arc::new(message),
+                has_place: start.is_some(),
+            },
+        );
         true
     }
 
     /// Messages with these numbers.
     pub(super) fn messages(&self, numbers: std::ops::Range<u64>) -> Vec<(u64, Arc<Message>)> {
-        self.entries.range(numbers).map(|(number, entry)| (*number, Arc::clone(&entry.message))).collect()
+        self.entries
+            .range(numbers)
+            .map(|(number, entry)| (*number, Arc::clone(&entry.message)))
+            .collect()
     }
 
     /// Removes a message that has an outcome.
     pub(super) fn settle(&mut self, number: u64) {
-        self.bytes -= self.entries.remove(&number).map_or(0, |entry| entry.message.size());
+        self.bytes -= self
+            .entries
+            .remove(&number)
+            .map_or(0, |entry| entry.message.size());
     }
 
     /// Place before which all messages have an outcome.
     pub(super) fn settled(&self) -> Option<Place> {
         let number = self.entries.keys().next().copied().unwrap_or(self.next);
         let start = self.starts.iter().rfind(|start| start.number <= number)?;
-        Some(Place { mark: start.mark.clone()?, count: number - start.number })
+        Some(Place {
+            mark: start.mark.clone()?,
+            count: number - start.number,
+        })
     }
 
     /// Removes the messages before a place that a reader has reported. A bridge that was frozen
     /// may still take itself for the reader.
     pub(super) fn settle_before(&mut self, place: &Place) {
-        let Some(at) = self.starts.iter().position(|start| start.mark.as_ref() == Some(&place.mark)) else { return };
+        let Some(at) = self
+            .starts
+            .iter()
+            .position(|start| start.mark.as_ref() == Some(&place.mark))
+        else {
+            return;
+        };
         // This bridge may have lost its subscription before the place.
-        let end = self.starts.get(at + 1).map_or(self.next, |start| start.number);
+        let end = self
+            .starts
+            .get(at + 1)
+            .map_or(self.next, |start| start.number);
         self.remove_before(end.min(self.starts[at].number.saturating_add(place.count)));
     }
 
@@ -152,7 +192,12 @@ impl Backlog {
     pub(super) fn take_over(&mut self) -> u64 {
         self.is_read = true;
         // The former reader may have pushed these under other identities.
-        let unplaced: Vec<u64> = self.entries.iter().filter(|(_, entry)| !entry.has_place).map(|(n, _)| *n).collect();
+        let unplaced: Vec<u64> = self
+            .entries
+            .iter()
+            .filter(|(_, entry)| !entry.has_place)
+            .map(|(n, _)| *n)
+            .collect();
         for number in unplaced {
             self.settle(number);
         }
@@ -172,13 +217,20 @@ mod tests {
     use crate::message::tests::message;
 
     fn backlog(messages: usize, mark: &str) -> Backlog {
-        let mut backlog = Backlog::new(DeliveryLimits { messages, bytes: 1 << 20 });
+        let mut backlog = Backlog::new(DeliveryLimits {
+            messages,
+            bytes: 1 << 20,
+        });
         backlog.mark(Some(mark.to_owned()));
         backlog
     }
 
     fn identities(backlog: &Backlog) -> Vec<String> {
-        backlog.messages(0..u64::MAX).iter().map(|(_, message)| message.identity.clone()).collect()
+        backlog
+            .messages(0..u64::MAX)
+            .iter()
+            .map(|(_, message)| message.identity.clone())
+            .collect()
     }
 
     #[test]
@@ -191,7 +243,11 @@ mod tests {
             assert!(reader.add(message("x")) && successor.add(message("x")));
         }
         successor.settle_before(&reader.settled().unwrap());
-        assert_eq!(identities(&successor).len(), 4, "the place is before its subscription");
+        assert_eq!(
+            identities(&successor).len(),
+            4,
+            "the place is before its subscription"
+        );
         for number in [0, 1, 2, 4] {
             reader.settle(number);
         }
@@ -208,7 +264,10 @@ mod tests {
         let mut frozen = backlog(10, "a");
         frozen.take_over();
         frozen.add(message("x"));
-        frozen.settle_before(&Place { mark: "a".into(), count: 1 });
+        frozen.settle_before(&Place {
+            mark: "a".into(),
+            count: 1,
+        });
         assert!(identities(&frozen).is_empty());
     }
 
@@ -220,7 +279,10 @@ mod tests {
         backlog.add(message("without a place"));
         backlog.mark(Some("b".into()));
         backlog.add(message("x"));
-        backlog.settle_before(&Place { mark: "a".into(), count: 50 });
+        backlog.settle_before(&Place {
+            mark: "a".into(),
+            count: 50,
+        });
         backlog.take_over();
         assert_eq!(identities(&backlog), ["b\n0"]);
     }
@@ -229,10 +291,16 @@ mod tests {
     fn a_full_backlog_says_how_many_messages_are_lost() {
         let mut backlog = backlog(3, "a");
         assert!((0..10).all(|_| backlog.add(message("x"))));
-        backlog.settle_before(&Place { mark: "a".into(), count: 5 });
+        backlog.settle_before(&Place {
+            mark: "a".into(),
+            count: 5,
+        });
         assert_eq!((backlog.take_over(), identities(&backlog).len()), (2, 3));
         assert!(!backlog.add(message("x")));
         backlog.settle(8);
-        assert!(backlog.add(message("x")), "one slow message takes one place");
+        assert!(
+            backlog.add(message("x")),
+            "one slow message takes one place"
+        );
     }
 }

@@ -22,7 +22,14 @@ pub(super) struct ChangeStream {
 
 impl ChangeStream {
     pub(super) fn new(server: RedisServer, key: &str, entries_max: u64) -> Self {
-        Self { server, key: key.to_owned(), entries_max, connection: None, found: String::new(), has_entries: false }
+        Self {
+            server,
+            key: key.to_owned(),
+            entries_max,
+            connection: None,
+            found: String::new(),
+            has_entries: false,
+        }
     }
 
     /// Key of the position, on the same node of a Redis cluster.
@@ -33,7 +40,11 @@ impl ChangeStream {
     async fn append(&mut self, changes: &[Change], position: &str) -> Result<bool, RedisError> {
         let connection = self.server.reuse(&mut self.connection).await?;
         let mut script = cmd("EVAL");
-        script.arg(SCRIPT).arg(2).arg(&self.key).arg(self.position_key());
+        script
+            .arg(SCRIPT)
+            .arg(2)
+            .arg(&self.key)
+            .arg(self.position_key());
         script.arg(&self.found).arg(position).arg(self.entries_max);
         for change in changes {
             let fields = change.fields();
@@ -54,15 +65,28 @@ impl ChangeLog for ChangeStream {
     }
 
     async fn position(&mut self) -> Result<Option<Position>, String> {
-        let connection = self.server.reuse(&mut self.connection).await.map_err(|error| error.to_string())?;
-        let read = connection.send::<Option<String>>(cmd("GET").arg(self.position_key())).await;
+        let connection = self
+            .server
+            .reuse(&mut self.connection)
+            .await
+            .map_err(|error| error.to_string())?;
+        let read = connection
+            .send::<Option<String>>(cmd("GET").arg(self.position_key()))
+            .await;
         self.found = read.map_err(|error| error.to_string())?.unwrap_or_default();
         if self.found.is_empty() {
             // A user without the right to count still gets its changes.
-            self.has_entries = connection.send::<u64>(cmd("XLEN").arg(&self.key)).await.is_ok_and(|length| length > 0);
+            self.has_entries = connection
+                .send::<u64>(cmd("XLEN").arg(&self.key))
+                .await
+                .is_ok_and(|length| length > 0);
         }
         self.connection = Some(connection);
-        if self.found.is_empty() { Ok(None) } else { self.found.parse().map(Some) }
+        if self.found.is_empty() {
+            Ok(None)
+        } else {
+            self.found.parse().map(Some)
+        }
     }
 
     async fn store(&mut self, changes: &[Change], position: &Position) -> Result<(), String> {
@@ -72,7 +96,10 @@ impl ChangeLog for ChangeStream {
                 self.found = position;
                 Ok(())
             }
-            Ok(false) => Err(format!("{:?} has another position, because another writer has changed it", self.key)),
+            Ok(false) => Err(format!(
+                "{:?} has another position, because another writer has changed it",
+                self.key
+            )),
             Err(error) => Err(error.to_string()),
         }
     }

@@ -33,12 +33,19 @@ impl ChannelReader {
         if evicted > 0 {
             subscription.dropped(evicted);
         }
-        Self { subscription, lease }
+        Self {
+            subscription,
+            lease,
+        }
     }
 
     /// Pushes messages until `stop`, and then all that were published before.
     pub(super) async fn run(self, deliveries: Deliveries<u64>, stop: CancellationToken) {
-        let mut reporter = Reporter { subscription: &self.subscription, connection: None, reported: None };
+        let mut reporter = Reporter {
+            subscription: &self.subscription,
+            connection: None,
+            reported: None,
+        };
         let reports = async {
             loop {
                 // The next report makes up for one that fails.
@@ -55,7 +62,9 @@ impl ChannelReader {
     }
 
     async fn pass_on(&self, mut deliveries: Deliveries<u64>, stop: &CancellationToken) {
-        let Subscription { backlog, arrival, .. } = &*self.subscription;
+        let Subscription {
+            backlog, arrival, ..
+        } = &*self.subscription;
         let mut last = std::pin::pin!(self.last(stop));
         let (mut next, mut end) = (0, None);
         loop {
@@ -86,7 +95,9 @@ impl ChannelReader {
         stop.cancelled().await;
         let subscription = &self.subscription;
         let arrived = async {
-            let mark = subscription.mark(&subscription.server.connect().await?).await?;
+            let mark = subscription
+                .mark(&subscription.server.connect().await?)
+                .await?;
             while !subscription.backlog.lock().has_mark(&mark) {
                 tokio::time::sleep(REPORT_EVERY / 25).await;
             }
@@ -116,7 +127,9 @@ struct Reporter<'a> {
 impl Reporter<'_> {
     async fn report(&mut self) -> RedisResult<()> {
         let place = self.subscription.backlog.lock().settled();
-        let Some(place) = place.filter(|place| self.reported.as_ref() != Some(place)) else { return Ok(()) };
+        let Some(place) = place.filter(|place| self.reported.as_ref() != Some(place)) else {
+            return Ok(());
+        };
         let connection = self.subscription.server.reuse(&mut self.connection).await?;
         self.subscription.report(&connection, &place).await?;
         (self.connection, self.reported) = (Some(connection), Some(place));

@@ -59,7 +59,11 @@ mod tests {
     #[test]
     fn patterns_match_as_in_redis() {
         for (name, matching, others) in [
-            ("user:*", &["user:", "user:a/b"][..], &["user", "xuser:a"][..]),
+            (
+                "user:*",
+                &["user:", "user:a/b"][..],
+                &["user", "xuser:a"][..],
+            ),
             ("*a*b", &["ab", "aabab"], &["aba", ""]),
             ("h?llo", &["hello"], &["hllo"]),
             ("h[ae]llo", &["hallo"], &["hillo"]),
@@ -68,8 +72,18 @@ mod tests {
             ("a\\*", &["a*"], &["ab"]),
             ("a\\b", &["a\\b"], &["ab"]),
         ] {
-            assert!(matching.iter().all(|channel| covers(name, channel.as_bytes())), "{name}");
-            assert!(!others.iter().any(|channel| covers(name, channel.as_bytes())), "{name}");
+            assert!(
+                matching
+                    .iter()
+                    .all(|channel| covers(name, channel.as_bytes())),
+                "{name}"
+            );
+            assert!(
+                !others
+                    .iter()
+                    .any(|channel| covers(name, channel.as_bytes())),
+                "{name}"
+            );
         }
     }
 }

@@ -52,11 +52,16 @@ impl Position {
         let after = match (survey.confirmed, known) {
             (Some(confirmed), _) => confirmed,
             (None, None) if !from_start => survey.last,
-            (None, Some(known)) if known.added <= survey.added && known.after <= survey.last => known.after,
+            (None, Some(known)) if known.added <= survey.added && known.after <= survey.last => {
+                known.after
+            }
             // The stream is another one with the same name.
             (None, _) => (0, 0),
         };
-        Self { after, added: survey.added }
+        Self {
+            after,
+            added: survey.added,
+        }
     }
 }
 
@@ -95,7 +100,12 @@ impl Group {
 
     fn script(&self, text: &str) -> redis::Cmd {
         let mut script = cmd("EVAL");
-        script.arg(text).arg(2).arg(&*self.stream).arg(&self.counts).arg(&self.name);
+        script
+            .arg(text)
+            .arg(2)
+            .arg(&*self.stream)
+            .arg(&self.counts)
+            .arg(&self.name);
         script
     }
 
@@ -103,7 +113,10 @@ impl Group {
     pub(super) async fn survey(&self, connection: &Connection, is_reader: bool) -> RedisResult<()> {
         type Answer = (String, i64, Option<String>, Option<String>, i64, u64, u64);
         let mut script = self.script(include_str!("survey.lua"));
-        script.arg(CONSUMER).arg(u8::from(is_reader)).arg(CLAIM_AFTER.as_millis().to_string());
+        script
+            .arg(CONSUMER)
+            .arg(u8::from(is_reader))
+            .arg(CLAIM_AFTER.as_millis().to_string());
         let (last, added, delivered, oldest_pending, lag, trimmed, claimed) = match connection
             .send::<Answer>(&script)
             .await
@@ -120,9 +133,18 @@ impl Group {
                 return Err(error);
             }
         };
-        let before = |(ms, n): EntryId| n.checked_sub(1).map_or((ms.saturating_sub(1), u64::MAX), |n| (ms, n));
-        let confirmed = oldest_pending.map(|id| before(entry_id(&id))).or(delivered.map(|id| entry_id(&id)));
-        let survey = Survey { last: entry_id(&last), added, confirmed };
+        let before = |(ms, n): EntryId| {
+            n.checked_sub(1)
+                .map_or((ms.saturating_sub(1), u64::MAX), |n| (ms, n))
+        };
+        let confirmed = oldest_pending
+            .map(|id| before(entry_id(&id)))
+            .or(delivered.map(|id| entry_id(&id)));
+        let survey = Survey {
+            last: entry_id(&last),
+            added,
+            confirmed,
+        };
         let mut position = self.position.lock();
         *position = Some(Position::next(*position, &survey, self.from_start));
         if lag >= 0 {
@@ -149,7 +171,10 @@ impl Group {
 
     /// Notes that the group exists, for a server that refuses surveys.
     pub(super) fn exists(&self) {
-        self.position.lock().get_or_insert(Position { after: (0, 0), added: 0 });
+        self.position.lock().get_or_insert(Position {
+            after: (0, 0),
+            added: 0,
+        });
     }
 
     /// Creates the group, unless it exists.
@@ -160,9 +185,16 @@ impl Group {
             None => String::from(if self.from_start { "0" } else { "$" }),
         };
         let mut command = cmd("XGROUP");
-        command.arg("CREATE").arg(&*self.stream).arg(&self.name).arg(&begin).arg("MKSTREAM");
+        command
+            .arg("CREATE")
+            .arg(&*self.stream)
+            .arg(&self.name)
+            .arg(&begin)
+            .arg("MKSTREAM");
         match connection.send::<Value>(&command).await {
-            Ok(_) => tracing::info!(stream = %self.stream, after = begin, "the bridge has created its consumer group"),
+            Ok(_) => {
+                tracing::info!(stream = %self.stream, after = begin, "the bridge has created its consumer group")
+            }
             Err(error) if error.code() == Some("BUSYGROUP") => {}
             Err(error) => return Err(error),
         }
@@ -171,7 +203,10 @@ impl Group {
 
     /// Confirms settled entries.
     pub(super) async fn confirm(&self, connection: &Connection, ids: &[String]) -> RedisResult<()> {
-        connection.send::<Value>(self.script(include_str!("confirm.lua")).arg(ids)).await.map(drop)
+        connection
+            .send::<Value>(self.script(include_str!("confirm.lua")).arg(ids))
+            .await
+            .map(drop)
     }
 }
 
@@ -183,7 +218,9 @@ pub(super) async fn survey_all(
 ) -> RedisResult<()> {
     for group in groups {
         let connection = server.reuse(open).await?;
-        group.survey(&connection, group.is_read.load(Ordering::Relaxed)).await?;
+        group
+            .survey(&connection, group.is_read.load(Ordering::Relaxed))
+            .await?;
         *open = Some(connection);
     }
     Ok(())
@@ -195,16 +232,39 @@ mod tests {
 
     #[test]
     fn a_missing_group_begins_where_the_bridge_knew_it() {
-        let missing = |last, added| Survey { last: (last, 0), added, confirmed: None };
-        let known = Some(Position { after: (50, 0), added: 10 });
+        let missing = |last, added| Survey {
+            last: (last, 0),
+            added,
+            confirmed: None,
+        };
+        let known = Some(Position {
+            after: (50, 0),
+            added: 10,
+        });
         for (known, survey, from_start, after, why) in [
             (None, missing(70, 12), false, 70, "new"),
             (None, missing(70, 12), true, 0, "new, with --from-start"),
             (known, missing(70, 12), true, 50, "destroyed"),
-            (known, missing(70, 2), false, 0, "a new stream has fewer entries"),
-            (known, missing(20, 20), false, 0, "a new stream has lower ids"),
+            (
+                known,
+                missing(70, 2),
+                false,
+                0,
+                "a new stream has fewer entries",
+            ),
+            (
+                known,
+                missing(20, 20),
+                false,
+                0,
+                "a new stream has lower ids",
+            ),
         ] {
-            assert_eq!(Position::next(known, &survey, from_start).after, (after, 0), "{why}");
+            assert_eq!(
+                Position::next(known, &survey, from_start).after,
+                (after, 0),
+                "{why}"
+            );
         }
     }
 }

@@ -67,8 +67,15 @@ impl Leases {
         // Bridges with other sources take no part in the division of these.
         let peers = hex(&Sha256::digest(sorted.join("\n"))[..8]);
         // Keys with equal braces are on the same node of a Redis cluster.
-        let keys = ["bridges", "owners", &peers].map(|name| format!("{{switchboard:{group}}}:{name}"));
-        Self { server, connection: None, id: format!("marks:{}", random::nonce()), keys, end: LeaseEnd::default() }
+        let keys =
+            ["bridges", "owners", &peers].map(|name| format!("{{switchboard:{group}}}:{name}"));
+        Self {
+            server,
+            connection: None,
+            id: format!("marks:{}", random::nonce()),
+            keys,
+            end: LeaseEnd::default(),
+        }
     }
 
     /// Renews the lease, and returns the sources of this bridge.
@@ -81,8 +88,15 @@ impl Leases {
             _ => 1,
         };
         let has_silent_bridge = parts.next() != Some(Value::Int(0));
-        let own = parts.filter_map(|source| redis::from_redis_value(source).ok()).collect();
-        Ok(Share { fair, own, has_silent_bridge, until: began + LEASE })
+        let own = parts
+            .filter_map(|source| redis::from_redis_value(source).ok())
+            .collect();
+        Ok(Share {
+            fair,
+            own,
+            has_silent_bridge,
+            until: began + LEASE,
+        })
     }
 
     /// Lets the readers go on. Those of sources outside the share must have been stopped.
@@ -101,7 +115,12 @@ impl Leases {
             None => self.server.connect_for(LEASE - RENEW_EVERY).await?,
         };
         let mut script = cmd("EVAL");
-        script.arg(SCRIPT).arg(self.keys.len()).arg(&self.keys).arg(&self.id).arg(lease.as_millis().to_string());
+        script
+            .arg(SCRIPT)
+            .arg(self.keys.len())
+            .arg(&self.keys)
+            .arg(&self.id)
+            .arg(lease.as_millis().to_string());
         for (source, is_read) in sources {
             script.arg(source).arg(u8::from(*is_read));
         }

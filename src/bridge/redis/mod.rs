@@ -87,12 +87,26 @@ impl RedisSettings {
     }
 
     fn sources(&self) -> BTreeMap<String, Source> {
-        let subscription =
-            |name| Subscription::new(self.server.clone(), &self.group, name, &self.channels, self.limits());
-        let channels = self.channels.iter().map(|name| Source::Channel(Arc::new(subscription(name))));
-        let streams =
-            self.streams.iter().map(|key| Source::Stream(Arc::new(Group::new(key, &self.group, self.from_start))));
-        let all = channels.chain(streams).chain(self.changes_to.iter().cloned().map(Source::Changes));
+        let subscription = |name| {
+            Subscription::new(
+                self.server.clone(),
+                &self.group,
+                name,
+                &self.channels,
+                self.limits(),
+            )
+        };
+        let channels = self
+            .channels
+            .iter()
+            .map(|name| Source::Channel(Arc::new(subscription(name))));
+        let streams = self
+            .streams
+            .iter()
+            .map(|key| Source::Stream(Arc::new(Group::new(key, &self.group, self.from_start))));
+        let all = channels
+            .chain(streams)
+            .chain(self.changes_to.iter().cloned().map(Source::Changes));
         all.map(|source| (source.name(), source)).collect()
     }
 
@@ -105,25 +119,45 @@ impl RedisSettings {
         let attempts = Arc::<AttemptLimit<String>>::default();
         let (server, entries_max) = (self.server.clone(), self.entries_max);
         Some(Arc::new(move |letter| {
-            let (key, connection, server) = (Arc::clone(&key), Arc::clone(&connection), server.clone());
+            let (key, connection, server) =
+                (Arc::clone(&key), Arc::clone(&connection), server.clone());
             let attempts = Arc::clone(&attempts);
             let stored = async move {
                 let mut connection = connection.lock().await;
                 let own = server.reuse(&mut connection).await?;
-                own.send::<Value>(&letter_command(&key, entries_max, &letter)).await?;
+                own.send::<Value>(&letter_command(&key, entries_max, &letter))
+                    .await?;
                 *connection = Some(own);
                 Ok(())
             };
-            async move { server::limited(&attempts, stored).await.map_err(|error| explained(&error)) }.boxed()
+            async move {
+                server::limited(&attempts, stored)
+                    .await
+                    .map_err(|error| explained(&error))
+            }
+            .boxed()
         }))
     }
 }
 
 /// Command that appends a dead letter: its reason and origin, then the message as it was.
-fn letter_command(key: &str, entries_max: u64, DeadLetter { message, reason }: &DeadLetter) -> redis::Cmd {
+fn letter_command(
+    key: &str,
+    entries_max: u64,
+    DeadLetter { message, reason }: &DeadLetter,
+) -> redis::Cmd {
     let mut command = cmd("XADD");
-    command.arg(key).arg("MAXLEN").arg("~").arg(entries_max).arg("*");
-    command.arg("dead:reason").arg(reason).arg("dead:channel").arg(&*message.channel);
+    command
+        .arg(key)
+        .arg("MAXLEN")
+        .arg("~")
+        .arg(entries_max)
+        .arg("*");
+    command
+        .arg("dead:reason")
+        .arg(reason)
+        .arg("dead:channel")
+        .arg(&*message.channel);
     command.arg("dead:id").arg(&message.place);
     match &message.content {
         Content::Payload(payload) => drop(command.arg("payload").arg(payload)),
@@ -193,27 +227,45 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     let mut leases = Leases::new(settings.server.clone(), &settings.group, &names);
     let health = bridge.health.part(format!("Redis {}", settings.server));
     let bury = settings.bury();
-    let mut running = SourceReaders { tasks: JoinSet::new(), sources: BTreeMap::new() };
+    let mut running = SourceReaders {
+        tasks: JoinSet::new(),
+        sources: BTreeMap::new(),
+    };
     let sources = Arc::new(sources);
-    let Some(observers) = stop.run_until_cancelled(observe(&settings.server, &sources, &bridge)).await else { return };
+    let Some(observers) = stop
+        .run_until_cancelled(observe(&settings.server, &sources, &bridge))
+        .await
+    else {
+        return;
+    };
     let mut had_silent_bridge = false;
     loop {
         running.reap();
-        gauge!("switchboard_bridge_sources").set(u32::try_from(running.sources.len()).unwrap_or(u32::MAX));
+        gauge!("switchboard_bridge_sources")
+            .set(u32::try_from(running.sources.len()).unwrap_or(u32::MAX));
         let used = uses(&names, &running);
         match leases.renew(&used).await {
             Ok(share) => {
                 running.keep(&share);
                 leases.extend(&share);
-                if std::mem::replace(&mut had_silent_bridge, share.has_silent_bridge) || share.has_silent_bridge {
-                    subscriptions(&sources).for_each(|subscription| subscription.backlog.lock().forget());
+                if std::mem::replace(&mut had_silent_bridge, share.has_silent_bridge)
+                    || share.has_silent_bridge
+                {
+                    subscriptions(&sources)
+                        .for_each(|subscription| subscription.backlog.lock().forget());
                 }
                 for (name, source) in sources.iter() {
                     let is_own = share.own.contains(name);
                     if is_own && !running.sources.contains_key(name) {
                         let own = CancellationToken::new();
-                        let task =
-                            running.tasks.spawn(begin(&settings, source, &bridge, bury.clone(), &leases, own.clone()));
+                        let task = running.tasks.spawn(begin(
+                            &settings,
+                            source,
+                            &bridge,
+                            bury.clone(),
+                            &leases,
+                            own.clone(),
+                        ));
                         running.sources.insert(name.clone(), (own, task));
                     }
                     if let Source::Stream(group) = source {
@@ -225,7 +277,11 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
             }
             Err(error) => health.fails(&explained(&error)),
         }
-        if stop.run_until_cancelled(tokio::time::sleep(RENEW_EVERY)).await.is_none() {
+        if stop
+            .run_until_cancelled(tokio::time::sleep(RENEW_EVERY))
+            .await
+            .is_none()
+        {
             break;
         }
     }
@@ -236,25 +292,48 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     for subscription in subscriptions(&sources).filter(|_| !has_successor) {
         let count = subscription.backlog.lock().len();
         if count > 0 {
-            tracing::warn!(channel = subscription.name, count, "messages are lost, because no other bridge runs");
+            tracing::warn!(
+                channel = subscription.name,
+                count,
+                "messages are lost, because no other bridge runs"
+            );
         }
     }
 }
 
 fn subscriptions(sources: &BTreeMap<String, Source>) -> impl Iterator<Item = &Arc<Subscription>> {
-    sources.values().filter_map(|source| if let Source::Channel(channel) = source { Some(channel) } else { None })
+    sources.values().filter_map(|source| {
+        if let Source::Channel(channel) = source {
+            Some(channel)
+        } else {
+            None
+        }
+    })
 }
 
 /// Starts the tasks that follow all sources, also those that other bridges read. It returns after
 /// their first attempts, because other bridges hand sources over as soon as this one has a lease.
-async fn observe(server: &RedisServer, sources: &Arc<BTreeMap<String, Source>>, bridge: &Bridge) -> JoinSet<()> {
+async fn observe(
+    server: &RedisServer,
+    sources: &Arc<BTreeMap<String, Source>>,
+    bridge: &Bridge,
+) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     for subscription in subscriptions(sources) {
-        tasks.spawn(Arc::clone(subscription).run(bridge.health.part(format!("channel {}", subscription.name))));
+        tasks.spawn(
+            Arc::clone(subscription)
+                .run(bridge.health.part(format!("channel {}", subscription.name))),
+        );
     }
-    let groups =
-        sources.values().filter_map(|source| if let Source::Stream(group) = source { Some(group) } else { None });
-    let (server, groups, mut connection) = (server.clone(), groups.cloned().collect::<Vec<_>>(), None);
+    let groups = sources.values().filter_map(|source| {
+        if let Source::Stream(group) = source {
+            Some(group)
+        } else {
+            None
+        }
+    });
+    let (server, groups, mut connection) =
+        (server.clone(), groups.cloned().collect::<Vec<_>>(), None);
     // The lease reports a server that fails.
     let _ = group::survey_all(&server, &mut connection, &groups).await;
     tasks.spawn(async move {
@@ -270,7 +349,10 @@ async fn observe(server: &RedisServer, sources: &Arc<BTreeMap<String, Source>>, 
 }
 
 fn uses<'a>(names: &'a [String], running: &SourceReaders) -> Vec<SourceUse<'a>> {
-    names.iter().map(|name| (name.as_str(), running.sources.contains_key(name))).collect()
+    names
+        .iter()
+        .map(|name| (name.as_str(), running.sources.contains_key(name)))
+        .collect()
 }
 
 /// Work of one source until `stop`.
@@ -282,7 +364,11 @@ fn begin(
     leases: &Leases,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let (server, outlet, limits) = (settings.server.clone(), bridge.outlet(bury), settings.limits());
+    let (server, outlet, limits) = (
+        settings.server.clone(),
+        bridge.outlet(bury),
+        settings.limits(),
+    );
     match source {
         Source::Channel(subscription) => {
             let reader = ChannelReader::new(Arc::clone(subscription), leases.end.clone());
@@ -290,7 +376,14 @@ fn begin(
         }
         Source::Stream(group) => {
             let health = bridge.health.part(source.name());
-            stream::run(server, Arc::clone(group), Deliveries::new(outlet, limits), health, stop).boxed()
+            stream::run(
+                server,
+                Arc::clone(group),
+                Deliveries::new(outlet, limits),
+                health,
+                stop,
+            )
+            .boxed()
         }
         Source::Changes(key) => {
             let health = bridge.health.part(source.name());

@@ -47,9 +47,15 @@ impl FromStr for RedisServer {
     fn from_str(text: &str) -> Result<Self, String> {
         let address: Address = text.parse()?;
         if matches!(address.location, Location::Cluster(_)) {
-            return Err(format!("{}: the bridge takes a single server or Sentinels, not a Cluster", address.shown));
+            return Err(format!(
+                "{}: the bridge takes a single server or Sentinels, not a Cluster",
+                address.shown
+            ));
         }
-        Ok(Self { dialer: Dialer::new(address), attempts: Arc::default() })
+        Ok(Self {
+            dialer: Dialer::new(address),
+            attempts: Arc::default(),
+        })
     }
 }
 
@@ -59,7 +65,10 @@ impl RedisServer {
     /// # Errors
     /// When the files can't be used, or the connection is not encrypted.
     pub fn with_certificate(self, certificate: PathBuf, key: PathBuf) -> Result<Self, String> {
-        Ok(Self { dialer: self.dialer.with_certificate(certificate, key)?, ..self })
+        Ok(Self {
+            dialer: self.dialer.with_certificate(certificate, key)?,
+            ..self
+        })
     }
 
     /// Takes an open connection, or connects. The caller puts it back after a success.
@@ -78,12 +87,18 @@ impl RedisServer {
     /// Connects for commands that answer within this time.
     pub(super) async fn connect_for(&self, within: Duration) -> RedisResult<Connection> {
         let connected = async {
-            let connection =
-                Connection::over(self.dialer.open().await?, &self.dialer.address().settings, Some(within)).await?;
+            let connection = Connection::over(
+                self.dialer.open().await?,
+                &self.dialer.address().settings,
+                Some(within),
+            )
+            .await?;
             // A server that refuses commands still accepts connections. Other errors do not count,
             // because the user may lack the right to ping.
             match connection.send::<Value>(&cmd("PING")).await {
-                Err(error) if error.code().is_none_or(|code| REFUSALS.contains(&code)) => Err(error),
+                Err(error) if error.code().is_none_or(|code| REFUSALS.contains(&code)) => {
+                    Err(error)
+                }
                 _ => Ok(connection),
             }
         };
@@ -93,14 +108,21 @@ impl RedisServer {
     /// Connects, and subscribes to a channel or to a pattern of channels.
     pub(super) async fn subscribe(&self, name: &str) -> RedisResult<PubSub> {
         let subscribed = async {
-            let mut channel = PubSub::new(&self.dialer.address().settings, self.dialer.open().await?).await?;
+            let mut channel =
+                PubSub::new(&self.dialer.address().settings, self.dialer.open().await?).await?;
             match glob::is_pattern(name) {
                 true => channel.psubscribe(name).await?,
                 false => channel.subscribe(name).await?,
             }
             Ok(channel)
         };
-        limited(&self.attempts, async { Deadline::after(WITHIN).limit(subscribed).await.map_err(late)? }).await
+        limited(&self.attempts, async {
+            Deadline::after(WITHIN)
+                .limit(subscribed)
+                .await
+                .map_err(late)?
+        })
+        .await
     }
 }
 
@@ -109,7 +131,8 @@ pub(super) async fn limited<T>(
     limit: &AttemptLimit<String>,
     attempt: impl Future<Output = RedisResult<T>>,
 ) -> RedisResult<T> {
-    let held_back = |HeldBack(why)| std::io::Error::other(Option::unwrap_or(why, String::from("no answer")));
+    let held_back =
+        |HeldBack(why)| std::io::Error::other(Option::unwrap_or(why, String::from("no answer")));
     let permission = limit.begin("Redis").await.map_err(held_back)?;
     let result = attempt.await;
     permission.end(result.as_ref().err().map(ToString::to_string));
@@ -120,11 +143,15 @@ pub(super) async fn limited<T>(
 pub(super) fn explained(error: &RedisError) -> String {
     let text = error.to_string();
     let cause = match error.code() {
-        Some("NOPERM") => "the user also needs the keys ~{switchboard:GROUP}:*; see the rights in the manual",
+        Some("NOPERM") => {
+            "the user also needs the keys ~{switchboard:GROUP}:*; see the rights in the manual"
+        }
         _ if text.contains("READONLY") || error.code() == Some("READONLY") => {
             "this is a replica; name the master, or its Sentinels with redis+sentinel://"
         }
-        _ if text.contains("unknown command") => "the address of a Sentinel is redis+sentinel://HOST:PORT/MASTER",
+        _ if text.contains("unknown command") => {
+            "the address of a Sentinel is redis+sentinel://HOST:PORT/MASTER"
+        }
         _ => return text,
     };
     format!("{text} ({cause})")

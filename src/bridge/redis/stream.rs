@@ -61,7 +61,12 @@ pub(super) async fn run(
     health: PartHealth,
     stop: CancellationToken,
 ) {
-    let mut taken = Taken { deliveries, ids: HashSet::new(), settled: Vec::new(), confirmed: Vec::new() };
+    let mut taken = Taken {
+        deliveries,
+        ids: HashSet::new(),
+        settled: Vec::new(),
+        confirmed: Vec::new(),
+    };
     let mut backoff = Backoff::default();
     loop {
         let works = || {
@@ -96,10 +101,13 @@ async fn pass_on(
     let reading = server.connect_for(READ_FOR + WITHIN).await?;
     group.survey(&confirming, true).await?;
     // A read that has begun is never given up, because its entries would wait for a restart.
-    let reads = stream::unfold((Cursor::start(), reading), |(mut cursor, reading)| async move {
-        let read = cursor.read(group, &reading).await;
-        Some((read, (cursor, reading)))
-    });
+    let reads = stream::unfold(
+        (Cursor::start(), reading),
+        |(mut cursor, reading)| async move {
+            let read = cursor.read(group, &reading).await;
+            Some((read, (cursor, reading)))
+        },
+    );
     tokio::pin!(reads);
     loop {
         while !taken.settled.is_empty() {
@@ -158,14 +166,32 @@ impl Cursor {
 
     /// Next entries in order, and whether they are new: pending ones come first. Without entries it
     /// returns after [`READ_FOR`].
-    async fn read(&mut self, group: &Group, connection: &Connection) -> RedisResult<(bool, Vec<Entry>)> {
+    async fn read(
+        &mut self,
+        group: &Group,
+        connection: &Connection,
+    ) -> RedisResult<(bool, Vec<Entry>)> {
         if group.has_claimed.swap(false, Ordering::Relaxed) {
             *self = Self::start();
         }
-        let after = if let Self::Pending(after) = self { after.as_str() } else { ">" };
+        let after = if let Self::Pending(after) = self {
+            after.as_str()
+        } else {
+            ">"
+        };
         let mut command = cmd("XREADGROUP");
-        command.arg("GROUP").arg(&group.name).arg(CONSUMER).arg("COUNT").arg(READ_MAX);
-        command.arg("BLOCK").arg(READ_FOR.as_millis().to_string()).arg("STREAMS").arg(&*group.stream).arg(after);
+        command
+            .arg("GROUP")
+            .arg(&group.name)
+            .arg(CONSUMER)
+            .arg("COUNT")
+            .arg(READ_MAX);
+        command
+            .arg("BLOCK")
+            .arg(READ_FOR.as_millis().to_string())
+            .arg("STREAMS")
+            .arg(&*group.stream)
+            .arg(after);
         let entries = match connection.send(&command).await {
             Ok(answer) => entries(answer)?,
             Err(error) if error.code() == Some("NOGROUP") => {
@@ -176,20 +202,30 @@ impl Cursor {
         };
         group.exists();
         let are_new = matches!(self, Self::New);
-        *self = entries.last().filter(|_| !are_new).map_or(Self::New, |entry| Self::Pending(entry.id.clone()));
+        *self = entries
+            .last()
+            .filter(|_| !are_new)
+            .map_or(Self::New, |entry| Self::Pending(entry.id.clone()));
         Ok((are_new, entries))
     }
 }
 
 /// Entries of one stream in the answer to a read.
 fn entries(answer: Value) -> RedisResult<Vec<Entry>> {
-    let odd = || RedisError::from((redis::ErrorKind::UnexpectedReturnType, "entries of another form"));
+    let odd = || {
+        RedisError::from((
+            redis::ErrorKind::UnexpectedReturnType,
+            "entries of another form",
+        ))
+    };
     let array = |value: Value| match value {
         Value::Array(items) => Ok(items),
         Value::Nil => Ok(Vec::new()),
         _ => Err(odd()),
     };
-    let Some(stream) = array(answer)?.into_iter().next() else { return Ok(Vec::new()) };
+    let Some(stream) = array(answer)?.into_iter().next() else {
+        return Ok(Vec::new());
+    };
     let listed = array(stream)?.into_iter().nth(1).ok_or_else(odd)?;
     let entry = |entry: Value| {
         let mut parts = array(entry)?.into_iter();
@@ -199,7 +235,16 @@ fn entries(answer: Value) -> RedisResult<Vec<Entry>> {
             fields => {
                 let flat: Vec<Vec<u8>> = redis::from_redis_value(fields)?;
                 let pairs = flat.chunks_exact(2);
-                Some(pairs.map(|pair| (String::from_utf8_lossy(&pair[0]).into_owned(), pair[1].clone())).collect())
+                Some(
+                    pairs
+                        .map(|pair| {
+                            (
+                                String::from_utf8_lossy(&pair[0]).into_owned(),
+                                pair[1].clone(),
+                            )
+                        })
+                        .collect(),
+                )
             }
         };
         Ok(Entry { id, fields })
@@ -215,11 +260,32 @@ mod tests {
     fn entries_are_read_with_their_fields_and_deleted_ones_without() {
         let text = |text: &str| Value::BulkString(text.into());
         let fields = Value::Array(vec![text("user"), text("ann"), text("n"), text("1")]);
-        let listed = vec![Value::Array(vec![text("5-0"), fields]), Value::Array(vec![text("6-0"), Value::Nil])];
-        let answer = Value::Array(vec![Value::Array(vec![text("orders"), Value::Array(listed)])]);
+        let listed = vec![
+            Value::Array(vec![text("5-0"), fields]),
+            Value::Array(vec![text("6-0"), Value::Nil]),
+        ];
+        let answer = Value::Array(vec![Value::Array(vec![
+            text("orders"),
+            Value::Array(listed),
+        ])]);
         let read = entries(answer).unwrap();
-        let fields = vec![(String::from("user"), b"ann".to_vec()), (String::from("n"), b"1".to_vec())];
-        assert_eq!(read, [Entry { id: "5-0".into(), fields: Some(fields) }, Entry { id: "6-0".into(), fields: None }]);
+        let fields = vec![
+            (String::from("user"), b"ann".to_vec()),
+            (String::from("n"), b"1".to_vec()),
+        ];
+        assert_eq!(
+            read,
+            [
+                Entry {
+                    id: "5-0".into(),
+                    fields: Some(fields)
+                },
+                Entry {
+                    id: "6-0".into(),
+                    fields: None
+                }
+            ]
+        );
         assert_eq!(entries(Value::Nil).unwrap(), []);
         assert!(entries(Value::Int(1)).is_err());
     }

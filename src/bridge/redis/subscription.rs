@@ -53,12 +53,22 @@ pub(super) struct Subscription {
 
 impl Subscription {
     /// Prepares the subscription to one of `all` sources.
-    pub(super) fn new(server: RedisServer, group: &str, name: &str, all: &[String], limits: DeliveryLimits) -> Self {
+    pub(super) fn new(
+        server: RedisServer,
+        group: &str,
+        name: &str,
+        all: &[String],
+        limits: DeliveryLimits,
+    ) -> Self {
         Self {
             server,
             name: name.to_owned(),
             control: format!("{}{group}{}{name}", CONTROL.0, CONTROL.1),
-            preferred: all.iter().filter(|other| other.as_str() < name).cloned().collect(),
+            preferred: all
+                .iter()
+                .filter(|other| other.as_str() < name)
+                .cloned()
+                .collect(),
             backlog: Lock::new(Backlog::new(limits)),
             arrival: Notify::new(),
             has_marks: AtomicBool::new(false),
@@ -79,7 +89,10 @@ impl Subscription {
                     backoff = Backoff::default();
                     let error = self.receive(channel).await;
                     counter!("switchboard_bridge_interruptions_total").increment(1);
-                    health.fails(&format!("{error}; messages of {:?} are lost until the next connection", self.name));
+                    health.fails(&format!(
+                        "{error}; messages of {:?} are lost until the next connection",
+                        self.name
+                    ));
                 }
                 Err(error) => health.fails(&explained(&error)),
             }
@@ -91,7 +104,10 @@ impl Subscription {
         let mut channel = self.server.subscribe(&self.name).await?;
         self.backlog.lock().mark(None);
         let marked = async {
-            Deadline::after(WITHIN).limit(channel.subscribe(&self.control)).await.map_err(late)??;
+            Deadline::after(WITHIN)
+                .limit(channel.subscribe(&self.control))
+                .await
+                .map_err(late)??;
             self.mark(&self.server.connect().await?).await
         };
         match marked.await {
@@ -114,14 +130,28 @@ impl Subscription {
     /// Publishes a new mark, and returns it.
     pub(super) async fn mark(&self, connection: &Connection) -> RedisResult<String> {
         let mark = random::nonce();
-        connection.send::<Value>(cmd("PUBLISH").arg(&self.control).arg(format!("mark {mark}"))).await?;
+        connection
+            .send::<Value>(
+                cmd("PUBLISH")
+                    .arg(&self.control)
+                    .arg(format!("mark {mark}")),
+            )
+            .await?;
         Ok(mark)
     }
 
     /// Tells the other bridges that all messages before a place have an outcome.
-    pub(super) async fn report(&self, connection: &Connection, Place { mark, count }: &Place) -> RedisResult<()> {
+    pub(super) async fn report(
+        &self,
+        connection: &Connection,
+        Place { mark, count }: &Place,
+    ) -> RedisResult<()> {
         connection
-            .send::<Value>(cmd("PUBLISH").arg(&self.control).arg(format!("settled {mark} {count}")))
+            .send::<Value>(
+                cmd("PUBLISH")
+                    .arg(&self.control)
+                    .arg(format!("settled {mark} {count}")),
+            )
             .await
             .map(drop)
     }
@@ -150,9 +180,16 @@ impl Subscription {
         if channel.starts_with(CONTROL.0) && channel.contains(CONTROL.1) {
             // The pattern `*` matches all control channels.
             if !received.from_pattern() {
-                obey(&mut backlog, &String::from_utf8_lossy(received.get_payload_bytes()));
+                obey(
+                    &mut backlog,
+                    &String::from_utf8_lossy(received.get_payload_bytes()),
+                );
             }
-        } else if self.preferred.iter().any(|other| glob::covers(other, &bytes)) {
+        } else if self
+            .preferred
+            .iter()
+            .any(|other| glob::covers(other, &bytes))
+        {
             backlog.skip();
         } else if !backlog.add(Message {
             channel: channel.into(),
@@ -170,7 +207,10 @@ impl Subscription {
     pub(super) fn dropped(&self, count: u64) {
         Outcome::Dropped.count(count);
         if self.overload.is_due() {
-            tracing::warn!(channel = self.name, "messages arrive faster than they can be pushed, and are dropped");
+            tracing::warn!(
+                channel = self.name,
+                "messages arrive faster than they can be pushed, and are dropped"
+            );
         }
     }
 }
@@ -180,7 +220,10 @@ fn obey(backlog: &mut Backlog, text: &str) {
     match text.split(' ').collect::<Vec<_>>()[..] {
         ["mark", mark] => backlog.mark(Some(mark.to_owned())),
         ["settled", mark, count] => {
-            backlog.settle_before(&Place { mark: mark.to_owned(), count: count.parse().unwrap_or(0) });
+            backlog.settle_before(&Place {
+                mark: mark.to_owned(),
+                count: count.parse().unwrap_or(0),
+            });
         }
         _ => {}
     }
@@ -189,7 +232,12 @@ fn obey(backlog: &mut Backlog, text: &str) {
 async fn keep_pinging(mut control: PubSubSink) -> RedisError {
     loop {
         tokio::time::sleep(PING_EVERY).await;
-        if let Err(error) = Deadline::after(WITHIN).limit(control.ping::<Value>()).await.map_err(late).flatten() {
+        if let Err(error) = Deadline::after(WITHIN)
+            .limit(control.ping::<Value>())
+            .await
+            .map_err(late)
+            .flatten()
+        {
             return error;
         }
     }

@@ -62,19 +62,35 @@ impl World {
     }
 
     async fn with_any_brokers() -> Option<Self> {
-        Self::start_with(std::env::var("SWITCHBOARD_TEST_KAFKA").ok().filter(|brokers| !brokers.is_empty())).await
+        Self::start_with(
+            std::env::var("SWITCHBOARD_TEST_KAFKA")
+                .ok()
+                .filter(|brokers| !brokers.is_empty()),
+        )
+        .await
     }
 
     async fn start_with(real_brokers: Option<String>) -> Option<Self> {
         // Tests are in a folder beside the programs.
-        let program = std::env::current_exe().unwrap().parent().unwrap().with_file_name("switchboard");
+        let program = std::env::current_exe()
+            .unwrap()
+            .parent()
+            .unwrap()
+            .with_file_name("switchboard");
         if !program.exists() {
-            switchboard_test_kit::skip("the program is not built; run `cargo build --workspace` first");
+            switchboard_test_kit::skip(
+                "the program is not built; run `cargo build --workspace` first",
+            );
             return None;
         }
         let (network, folder) = (Loopback::reserve().unwrap(), tempfile::tempdir().unwrap());
         let peer = format!("{}:{}", network.ip(1), arguments::PEER_PORT);
-        let node = arguments::directory_node(1, &network.ip(1), &folder.path().join("data"), &[(1, peer.clone())]);
+        let node = arguments::directory_node(
+            1,
+            &network.ip(1),
+            &folder.path().join("data"),
+            &[(1, peer.clone())],
+        );
         let gateway = arguments::gateway("gw-1", &network.ip(101), &[peer]);
         let start = async |arguments: Vec<String>, log: &str| {
             let (program, log) = (program.clone(), folder.path().join(log));
@@ -88,9 +104,21 @@ impl World {
         Client::default().wait_ready(&api, PATIENCE).await.unwrap();
         let kafka = &*Box::leak(Box::new(MockCluster::new(1).unwrap()));
         let clients = ready["clients"].as_str().unwrap().to_owned();
-        let prefix = real_brokers.as_ref().map(|_| format!("test-{:x}-", fastrand::u64(..))).unwrap_or_default();
+        let prefix = real_brokers
+            .as_ref()
+            .map(|_| format!("test-{:x}-", fastrand::u64(..)))
+            .unwrap_or_default();
         let _processes = [node, gateway];
-        let world = Self { kafka, real_brokers, prefix, api, clients, _processes, _folder: folder, _network: network };
+        let world = Self {
+            kafka,
+            real_brokers,
+            prefix,
+            api,
+            clients,
+            _processes,
+            _folder: folder,
+            _network: network,
+        };
         for topic in [TOPIC, "dead", "presence"] {
             world.create(topic).await;
         }
@@ -98,7 +126,9 @@ impl World {
     }
 
     fn brokers(&self) -> String {
-        self.real_brokers.clone().unwrap_or_else(|| self.kafka.bootstrap_servers())
+        self.real_brokers
+            .clone()
+            .unwrap_or_else(|| self.kafka.bootstrap_servers())
     }
 
     /// Name of a topic or a group at the brokers.
@@ -114,24 +144,44 @@ impl World {
             let admin: AdminClient<DefaultClientContext> = config.create().unwrap();
             let topics = [NewTopic::new(&name, PARTITIONS, TopicReplication::Fixed(1))];
             let options = AdminOptions::new().operation_timeout(Some(PATIENCE / 3));
-            admin.create_topics(&topics, &options).await.unwrap().remove(0).unwrap();
+            admin
+                .create_topics(&topics, &options)
+                .await
+                .unwrap()
+                .remove(0)
+                .unwrap();
         } else {
             self.kafka.create_topic(&name, PARTITIONS, 1).unwrap();
         }
         let reader: BaseConsumer = config.create().unwrap();
-        let answers = |partition| reader.fetch_watermarks(&name, partition, PATIENCE / 9).is_ok();
-        poll(PATIENCE, async || (0..PARTITIONS).all(answers).then_some(())).await.expect("the topic has leaders");
+        let answers = |partition| {
+            reader
+                .fetch_watermarks(&name, partition, PATIENCE / 9)
+                .is_ok()
+        };
+        poll(PATIENCE, async || {
+            (0..PARTITIONS).all(answers).then_some(())
+        })
+        .await
+        .expect("the topic has leaders");
     }
 
     async fn connect(&self, user: &str) -> Socket {
-        let mut client = Socket::open(&self.clients, &format!("/ws?user={user}"), PATIENCE).await.unwrap();
-        assert!(matches!(client.event().await, SocketEvent::Frame(welcome) if welcome["type"] == "welcome"));
+        let mut client = Socket::open(&self.clients, &format!("/ws?user={user}"), PATIENCE)
+            .await
+            .unwrap();
+        assert!(
+            matches!(client.event().await, SocketEvent::Frame(welcome) if welcome["type"] == "welcome")
+        );
         client
     }
 
     fn settings(&self) -> KafkaSettings {
         // The mock brokers wait for as long whenever a member joins or leaves the group.
-        let session = [("session.timeout.ms", "6000"), ("heartbeat.interval.ms", "1000")];
+        let session = [
+            ("session.timeout.ms", "6000"),
+            ("heartbeat.interval.ms", "1000"),
+        ];
         KafkaSettings {
             brokers: self.brokers(),
             topics: Vec::new(),
@@ -139,19 +189,34 @@ impl World {
             from_start: true,
             dead_letters: Some(self.named("dead")),
             changes_to: None,
-            properties: session.map(|(name, value)| (name.to_owned(), value.to_owned())).to_vec(),
+            properties: session
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .to_vec(),
         }
     }
 
     /// Runs a bridge until the returned token is cancelled, or the task is aborted.
-    fn bridge(&self, settings: KafkaSettings) -> (CancellationToken, JoinHandle<Result<(), String>>) {
+    fn bridge(
+        &self,
+        settings: KafkaSettings,
+    ) -> (CancellationToken, JoinHandle<Result<(), String>>) {
         let (stop, running, _) = self.observed_bridge(settings);
         (stop, running)
     }
 
-    fn observed_bridge(&self, settings: KafkaSettings) -> (CancellationToken, JoinHandle<Result<(), String>>, Health) {
+    fn observed_bridge(
+        &self,
+        settings: KafkaSettings,
+    ) -> (CancellationToken, JoinHandle<Result<(), String>>, Health) {
         let part = |text: &str| vec![text.parse().unwrap()];
-        self.bridge_with(settings, Rules { users: part("header:user"), topics: part("key"), ..Rules::default() })
+        self.bridge_with(
+            settings,
+            Rules {
+                users: part("header:user"),
+                topics: part("key"),
+                ..Rules::default()
+            },
+        )
     }
 
     fn bridge_with(
@@ -161,23 +226,47 @@ impl World {
     ) -> (CancellationToken, JoinHandle<Result<(), String>>, Health) {
         telemetry::install_metrics();
         let types = Some(String::from("user.online,user.offline"));
-        let changes = ChangesRequest { filter: WatchFilter { types, ..WatchFilter::default() }, from: None };
-        let target = ApiTarget { url: self.api.clone(), headers: HeaderMap::new() };
-        let (bridge, stop) = (Bridge::new(vec![target], rules, changes), CancellationToken::new());
+        let changes = ChangesRequest {
+            filter: WatchFilter {
+                types,
+                ..WatchFilter::default()
+            },
+            from: None,
+        };
+        let target = ApiTarget {
+            url: self.api.clone(),
+            headers: HeaderMap::new(),
+        };
+        let (bridge, stop) = (
+            Bridge::new(vec![target], rules, changes),
+            CancellationToken::new(),
+        );
         let health = bridge.health().clone();
         let running = tokio::spawn(bridge.run(Broker::Kafka(settings), stop.clone()));
         (stop, running, health)
     }
 
     fn producer(&self) -> FutureProducer {
-        ClientConfig::new().set("bootstrap.servers", self.brokers()).create().unwrap()
+        ClientConfig::new()
+            .set("bootstrap.servers", self.brokers())
+            .create()
+            .unwrap()
     }
 
     /// Stores records of 500 KB, of which a mock partition retains 5 MB.
     async fn overflow(&self, topic: &str, count: usize) {
         let (producer, large) = (self.producer(), json!("x".repeat(500_000)).to_string());
         for _ in 0..count {
-            producer.send(FutureRecord::to(topic).partition(0).key("nobody").payload(&large), PATIENCE).await.unwrap();
+            producer
+                .send(
+                    FutureRecord::to(topic)
+                        .partition(0)
+                        .key("nobody")
+                        .payload(&large),
+                    PATIENCE,
+                )
+                .await
+                .unwrap();
         }
     }
 
@@ -186,9 +275,15 @@ impl World {
         let (producer, topic) = (self.producer(), self.named(TOPIC));
         for n in numbers {
             for user in users {
-                let headers = OwnedHeaders::new().insert(Header { key: "User", value: Some(*user) });
+                let headers = OwnedHeaders::new().insert(Header {
+                    key: "User",
+                    value: Some(*user),
+                });
                 let payload = json!({ "n": n }).to_string();
-                let record = FutureRecord::to(&topic).key(*user).payload(&payload).headers(headers);
+                let record = FutureRecord::to(&topic)
+                    .key(*user)
+                    .payload(&payload)
+                    .headers(headers);
                 producer.send(record, PATIENCE).await.unwrap();
             }
         }
@@ -197,7 +292,9 @@ impl World {
     /// All records of a topic at the moment, in order for each partition.
     async fn records(&self, topic: &str) -> Vec<Value> {
         let mut config = ClientConfig::new();
-        config.set("bootstrap.servers", self.brokers()).set("group.id", "test");
+        config
+            .set("bootstrap.servers", self.brokers())
+            .set("group.id", "test");
         let consumer: BaseConsumer = config.set("enable.partition.eof", "true").create().unwrap();
         let mut places = TopicPartitionList::new();
         for partition in 0..PARTITIONS {
@@ -209,7 +306,8 @@ impl World {
             let (mut records, mut ends) = (Vec::new(), 0);
             while ends < PARTITIONS {
                 match consumer.poll(PATIENCE).expect("an event in time") {
-                    Ok(record) => records.push(serde_json::from_slice(record.payload().unwrap_or(b"null")).unwrap()),
+                    Ok(record) => records
+                        .push(serde_json::from_slice(record.payload().unwrap_or(b"null")).unwrap()),
                     Err(KafkaError::PartitionEOF(_)) => ends += 1,
                     Err(error) => panic!("{error}"),
                 }
@@ -221,38 +319,69 @@ impl World {
 
     /// Waits until the topic of changes has one about this user.
     async fn wait_for(&self, user: &str) {
-        let found = async || self.records("presence").await.iter().any(|change| change["user"] == user).then_some(());
+        let found = async || {
+            self.records("presence")
+                .await
+                .iter()
+                .any(|change| change["user"] == user)
+                .then_some(())
+        };
         poll(PATIENCE, found).await.expect("the change is stored");
     }
 }
 
 fn launch(program: PathBuf, arguments: Vec<String>, log: PathBuf) -> Launch {
-    Launch { prefix: Vec::new(), program, arguments, environment: Vec::new(), log }
+    Launch {
+        prefix: Vec::new(),
+        program,
+        arguments,
+        environment: Vec::new(),
+        log,
+    }
 }
 
 async fn expect_orders(client: &mut Socket, numbers: std::ops::Range<u64>) {
     for n in numbers {
-        let event = tokio::time::timeout(PATIENCE, client.event()).await.expect("a push in time");
-        let SocketEvent::Frame(push) = event else { panic!("{event:?}") };
-        assert_eq!((&push["type"], &push["data"]["n"]), (&json!("push"), &json!(n)), "{push}");
+        let event = tokio::time::timeout(PATIENCE, client.event())
+            .await
+            .expect("a push in time");
+        let SocketEvent::Frame(push) = event else {
+            panic!("{event:?}")
+        };
+        assert_eq!(
+            (&push["type"], &push["data"]["n"]),
+            (&json!("push"), &json!(n)),
+            "{push}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_reach_users_once_and_in_order_although_bridges_come_and_go() {
-    let Some(world) = World::with_any_brokers().await else { return };
+    let Some(world) = World::with_any_brokers().await else {
+        return;
+    };
     let topic = world.named(TOPIC);
     let [mut ann, mut bob] = [world.connect("ann").await, world.connect("bob").await];
-    let settings = KafkaSettings { topics: vec![world.named(TOPIC)], ..world.settings() };
+    let settings = KafkaSettings {
+        topics: vec![world.named(TOPIC)],
+        ..world.settings()
+    };
     world.produce(&["ann", "bob"], 0..100).await;
     let poison = FutureRecord::<str, str>::to(&topic).payload("\"poison\"");
     let producer = world.producer();
     producer.send(poison, PATIENCE).await.unwrap();
     let (_, running) = world.bridge(settings.clone());
-    tokio::join!(expect_orders(&mut ann, 0..30), expect_orders(&mut bob, 0..30));
+    tokio::join!(
+        expect_orders(&mut ann, 0..30),
+        expect_orders(&mut bob, 0..30)
+    );
     running.abort();
     let (stop, running) = world.bridge(settings.clone());
-    tokio::join!(expect_orders(&mut ann, 30..100), expect_orders(&mut bob, 30..100));
+    tokio::join!(
+        expect_orders(&mut ann, 30..100),
+        expect_orders(&mut bob, 30..100)
+    );
     let dead = async || Some(world.records("dead").await).filter(|dead| !dead.is_empty());
     let mut dead = poll(PATIENCE, dead).await.unwrap();
     // The aborted bridge may have stored it, too, before it could confirm the record.
@@ -263,19 +392,31 @@ async fn records_reach_users_once_and_in_order_although_bridges_come_and_go() {
 
     world.produce(&["ann", "bob"], 100..120).await;
     let (_stop, _running) = world.bridge(settings);
-    tokio::join!(expect_orders(&mut ann, 100..120), expect_orders(&mut bob, 100..120));
+    tokio::join!(
+        expect_orders(&mut ann, 100..120),
+        expect_orders(&mut bob, 100..120)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_has_every_change_in_order_although_bridges_come_and_go() {
-    let Some(world) = World::with_any_brokers().await else { return };
-    let settings = KafkaSettings { changes_to: Some(world.named("presence")), ..world.settings() };
+    let Some(world) = World::with_any_brokers().await else {
+        return;
+    };
+    let settings = KafkaSettings {
+        changes_to: Some(world.named("presence")),
+        ..world.settings()
+    };
     let (_, mut running) = world.bridge(settings.clone());
     // A new topic begins now, which is when the bridge has started.
     let mut probes = 0;
     let began = poll(PATIENCE, async || {
         probes += 1;
-        world.connect(&format!("probe-{probes}")).await.close().await;
+        world
+            .connect(&format!("probe-{probes}"))
+            .await
+            .close()
+            .await;
         (!world.records("presence").await.is_empty()).then_some(())
     });
     began.await.expect("the bridge begins");
@@ -308,18 +449,31 @@ async fn a_topic_has_every_change_in_order_although_bridges_come_and_go() {
         types.retain(|user, _| user.starts_with("user-"));
         types
     };
-    let complete = async || Some(types().await).filter(|types| types.values().map(Vec::len).sum::<usize>() >= 120);
-    assert_eq!(poll(PATIENCE, complete).await.expect("all are stored"), expected);
+    let complete = async || {
+        Some(types().await).filter(|types| types.values().map(Vec::len).sum::<usize>() >= 120)
+    };
+    assert_eq!(
+        poll(PATIENCE, complete).await.expect("all are stored"),
+        expected
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_without_a_record_lose_nothing_over_a_restart() {
-    let Some(world) = World::with_any_brokers().await else { return };
+    let Some(world) = World::with_any_brokers().await else {
+        return;
+    };
     let mut ann = world.connect("ann").await;
-    let settings = KafkaSettings { topics: vec![world.named(TOPIC)], from_start: false, ..world.settings() };
+    let settings = KafkaSettings {
+        topics: vec![world.named(TOPIC)],
+        from_start: false,
+        ..world.settings()
+    };
     world.produce(&["ann"], 100..105).await;
     let (stop, running, health) = world.observed_bridge(settings.clone());
-    poll(PATIENCE, async || health.check().ok()).await.expect("the bridge is ready");
+    poll(PATIENCE, async || health.check().ok())
+        .await
+        .expect("the bridge is ready");
     stop.cancel();
     running.await.unwrap().unwrap();
     world.produce(&["ann"], 0..5).await;
@@ -329,92 +483,197 @@ async fn partitions_without_a_record_lose_nothing_over_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_pattern_reads_present_and_later_topics_but_no_dead_letters() {
-    let Some(world) = World::with_any_brokers().await else { return };
+    let Some(world) = World::with_any_brokers().await else {
+        return;
+    };
     let (mut ann, producer) = (world.connect("ann").await, world.producer());
     world.produce(&["ann"], 100..105).await;
     // The pattern matches the topic of dead letters, too.
     let topics = vec![format!("^{}x?.*d.*", world.prefix)];
-    let (_stop, _running, health) =
-        world.observed_bridge(KafkaSettings { topics, from_start: false, ..world.settings() });
-    poll(PATIENCE, async || health.check().ok()).await.unwrap_or_else(|| panic!("{:?}", health.check()));
+    let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
+        topics,
+        from_start: false,
+        ..world.settings()
+    });
+    poll(PATIENCE, async || health.check().ok())
+        .await
+        .unwrap_or_else(|| panic!("{:?}", health.check()));
     world.produce(&["ann"], 0..5).await;
     expect_orders(&mut ann, 0..5).await;
 
     let send = async |topic: &str, n: u64| {
         let (topic, payload) = (world.named(topic), json!({ "n": n }).to_string());
-        let headers = OwnedHeaders::new().insert(Header { key: "user", value: Some("ann") });
-        producer.send(FutureRecord::<str, str>::to(&topic).payload(&payload).headers(headers), PATIENCE).await.unwrap();
+        let headers = OwnedHeaders::new().insert(Header {
+            key: "user",
+            value: Some("ann"),
+        });
+        producer
+            .send(
+                FutureRecord::<str, str>::to(&topic)
+                    .payload(&payload)
+                    .headers(headers),
+                PATIENCE,
+            )
+            .await
+            .unwrap();
     };
     send("dead", 200).await;
     send("presence", 300).await;
     world.create("refunds").await;
     send("refunds", 5).await;
     expect_orders(&mut ann, 5..6).await;
-    poll(PATIENCE, async || health.check().ok()).await.expect("the bridge is ready");
+    poll(PATIENCE, async || health.check().ok())
+        .await
+        .expect("the bridge is ready");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_whose_pattern_matches_nothing_says_so() {
-    let Some(world) = World::with_any_brokers().await else { return };
+    let Some(world) = World::with_any_brokers().await else {
+        return;
+    };
     let topics = vec![format!("^{}refund.*", world.prefix)];
-    let (_stop, _running, health) = world.observed_bridge(KafkaSettings { topics, ..world.settings() });
-    let refused = async || health.check().err().filter(|why| why.contains("Unknown topic"));
-    poll(PATIENCE, refused).await.unwrap_or_else(|| panic!("{:?}", health.check()));
+    let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
+        topics,
+        ..world.settings()
+    });
+    let refused = async || {
+        health
+            .check()
+            .err()
+            .filter(|why| why.contains("Unknown topic"))
+    };
+    poll(PATIENCE, refused)
+        .await
+        .unwrap_or_else(|| panic!("{:?}", health.check()));
     world.create("refunds").await;
-    poll(PATIENCE, async || health.check().ok()).await.unwrap_or_else(|| panic!("{:?}", health.check()));
+    poll(PATIENCE, async || health.check().ok())
+        .await
+        .unwrap_or_else(|| panic!("{:?}", health.check()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_that_its_group_refuses_is_not_ready() {
-    let Some(world) = World::start().await else { return };
+    let Some(world) = World::start().await else {
+        return;
+    };
     let refusals = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 100];
-    world.kafka.request_errors(RDKafkaApiKey::JoinGroup, &refusals);
-    let (_stop, _running, health) =
-        world.observed_bridge(KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() });
-    let refused = async || health.check().err().filter(|why| why.contains("Group authorization failed"));
-    poll(PATIENCE, refused).await.expect("the refusal is the reason");
+    world
+        .kafka
+        .request_errors(RDKafkaApiKey::JoinGroup, &refusals);
+    let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
+        topics: vec![TOPIC.into()],
+        ..world.settings()
+    });
+    let refused = async || {
+        health
+            .check()
+            .err()
+            .filter(|why| why.contains("Group authorization failed"))
+    };
+    poll(PATIENCE, refused)
+        .await
+        .expect("the refusal is the reason");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_record_that_is_too_large_for_a_dead_letter_leaves_its_origin() {
-    let Some(world) = World::start().await else { return };
+    let Some(world) = World::start().await else {
+        return;
+    };
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", world.kafka.bootstrap_servers()).set("message.max.bytes", "4000000");
+    config
+        .set("bootstrap.servers", world.kafka.bootstrap_servers())
+        .set("message.max.bytes", "4000000");
     let (producer, large): (FutureProducer, _) = (config.create().unwrap(), "x".repeat(2 << 20));
-    producer.send(FutureRecord::to(TOPIC).key("room").payload(&large), PATIENCE).await.unwrap();
-    let (_stop, _running) = world.bridge(KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() });
+    producer
+        .send(
+            FutureRecord::to(TOPIC).key("room").payload(&large),
+            PATIENCE,
+        )
+        .await
+        .unwrap();
+    let (_stop, _running) = world.bridge(KafkaSettings {
+        topics: vec![TOPIC.into()],
+        ..world.settings()
+    });
     let dead = async || Some(world.records("dead").await).filter(|dead| !dead.is_empty());
     assert_eq!(poll(PATIENCE, dead).await.unwrap(), [Value::Null]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_that_were_paused_are_read_when_they_come_back() {
-    let Some(world) = World::start().await else { return };
+    let Some(world) = World::start().await else {
+        return;
+    };
     let producer = world.producer();
     // Dead letters that can't be stored fill the bridge, which pauses after a minute.
-    let poison = (0..10_200)
-        .map(|n| producer.send(FutureRecord::<str, str>::to(TOPIC).partition(n % PARTITIONS).payload("1"), PATIENCE));
+    let poison = (0..10_200).map(|n| {
+        producer.send(
+            FutureRecord::<str, str>::to(TOPIC)
+                .partition(n % PARTITIONS)
+                .payload("1"),
+            PATIENCE,
+        )
+    });
     futures_util::future::try_join_all(poison).await.unwrap();
-    world.kafka.topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED).unwrap();
-    let mut settings = KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() };
-    settings.properties.push((String::from("topic.metadata.refresh.interval.ms"), String::from("1000")));
+    world
+        .kafka
+        .topic_error(
+            "dead",
+            RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
+        )
+        .unwrap();
+    let mut settings = KafkaSettings {
+        topics: vec![TOPIC.into()],
+        ..world.settings()
+    };
+    settings.properties.push((
+        String::from("topic.metadata.refresh.interval.ms"),
+        String::from("1000"),
+    ));
     let (_stop, _running, first) = world.observed_bridge(settings.clone());
-    poll(PATIENCE, async || first.check().err().filter(|why| why.contains("can't be stored")))
-        .await
-        .expect("a refusal");
+    poll(PATIENCE, async || {
+        first
+            .check()
+            .err()
+            .filter(|why| why.contains("can't be stored"))
+    })
+    .await
+    .expect("a refusal");
     let began = Instant::now();
-    poll(PATIENCE, async || (began.elapsed() > Duration::from_secs(66)).then_some(())).await.unwrap();
+    poll(PATIENCE, async || {
+        (began.elapsed() > Duration::from_secs(66)).then_some(())
+    })
+    .await
+    .unwrap();
 
-    let (stop, running, second) = world.observed_bridge(KafkaSettings { dead_letters: None, ..settings });
-    poll(PATIENCE, async || second.check().ok()).await.expect("the second bridge has partitions");
-    world.kafka.topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR).unwrap();
-    poll(PATIENCE, async || first.check().ok()).await.expect("the letters are stored");
+    let (stop, running, second) = world.observed_bridge(KafkaSettings {
+        dead_letters: None,
+        ..settings
+    });
+    poll(PATIENCE, async || second.check().ok())
+        .await
+        .expect("the second bridge has partitions");
+    world
+        .kafka
+        .topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR)
+        .unwrap();
+    poll(PATIENCE, async || first.check().ok())
+        .await
+        .expect("the letters are stored");
     stop.cancel();
     running.await.unwrap().unwrap();
     let mut ann = world.connect("ann").await;
     for partition in 0..PARTITIONS {
-        let headers = OwnedHeaders::new().insert(Header { key: "user", value: Some("ann") });
-        let record = FutureRecord::<str, str>::to(TOPIC).partition(partition).payload(r#"{"n":0}"#).headers(headers);
+        let headers = OwnedHeaders::new().insert(Header {
+            key: "user",
+            value: Some("ann"),
+        });
+        let record = FutureRecord::<str, str>::to(TOPIC)
+            .partition(partition)
+            .payload(r#"{"n":0}"#)
+            .headers(headers);
         producer.send(record, PATIENCE).await.unwrap();
         expect_orders(&mut ann, 0..1).await;
     }
@@ -423,40 +682,73 @@ async fn partitions_that_were_paused_are_read_when_they_come_back() {
 /// Value of a series. All bridges of this program count together.
 fn metric(series: &str) -> f64 {
     let all = telemetry::render("bridge");
-    all.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok()).unwrap_or_default()
+    all.lines()
+        .find_map(|line| line.strip_prefix(series)?.trim().parse().ok())
+        .unwrap_or_default()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_of_goim_reach_clients() {
-    let Some(world) = World::with_any_brokers().await else { return };
+    let Some(world) = World::with_any_brokers().await else {
+        return;
+    };
     let topic = world.named(TOPIC);
     let mut ann = world.connect("ann").await;
     // A broadcast with the operation 7 and the message `hi`.
     let record = FutureRecord::<str, [u8]>::to(&topic).payload(b"\x08\x02\x10\x07\x3a\x02hi");
     world.producer().send(record, PATIENCE).await.unwrap();
-    let settings = KafkaSettings { topics: vec![world.named(TOPIC)], ..world.settings() };
-    let _bridge = world.bridge_with(settings, Rules { format: Format::Goim, ..Rules::default() });
-    let SocketEvent::Frame(push) = tokio::time::timeout(PATIENCE, ann.event()).await.unwrap() else { panic!("closed") };
-    assert_eq!((&push["event"], &push["data_b64"]), (&json!("7"), &json!("aGk=")));
+    let settings = KafkaSettings {
+        topics: vec![world.named(TOPIC)],
+        ..world.settings()
+    };
+    let _bridge = world.bridge_with(
+        settings,
+        Rules {
+            format: Format::Goim,
+            ..Rules::default()
+        },
+    );
+    let SocketEvent::Frame(push) = tokio::time::timeout(PATIENCE, ann.event()).await.unwrap()
+    else {
+        panic!("closed")
+    };
+    assert_eq!(
+        (&push["event"], &push["data_b64"]),
+        (&json!("7"), &json!("aGk="))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_that_kafka_deletes_unread_are_counted() {
     const TRIMMED: &str = r#"switchboard_bridge_messages_total{outcome="trimmed"}"#;
-    let Some(world) = World::start().await else { return };
+    let Some(world) = World::start().await else {
+        return;
+    };
     let (reader, mut ann): (BaseConsumer, _) = (
-        ClientConfig::new().set("bootstrap.servers", world.kafka.bootstrap_servers()).create().unwrap(),
+        ClientConfig::new()
+            .set("bootstrap.servers", world.kafka.bootstrap_servers())
+            .create()
+            .unwrap(),
         world.connect("ann").await,
     );
     let offsets = || reader.fetch_watermarks(TOPIC, 0, PATIENCE).unwrap();
     let mut read_all = async || {
-        let headers = OwnedHeaders::new().insert(Header { key: "user", value: Some("ann") });
-        let record = FutureRecord::<str, str>::to(TOPIC).partition(0).payload(r#"{"n":0}"#).headers(headers);
+        let headers = OwnedHeaders::new().insert(Header {
+            key: "user",
+            value: Some("ann"),
+        });
+        let record = FutureRecord::<str, str>::to(TOPIC)
+            .partition(0)
+            .payload(r#"{"n":0}"#)
+            .headers(headers);
         world.producer().send(record, PATIENCE).await.unwrap();
         expect_orders(&mut ann, 0..1).await;
         offsets().1
     };
-    let settings = KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() };
+    let settings = KafkaSettings {
+        topics: vec![TOPIC.into()],
+        ..world.settings()
+    };
     let (stop, running) = world.bridge(settings.clone());
     let position = read_all().await;
     stop.cancel();
@@ -466,7 +758,10 @@ async fn records_that_kafka_deletes_unread_are_counted() {
     let mut lost = offsets().0 - position;
     let _bridge = world.bridge(settings);
     let position = read_all().await;
-    assert!(lost > 0 && metric(TRIMMED) == lost as f64, "{lost} were deleted while no bridge ran");
+    assert!(
+        lost > 0 && metric(TRIMMED) == lost as f64,
+        "{lost} were deleted while no bridge ran"
+    );
 
     let refusals = vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_REQUEST_TIMED_OUT; 100_000];
     world.kafka.request_errors(RDKafkaApiKey::Fetch, &refusals);
@@ -474,54 +769,148 @@ async fn records_that_kafka_deletes_unread_are_counted() {
     lost += offsets().0 - position;
     world.kafka.clear_request_errors(RDKafkaApiKey::Fetch);
     read_all().await;
-    let counted = poll(PATIENCE, async || (metric(TRIMMED) == lost as f64).then_some(())).await;
-    assert!(counted.is_some(), "{lost} were deleted in all, and {} counted", metric(TRIMMED));
+    let counted = poll(PATIENCE, async || {
+        (metric(TRIMMED) == lost as f64).then_some(())
+    })
+    .await;
+    assert!(
+        counted.is_some(),
+        "{lost} were deleted in all, and {} counted",
+        metric(TRIMMED)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_without_an_outcome_are_the_lag() {
     const LAG: &str = r#"switchboard_bridge_lag{source="late"}"#;
-    let Some(world) = World::start().await else { return };
+    let Some(world) = World::start().await else {
+        return;
+    };
     world.kafka.create_topic("late", 1, 1).unwrap();
-    world.kafka.topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED).unwrap();
-    let mut settings = KafkaSettings { topics: vec!["late".into()], from_start: false, ..world.settings() };
-    settings.properties.push((String::from("topic.metadata.refresh.interval.ms"), String::from("1000")));
+    world
+        .kafka
+        .topic_error(
+            "dead",
+            RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
+        )
+        .unwrap();
+    let mut settings = KafkaSettings {
+        topics: vec!["late".into()],
+        from_start: false,
+        ..world.settings()
+    };
+    settings.properties.push((
+        String::from("topic.metadata.refresh.interval.ms"),
+        String::from("1000"),
+    ));
     let (_stop, _running, health) = world.observed_bridge(settings);
-    poll(PATIENCE, async || health.check().ok()).await.expect("the bridge is ready");
+    poll(PATIENCE, async || health.check().ok())
+        .await
+        .expect("the bridge is ready");
     for _ in 0..7 {
-        world.producer().send(FutureRecord::<str, str>::to("late").payload("1"), PATIENCE).await.unwrap();
+        world
+            .producer()
+            .send(FutureRecord::<str, str>::to("late").payload("1"), PATIENCE)
+            .await
+            .unwrap();
     }
-    poll(PATIENCE, async || (metric(LAG) == 7.0).then_some(())).await.expect("the dead letters wait");
-    world.kafka.topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR).unwrap();
-    poll(PATIENCE, async || (metric(LAG) == 0.0).then_some(())).await.expect("they are stored");
+    poll(PATIENCE, async || (metric(LAG) == 7.0).then_some(()))
+        .await
+        .expect("the dead letters wait");
+    world
+        .kafka
+        .topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR)
+        .unwrap();
+    poll(PATIENCE, async || (metric(LAG) == 0.0).then_some(()))
+        .await
+        .expect("they are stored");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_topic_of_changes_whose_position_is_lost_gets_a_gap() {
-    let Some(world) = World::with_any_brokers().await else { return };
+    let Some(world) = World::with_any_brokers().await else {
+        return;
+    };
     let topic = world.named("presence");
-    world.producer().send(FutureRecord::<str, str>::to(&topic).payload("{}"), PATIENCE).await.unwrap();
-    let _bridge = world.bridge(KafkaSettings { changes_to: Some(world.named("presence")), ..world.settings() });
-    let gap = async || world.records("presence").await.into_iter().find(|change| change["type"] == "gap");
-    assert_eq!(poll(PATIENCE, gap).await.expect("a gap is stored")["reason"], "position_lost");
+    world
+        .producer()
+        .send(FutureRecord::<str, str>::to(&topic).payload("{}"), PATIENCE)
+        .await
+        .unwrap();
+    let _bridge = world.bridge(KafkaSettings {
+        changes_to: Some(world.named("presence")),
+        ..world.settings()
+    });
+    let gap = async || {
+        world
+            .records("presence")
+            .await
+            .into_iter()
+            .find(|change| change["type"] == "gap")
+    };
+    assert_eq!(
+        poll(PATIENCE, gap).await.expect("a gap is stored")["reason"],
+        "position_lost"
+    );
 }
 
 #[cfg(not(feature = "kafka-zstd"))]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn records_with_zstandard_stop_a_bridge_that_cannot_read_them() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let Some(world) = World::start().await else { return };
+    let Some(world) = World::start().await else {
+        return;
+    };
     // This build has no producer for them, so the test sends `Produce` in version 3 itself.
     let sized = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat();
     let (magic, zstandard, one) = ([2], [0, 4], 1_u32.to_be_bytes());
-    let batch = sized(&[&[0; 4][..], &magic, &[0; 4], &zstandard, &[0; 20], &[0xff; 14], &one, &[0; 16]].concat());
-    let head = [0, 0, 0, 3, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0, 1, 0, 0, 0x10, 0];
-    let topic = [&one[..], &[0, 6], TOPIC.as_bytes(), &one, &[0; 4], &sized(&[&[0; 8][..], &batch].concat())].concat();
-    let mut broker = tokio::net::TcpStream::connect(world.kafka.bootstrap_servers()).await.unwrap();
-    broker.write_all(&sized(&[&head[..], &topic].concat())).await.unwrap();
-    tokio::time::timeout(PATIENCE, broker.read_u32()).await.unwrap().unwrap();
-    let (_stop, _running, health) =
-        world.observed_bridge(KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() });
-    let stopped = async || health.check().err().filter(|why| why.contains("need the feature kafka-zstd"));
-    poll(PATIENCE, stopped).await.expect("the compression is the reason");
+    let batch = sized(
+        &[
+            &[0; 4][..],
+            &magic,
+            &[0; 4],
+            &zstandard,
+            &[0; 20],
+            &[0xff; 14],
+            &one,
+            &[0; 16],
+        ]
+        .concat(),
+    );
+    let head = [
+        0, 0, 0, 3, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0, 1, 0, 0, 0x10, 0,
+    ];
+    let topic = [
+        &one[..],
+        &[0, 6],
+        TOPIC.as_bytes(),
+        &one,
+        &[0; 4],
+        &sized(&[&[0; 8][..], &batch].concat()),
+    ]
+    .concat();
+    let mut broker = tokio::net::TcpStream::connect(world.kafka.bootstrap_servers())
+        .await
+        .unwrap();
+    broker
+        .write_all(&sized(&[&head[..], &topic].concat()))
+        .await
+        .unwrap();
+    tokio::time::timeout(PATIENCE, broker.read_u32())
+        .await
+        .unwrap()
+        .unwrap();
+    let (_stop, _running, health) = world.observed_bridge(KafkaSettings {
+        topics: vec![TOPIC.into()],
+        ..world.settings()
+    });
+    let stopped = async || {
+        health
+            .check()
+            .err()
+            .filter(|why| why.contains("need the feature kafka-zstd"))
+    };
+    poll(PATIENCE, stopped)
+        .await
+        .expect("the compression is the reason");
 }

@@ -22,7 +22,9 @@ impl SecretFlags {
     /// Text of the file, without the white space around it.
     pub(super) fn read(&self) -> Result<Option<String>, CommandError> {
         let text = self.app_secret_file.as_deref().map(read_secret).transpose();
-        let text = text.map_err(|error| CommandError::new(Exit::Failed, format!("--app-secret-file: {error}")))?;
+        let text = text.map_err(|error| {
+            CommandError::new(Exit::Failed, format!("--app-secret-file: {error}"))
+        })?;
         Ok(text.map(|text| text.trim().to_owned()))
     }
 }
@@ -84,7 +86,8 @@ pub(super) struct AppFlags {
 }
 
 fn event(text: &str) -> Result<AppEvent, String> {
-    serde_json::from_value(text.trim().into()).map_err(|error| error.to_string().replace("variant", "event"))
+    serde_json::from_value(text.trim().into())
+        .map_err(|error| error.to_string().replace("variant", "event"))
 }
 
 impl AppFlags {
@@ -111,7 +114,9 @@ impl AppFlags {
             event_bytes_max: self.event_bytes_max,
             batch_events_max: self.batch_events_max,
             presence_members_max: self.presence_members_max,
-            presence_grace_ms: self.presence_grace.map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX)),
+            presence_grace_ms: self
+                .presence_grace
+                .map(|time| u32::try_from(time.as_millis()).unwrap_or(u32::MAX)),
             webhooks: names_webhooks.then(|| self.webhook.iter().map(webhook).collect()),
         }
     }

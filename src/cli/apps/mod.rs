@@ -93,16 +93,40 @@ pub(super) async fn run(args: &AppsArgs) -> Result<(), CommandError> {
     match &args.verb {
         None => list(&args.list).await,
         Some(AppsVerb::List { api }) => list(api).await,
-        Some(AppsVerb::Create { id, secret, flags, api }) => {
-            let body = AppBody { id: id.clone().map(AppId::Text), secret: secret.read()?, ..flags.body() };
+        Some(AppsVerb::Create {
+            id,
+            secret,
+            flags,
+            api,
+        }) => {
+            let body = AppBody {
+                id: id.clone().map(AppId::Text),
+                secret: secret.read()?,
+                ..flags.body()
+            };
             change("apps create", Method::POST, "/v1/apps", &body, api).await
         }
         Some(AppsVerb::Update { id, flags, api }) => {
             change("apps update", Method::PATCH, &path(id), &flags.body(), api).await
         }
-        Some(AppsVerb::Rotate { id, grace, secret, api }) => {
-            let body = RotateBody { secret: secret.read()?, grace_ms: grace.map(clock::millis) };
-            change("apps rotate", Method::POST, &format!("{}/rotate", path(id)), &body, api).await
+        Some(AppsVerb::Rotate {
+            id,
+            grace,
+            secret,
+            api,
+        }) => {
+            let body = RotateBody {
+                secret: secret.read()?,
+                grace_ms: grace.map(clock::millis),
+            };
+            change(
+                "apps rotate",
+                Method::POST,
+                &format!("{}/rotate", path(id)),
+                &body,
+                api,
+            )
+            .await
         }
         Some(AppsVerb::Remove { id, api }) => remove(id, api).await,
     }
@@ -116,19 +140,56 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/apps").await?;
     api.output.body(&answer.body)?;
     let list: AppList = print::body("apps list", &answer)?;
-    if api.output.is_text() { table(list.apps, api) } else { Ok(()) }
+    if api.output.is_text() {
+        table(list.apps, api)
+    } else {
+        Ok(())
+    }
 }
 
 fn table(apps: Vec<AppDetails>, api: &ApiOptions) -> Result<(), CommandError> {
-    let columns = ["id", "key", "enabled", "client events", "connections max", "webhooks", "fixed"];
-    let mut table = api.output.table(&columns, &["presence grace", "previous secret until", "created"]);
+    let columns = [
+        "id",
+        "key",
+        "enabled",
+        "client events",
+        "connections max",
+        "webhooks",
+        "fixed",
+    ];
+    let mut table = api.output.table(
+        &columns,
+        &["presence grace", "previous secret until", "created"],
+    );
     let word = |is_on| String::from(if is_on { "yes" } else { "no" });
-    for AppDetails { id, key, settings, webhooks, fixed, previous_secret_expires, created, .. } in apps {
+    for AppDetails {
+        id,
+        key,
+        settings,
+        webhooks,
+        fixed,
+        previous_secret_expires,
+        created,
+        ..
+    } in apps
+    {
         let limit = or_none(Some(settings.connections_max).filter(|max| *max > 0));
         let (enabled, client_events) = (word(settings.enabled), word(settings.client_events));
         table.row(
-            [id, key, enabled, client_events, limit, webhooks.len().to_string(), word(fixed)],
-            [format!("{}ms", settings.presence_grace_ms), or_none(previous_secret_expires), created],
+            [
+                id,
+                key,
+                enabled,
+                client_events,
+                limit,
+                webhooks.len().to_string(),
+                word(fixed),
+            ],
+            [
+                format!("{}ms", settings.presence_grace_ms),
+                or_none(previous_secret_expires),
+                created,
+            ],
         );
     }
     table.show()
@@ -142,25 +203,48 @@ async fn change(
     api: &ApiOptions,
 ) -> Result<(), CommandError> {
     let body = serde_json::to_vec(body).expect("a body of ours has a JSON form");
-    let answer = ApiClient::new(api)?.send(method, path, body.into(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(method, path, body.into(), None, WITHIN)
+        .await?;
     api.output.body(&answer.body)?;
     let app: AppDetails = print::body(what, &answer)?;
     if !api.output.is_text() {
         return Ok(());
     }
-    let AppDetails { id, key, secret: Some(secret), .. } = &app else { return table(vec![app], api) };
+    let AppDetails {
+        id,
+        key,
+        secret: Some(secret),
+        ..
+    } = &app
+    else {
+        return table(vec![app], api);
+    };
     // The variables stand alone on stdout, so that a script can append them to a `.env` file.
-    print::line(format!("PUSHER_APP_ID={id}\nPUSHER_APP_KEY={key}\nPUSHER_APP_SECRET={secret}").as_bytes())?;
-    let previous = app.previous_secret_expires.map(|until| format!(". The previous one is valid until {until}"));
-    print::note(&format!("the secret is not shown again{}", previous.unwrap_or_default()));
+    print::line(
+        format!("PUSHER_APP_ID={id}\nPUSHER_APP_KEY={key}\nPUSHER_APP_SECRET={secret}").as_bytes(),
+    )?;
+    let previous = app
+        .previous_secret_expires
+        .map(|until| format!(". The previous one is valid until {until}"));
+    print::note(&format!(
+        "the secret is not shown again{}",
+        previous.unwrap_or_default()
+    ));
     Ok(())
 }
 
 async fn remove(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?.send(Method::DELETE, &path(id), Bytes::new(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(Method::DELETE, &path(id), Bytes::new(), None, WITHIN)
+        .await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("apps remove", &answer));
     }
-    if api.output.is_text() { print::line(format!("the app {id} is removed").as_bytes()) } else { Ok(()) }
+    if api.output.is_text() {
+        print::line(format!("the app {id} is removed").as_bytes())
+    } else {
+        Ok(())
+    }
 }

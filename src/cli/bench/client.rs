@@ -47,17 +47,34 @@ impl FromStr for WebSocketUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no WebSocket URL; give one such as ws://127.0.0.1:8001/ws");
+        let wrong =
+            || format!("{text:?} is no WebSocket URL; give one such as ws://127.0.0.1:8001/ws");
         let uri: Uri = text.parse().map_err(|_| wrong())?;
         let is_encrypted = match uri.scheme_str() {
             Some("ws") => false,
             Some("wss") => true,
             _ => return Err(wrong()),
         };
-        let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(wrong)?.to_owned();
-        let port = uri.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 });
-        let path = if uri.path().len() > 1 { uri.path() } else { "/ws" };
-        Ok(Self { is_encrypted, host, port, path: path.to_owned(), app: None })
+        let host = uri
+            .host()
+            .filter(|host| !host.is_empty())
+            .ok_or_else(wrong)?
+            .to_owned();
+        let port = uri
+            .port_u16()
+            .unwrap_or(if is_encrypted { 443 } else { 80 });
+        let path = if uri.path().len() > 1 {
+            uri.path()
+        } else {
+            "/ws"
+        };
+        Ok(Self {
+            is_encrypted,
+            host,
+            port,
+            path: path.to_owned(),
+            app: None,
+        })
     }
 }
 
@@ -70,14 +87,29 @@ impl fmt::Display for WebSocketUrl {
 
 impl WebSocketUrl {
     pub(super) fn in_app(self, app: Option<&str>) -> Self {
-        Self { app: app.map(str::to_owned), ..self }
+        Self {
+            app: app.map(str::to_owned),
+            ..self
+        }
     }
 
     /// Opens a WebSocket for a user, with a token or by name.
-    async fn open(&self, user: &str, token: Option<String>) -> Result<WebSocketStream<Stream>, Error> {
+    async fn open(
+        &self,
+        user: &str,
+        token: Option<String>,
+    ) -> Result<WebSocketStream<Stream>, Error> {
         let address = format!("{}:{}", self.host, self.port);
-        let app = self.app.as_ref().map(|id| format!("&app={id}")).unwrap_or_default();
-        let query = if token.is_some() { String::new() } else { format!("&user={}{app}", encoded(user)) };
+        let app = self
+            .app
+            .as_ref()
+            .map(|id| format!("&app={id}"))
+            .unwrap_or_default();
+        let query = if token.is_some() {
+            String::new()
+        } else {
+            format!("&user={}{app}", encoded(user))
+        };
         let mut request = format!("{self}?device=bench{query}").into_client_request()?;
         if let Some(token) = token {
             let token = HeaderValue::try_from(format!("Bearer {token}")).expect("a token is ASCII");
@@ -136,8 +168,19 @@ impl Clients {
         credentials: Credentials,
         stop: CancellationToken,
     ) -> Self {
-        let test = Test { begin: Instant::now(), stop, arrived: watch::Sender::new(0) };
-        Self { users, urls, credentials, test: Arc::new(test), open: JoinSet::new(), count: 0 }
+        let test = Test {
+            begin: Instant::now(),
+            stop,
+            arrived: watch::Sender::new(0),
+        };
+        Self {
+            users,
+            urls,
+            credentials,
+            test: Arc::new(test),
+            open: JoinSet::new(),
+            count: 0,
+        }
     }
 
     /// Beginning of the test, to which the times in messages refer.
@@ -147,7 +190,9 @@ impl Clients {
 
     /// Names of the connected users.
     pub(super) fn users(&self) -> Vec<String> {
-        (1..=self.count).map(|nth| format!("{}-{nth}", self.users)).collect()
+        (1..=self.count)
+            .map(|nth| format!("{}-{nth}", self.users))
+            .collect()
     }
 
     /// Connects clients, and returns the time that each took until its welcome.
@@ -160,18 +205,27 @@ impl Clients {
                 let url = self.urls[next as usize % self.urls.len()].clone();
                 opening.spawn(async move {
                     let begin = Instant::now();
-                    let opened = Deadline::after(CONNECT_WITHIN).limit(open(&url, &user, token)).await;
+                    let opened = Deadline::after(CONNECT_WITHIN)
+                        .limit(open(&url, &user, token))
+                        .await;
                     let late = || format!("no welcome within {CONNECT_WITHIN:?}");
                     let opened = opened.unwrap_or_else(|_| Err(late()));
-                    opened.map(|socket| (socket, begin.elapsed())).map_err(|why| format!("{url}: {why}"))
+                    opened
+                        .map(|socket| (socket, begin.elapsed()))
+                        .map_err(|why| format!("{url}: {why}"))
                 });
                 next += 1;
                 continue;
             }
-            let Some(opened) = opening.join_next().await else { break };
-            let (socket, took) = opened
-                .expect("no client panics")
-                .map_err(|why| CommandError::new(Exit::Failed, format!("bench: a client can't connect to {why}")))?;
+            let Some(opened) = opening.join_next().await else {
+                break;
+            };
+            let (socket, took) = opened.expect("no client panics").map_err(|why| {
+                CommandError::new(
+                    Exit::Failed,
+                    format!("bench: a client can't connect to {why}"),
+                )
+            })?;
             times.push(took);
             self.open.spawn(stay(socket, Arc::clone(&self.test)));
         }
@@ -201,7 +255,11 @@ impl Clients {
 }
 
 /// Opens a connection, and waits for its welcome.
-async fn open(url: &WebSocketUrl, user: &str, token: Option<String>) -> Result<WebSocketStream<Stream>, String> {
+async fn open(
+    url: &WebSocketUrl,
+    user: &str,
+    token: Option<String>,
+) -> Result<WebSocketStream<Stream>, String> {
     let mut socket = url.open(user, token).await.map_err(|error| match error {
         Error::Http(answer) if answer.status() == 401 => String::from(
             "the gateway wants a token (401); give --secret-file or --token-key-file, as for `switchboard token mint`",
@@ -222,7 +280,9 @@ async fn open(url: &WebSocketUrl, user: &str, token: Option<String>) -> Result<W
                 _ => {}
             },
             Some(Ok(Message::Close(close))) => {
-                let close = close.map(|close| format!(" ({} {})", close.code, close.reason)).unwrap_or_default();
+                let close = close
+                    .map(|close| format!(" ({} {})", close.code, close.reason))
+                    .unwrap_or_default();
                 return Err(format!("the gateway closed the connection{close}"));
             }
             Some(Ok(_)) => {}
@@ -247,7 +307,10 @@ async fn stay(mut socket: WebSocketStream<Stream>, test: Arc<Test>) -> Vec<Durat
         };
         let now = test.begin.elapsed();
         match serde_json::from_str::<Frame>(&text) {
-            Ok(Frame { data: Some(Payload { sent_us }), .. }) => {
+            Ok(Frame {
+                data: Some(Payload { sent_us }),
+                ..
+            }) => {
                 times.push(now.saturating_sub(Duration::from_micros(sent_us)));
                 test.arrived.send_modify(|arrived| *arrived += 1);
             }
@@ -282,7 +345,12 @@ mod tests {
             assert_eq!(text.parse::<WebSocketUrl>().unwrap().to_string(), url);
         }
         for text in ["http://a:1", "a:1", "", "ws://"] {
-            assert!(text.parse::<WebSocketUrl>().unwrap_err().contains("such as ws://"), "{text}");
+            assert!(
+                text.parse::<WebSocketUrl>()
+                    .unwrap_err()
+                    .contains("such as ws://"),
+                "{text}"
+            );
         }
     }
 }

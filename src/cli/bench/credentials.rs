@@ -23,10 +23,20 @@ pub struct CredentialsArgs {
     #[arg(long, value_name = "FILE")]
     pub token_key_file: Option<PathBuf>,
     /// Audience (aud)
-    #[arg(long, value_name = "NAME", env = "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "SWITCHBOARD_CLIENT_TOKEN_AUDIENCE",
+        value_delimiter = ','
+    )]
     pub audience: Vec<String>,
     /// Issuer (iss)
-    #[arg(long, value_name = "NAME", env = "SWITCHBOARD_CLIENT_TOKEN_ISSUER", value_delimiter = ',')]
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "SWITCHBOARD_CLIENT_TOKEN_ISSUER",
+        value_delimiter = ','
+    )]
     pub issuer: Vec<String>,
     /// Claim that contains the user
     #[arg(long, value_name = "CLAIM", env = "SWITCHBOARD_CLIENT_TOKEN_USER_CLAIM", default_value = Settings::default().user_claim)]
@@ -38,7 +48,13 @@ pub(super) struct Credentials(Option<(Minter, MintArgs)>);
 
 impl Credentials {
     pub(super) fn new(args: &CredentialsArgs, app: Option<&str>) -> Result<Self, CommandError> {
-        let CredentialsArgs { secret, token_key_file, audience, issuer, user_claim } = args.clone();
+        let CredentialsArgs {
+            secret,
+            token_key_file,
+            audience,
+            issuer,
+            user_claim,
+        } = args.clone();
         if secret.secret_file.is_empty() && secret.secret.is_none() && token_key_file.is_none() {
             return Ok(Self(None));
         }
@@ -65,8 +81,13 @@ impl Credentials {
 
     /// Token of a user.
     pub(super) fn token(&self, user: &str) -> Result<Option<String>, CommandError> {
-        let Some((minter, args)) = &self.0 else { return Ok(None) };
-        let args = MintArgs { user: user.to_owned(), ..args.clone() };
+        let Some((minter, args)) = &self.0 else {
+            return Ok(None);
+        };
+        let args = MintArgs {
+            user: user.to_owned(),
+            ..args.clone()
+        };
         Ok(Some(minter.mint(&token::claims(&args)?)))
     }
 }

@@ -45,15 +45,26 @@ pub(super) struct PushTotals {
 
 impl Load {
     /// Pushes to the users in turn. An API that is too slow for the rate gets fewer pushes.
-    pub(super) async fn run(self, caller: ApiClient, users: Vec<String>, stop: &CancellationToken) -> PushTotals {
-        let (caller, mut waiting, mut pushed) = (Arc::new(caller), JoinSet::new(), PushTotals::default());
+    pub(super) async fn run(
+        self,
+        caller: ApiClient,
+        users: Vec<String>,
+        stop: &CancellationToken,
+    ) -> PushTotals {
+        let (caller, mut waiting, mut pushed) =
+            (Arc::new(caller), JoinSet::new(), PushTotals::default());
         let (begin, padding) = (Instant::now(), "x".repeat(self.size));
-        let messages = if users.is_empty() { 0 } else { u64::try_from(self.messages).unwrap_or(u64::MAX) };
+        let messages = if users.is_empty() {
+            0
+        } else {
+            u64::try_from(self.messages).unwrap_or(u64::MAX)
+        };
         while pushed.sent < messages && !stop.is_cancelled() {
             while waiting.len() >= WAITING_MAX {
                 pushed.count(waiting.join_next().await);
             }
-            let due = begin + Duration::from_secs(1).mul_f64(pushed.sent as f64 / f64::from(self.rate));
+            let due =
+                begin + Duration::from_secs(1).mul_f64(pushed.sent as f64 / f64::from(self.rate));
             tokio::select! {
                 () = sleep_until(due) => {}
                 () = stop.cancelled() => break,
@@ -76,7 +87,10 @@ impl Load {
 }
 
 impl PushTotals {
-    fn count(&mut self, done: Option<Result<Result<Duration, CommandError>, tokio::task::JoinError>>) {
+    fn count(
+        &mut self,
+        done: Option<Result<Result<Duration, CommandError>, tokio::task::JoinError>>,
+    ) {
         match done.map(|done| done.expect("no push panics")) {
             Some(Ok(took)) => {
                 self.delivered += 1;
@@ -91,14 +105,24 @@ impl PushTotals {
 }
 
 /// Sends one message, and returns the time until the answer.
-async fn push(caller: &ApiClient, path: &str, padding: &str, test: Instant) -> Result<Duration, CommandError> {
+async fn push(
+    caller: &ApiClient,
+    path: &str,
+    padding: &str,
+    test: Instant,
+) -> Result<Duration, CommandError> {
     let begin = Instant::now();
     let sent_us = u64::try_from((begin - test).as_micros()).unwrap_or(u64::MAX);
     let body = json!({ "event": "bench", "data": { "sent_us": sent_us, "padding": padding } });
-    let answer = caller.post(path, Bytes::from(body.to_string()), None, WITHIN).await?;
+    let answer = caller
+        .post(path, Bytes::from(body.to_string()), None, WITHIN)
+        .await?;
     let pushed: PushAnswer = print::body("bench", &answer)?;
     if pushed.delivered == 0 {
-        return Err(CommandError::new(super::Exit::Failed, "a gateway did not write a message"));
+        return Err(CommandError::new(
+            super::Exit::Failed,
+            "a gateway did not write a message",
+        ));
     }
     Ok(begin.elapsed())
 }

@@ -78,7 +78,11 @@ pub struct BenchArgs {
 
 fn duration(text: &str) -> Result<Duration, String> {
     let time = time_limit(text)?;
-    if time > DURATION_MAX { Err(format!("at most {} minutes", DURATION_MAX.as_secs() / 60)) } else { Ok(time) }
+    if time > DURATION_MAX {
+        Err(format!("at most {} minutes", DURATION_MAX.as_secs() / 60))
+    } else {
+        Ok(time)
+    }
 }
 
 impl BenchArgs {
@@ -122,10 +126,20 @@ pub(super) async fn run(args: &BenchArgs) -> Result<(), CommandError> {
     let test = async {
         let begin = Instant::now();
         let connected = (clients.connect(args.clients).await?, begin.elapsed());
-        let load =
-            Load { rate: args.rate, messages: args.messages(), size: args.size as usize, begin: clients.begin() };
+        let load = Load {
+            rate: args.rate,
+            messages: args.messages(),
+            size: args.size as usize,
+            begin: clients.begin(),
+        };
         let pushed = load.run(caller, clients.users(), &shutdown.stop).await;
-        clients.received(pushed.delivered, Deadline::after(LAST_MESSAGES), &shutdown.stop).await;
+        clients
+            .received(
+                pushed.delivered,
+                Deadline::after(LAST_MESSAGES),
+                &shutdown.stop,
+            )
+            .await;
         Ok::<_, CommandError>((connected, pushed))
     };
     let done = tokio::select! {
@@ -134,7 +148,13 @@ pub(super) async fn run(args: &BenchArgs) -> Result<(), CommandError> {
     };
     let latencies = clients.close().await;
     let (connected, pushed) = done?;
-    let report = Report::new(args, connected, pushed, latencies, shutdown.stop.is_cancelled());
+    let report = Report::new(
+        args,
+        connected,
+        pushed,
+        latencies,
+        shutdown.stop.is_cancelled(),
+    );
     report.show(args.api.output)?;
     report.verdict()
 }
@@ -145,7 +165,10 @@ async fn urls(args: &BenchArgs, caller: &ApiClient) -> Result<Vec<WebSocketUrl>,
     let mut given = args.urls.clone();
     if given.is_empty() {
         let list: Gateways = print::body("bench", &caller.get("/v1/gateways").await?)?;
-        let open = list.gateways.into_iter().filter(|gateway| !gateway.draining);
+        let open = list
+            .gateways
+            .into_iter()
+            .filter(|gateway| !gateway.draining);
         given = open.filter_map(|gateway| gateway.url).collect();
     }
     if given.is_empty() {
@@ -153,15 +176,31 @@ async fn urls(args: &BenchArgs, caller: &ApiClient) -> Result<Vec<WebSocketUrl>,
             "no gateway announces a URL for clients; name one with --url ws://HOST:PORT/ws",
         )));
     }
-    let parse = |url: &str| url.parse().map(|url: WebSocketUrl| url.in_app(args.api.app()));
-    given.iter().map(|url| parse(url.trim()).map_err(|why| usage(format!("--url: {why}")))).collect()
+    let parse = |url: &str| {
+        url.parse()
+            .map(|url: WebSocketUrl| url.in_app(args.api.app()))
+    };
+    given
+        .iter()
+        .map(|url| parse(url.trim()).map_err(|why| usage(format!("--url: {why}"))))
+        .collect()
 }
 
 /// Sentence that says what the test will do.
 fn plan(args: &BenchArgs, caller: &ApiClient, urls: &[WebSocketUrl], users: &str) -> String {
-    let BenchArgs { clients, rate, duration, size, .. } = args;
+    let BenchArgs {
+        clients,
+        rate,
+        duration,
+        size,
+        ..
+    } = args;
     let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
-    let api = caller.apis().first().map(|api| net::http::without_secrets(api)).unwrap_or_default();
+    let api = caller
+        .apis()
+        .first()
+        .map(|api| net::http::without_secrets(api))
+        .unwrap_or_default();
     format!(
         "switchboard: connects {clients} clients to {} as users {users}-1 to {users}-{clients}, then sends {rate} pushes per \
          second of {size} bytes through {api} for {duration:?}, and disconnects all. Ctrl-C ends it earlier",

@@ -41,17 +41,34 @@ impl Figures {
         // The smallest time that at least this share of all times does not exceed.
         let at = |percent: usize| {
             let place = (times.len() * percent).div_ceil(100).max(1);
-            times.get(place - 1).map(|time| (time.as_secs_f64() * 1e6).round() / 1e3)
+            times
+                .get(place - 1)
+                .map(|time| (time.as_secs_f64() * 1e6).round() / 1e3)
         };
         let per_second = times.len() as f64 / within.as_secs_f64().max(f64::EPSILON);
         let [p50_ms, p99_ms, max_ms] = [50, 99, 100].map(at);
-        Self { count: times.len(), p50_ms, p99_ms, max_ms, per_second: (per_second * 10.0).round() / 10.0 }
+        Self {
+            count: times.len(),
+            p50_ms,
+            p99_ms,
+            max_ms,
+            per_second: (per_second * 10.0).round() / 10.0,
+        }
     }
 
     fn cells(&self, what: &str) -> [String; 6] {
-        let ms = |time: Option<f64>| time.map_or_else(|| String::from("-"), |time| format!("{time:.3} ms"));
+        let ms = |time: Option<f64>| {
+            time.map_or_else(|| String::from("-"), |time| format!("{time:.3} ms"))
+        };
         let per_second = format!("{:.1}", self.per_second);
-        [what.to_owned(), self.count.to_string(), ms(self.p50_ms), ms(self.p99_ms), ms(self.max_ms), per_second]
+        [
+            what.to_owned(),
+            self.count.to_string(),
+            ms(self.p50_ms),
+            ms(self.p99_ms),
+            ms(self.max_ms),
+            per_second,
+        ]
     }
 }
 
@@ -97,8 +114,16 @@ impl Report {
         if self.received as u64 >= self.sent {
             return Ok(());
         }
-        let why = self.error.as_deref().map(|error| format!("; the first error: {error}")).unwrap_or_default();
-        failed(format!("{} of {} messages did not arrive{why}", self.sent - self.received as u64, self.sent))
+        let why = self
+            .error
+            .as_deref()
+            .map(|error| format!("; the first error: {error}"))
+            .unwrap_or_default();
+        failed(format!(
+            "{} of {} messages did not arrive{why}",
+            self.sent - self.received as u64,
+            self.sent
+        ))
     }
 }
 
@@ -110,7 +135,10 @@ mod tests {
     fn percentiles_are_times_that_were_measured() {
         let times = (1..=200).rev().map(Duration::from_millis).collect();
         let figures = Figures::of(times, Duration::from_secs(2));
-        assert_eq!((figures.p50_ms, figures.p99_ms, figures.max_ms), (Some(100.0), Some(198.0), Some(200.0)));
+        assert_eq!(
+            (figures.p50_ms, figures.p99_ms, figures.max_ms),
+            (Some(100.0), Some(198.0), Some(200.0))
+        );
         assert_eq!((figures.count, figures.per_second), (200, 100.0));
         let none = Figures::of(Vec::new(), Duration::ZERO);
         assert_eq!((none.p50_ms, none.cells("x")[2].as_str()), (None, "-"));

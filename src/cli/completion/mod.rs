@@ -101,17 +101,34 @@ fn in_quotes(text: &str) -> String {
 /// Prints the candidates for the last word of a command line. `arguments` are those of this
 /// process: the words follow `--`.
 pub async fn answer(command: &Command, shell: &OsStr, arguments: &[OsString]) -> Exit {
-    let words: Vec<OsString> = arguments.iter().skip_while(|word| *word != "--").skip(1).cloned().collect();
-    let shell = shell.to_str().and_then(|name| Shell::from_str(name, true).ok());
+    let words: Vec<OsString> = arguments
+        .iter()
+        .skip_while(|word| *word != "--")
+        .skip(1)
+        .cloned()
+        .collect();
+    let shell = shell
+        .to_str()
+        .and_then(|name| Shell::from_str(name, true).ok());
     let (Some(shell), false) = (shell, words.is_empty()) else {
-        let message = format!("{SHELL_VARIABLE} is for the scripts of `switchboard completion`; unset it");
+        let message =
+            format!("{SHELL_VARIABLE} is for the scripts of `switchboard completion`; unset it");
         CommandError::new(Exit::Usage, message).report();
         return Exit::Usage;
     };
     for candidate in candidates(command, &words).await {
         let value = candidate.get_value().to_string_lossy();
-        let help = candidate.get_help().map(ToString::to_string).unwrap_or_default();
-        if print::line(shell.line(&value, help.lines().next().unwrap_or_default()).as_bytes()).is_err() {
+        let help = candidate
+            .get_help()
+            .map(ToString::to_string)
+            .unwrap_or_default();
+        if print::line(
+            shell
+                .line(&value, help.lines().next().unwrap_or_default())
+                .as_bytes(),
+        )
+        .is_err()
+        {
             break;
         }
     }
@@ -127,7 +144,11 @@ impl Shell {
             Self::Bash => in_quotes(value),
             Self::Zsh => {
                 let value = value.replace('\\', r"\\").replace(':', r"\:");
-                if help.is_empty() { value } else { format!("{value}:{help}") }
+                if help.is_empty() {
+                    value
+                } else {
+                    format!("{value}:{help}")
+                }
             }
             Self::Fish => format!("{value}\t{help}"),
         }
@@ -147,15 +168,27 @@ async fn candidates(command: &Command, words: &[OsString]) -> Vec<CompletionCand
             Vec::new()
         }) as KnownNames),
     );
-    let Some(kind) = needed.get() else { return found };
+    let Some(kind) = needed.get() else {
+        return found;
+    };
     let names = known(*kind, command, words).await.unwrap_or_default();
-    round(command, words, &(Arc::new(move |_| names.clone()) as KnownNames))
+    round(
+        command,
+        words,
+        &(Arc::new(move |_| names.clone()) as KnownNames),
+    )
 }
 
 fn round(command: &Command, words: &[OsString], names: &KnownNames) -> Vec<CompletionCandidate> {
     let mut command = with_names(command.clone(), names);
     let folder = std::env::current_dir().ok();
-    complete(&mut command, words.to_vec(), words.len() - 1, folder.as_deref()).unwrap_or_default()
+    complete(
+        &mut command,
+        words.to_vec(),
+        words.len() - 1,
+        folder.as_deref(),
+    )
+    .unwrap_or_default()
 }
 
 /// Adds the names to all marked arguments of a command and its subcommands.
@@ -163,11 +196,16 @@ fn with_names(command: Command, names: &KnownNames) -> Command {
     let mut command = command.mut_args(|arg| match arg.get::<Name>().copied() {
         Some(kind) => {
             let names = Arc::clone(names);
-            arg.add(ArgValueCandidates::new(move || names(kind).iter().map(CompletionCandidate::new).collect()))
+            arg.add(ArgValueCandidates::new(move || {
+                names(kind).iter().map(CompletionCandidate::new).collect()
+            }))
         }
         None => arg,
     });
-    let below: Vec<String> = command.get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
+    let below: Vec<String> = command
+        .get_subcommands()
+        .map(|verb| verb.get_name().to_owned())
+        .collect();
     for name in below {
         command = command.mut_subcommand(name, |verb| with_names(verb, names));
     }
@@ -179,7 +217,9 @@ async fn known(kind: Name, command: &Command, words: &[OsString]) -> Option<Vec<
     if kind == Name::Profile {
         return Some(profiles::names());
     }
-    let caller = ApiClient::new(&api_options(command, words)?).ok()?.with_timeout(Some(NAMES_WITHIN));
+    let caller = ApiClient::new(&api_options(command, words)?)
+        .ok()?
+        .with_timeout(Some(NAMES_WITHIN));
     let path = match kind {
         Name::App => "/v1/apps",
         Name::Gateway => "/v1/gateways?consistency=cached",
@@ -190,25 +230,63 @@ async fn known(kind: Name, command: &Command, words: &[OsString]) -> Option<Vec<
     };
     let answer = caller.get(path).await.ok()?;
     let names: Vec<String> = match kind {
-        Name::App => print::body::<AppList>(path, &answer).ok()?.apps.into_iter().map(|it| it.id).collect(),
-        Name::Gateway => print::body::<Gateways>(path, &answer).ok()?.gateways.into_iter().map(|it| it.id).collect(),
-        Name::Node => print::body::<Cluster>(path, &answer).ok()?.members.iter().map(|it| it.id.to_string()).collect(),
-        Name::Key => print::body::<KeyList>(path, &answer).ok()?.keys.into_iter().map(|it| it.name).collect(),
-        _ => print::body::<WebhookList>(path, &answer).ok()?.webhooks.into_iter().map(|it| it.id).collect(),
+        Name::App => print::body::<AppList>(path, &answer)
+            .ok()?
+            .apps
+            .into_iter()
+            .map(|it| it.id)
+            .collect(),
+        Name::Gateway => print::body::<Gateways>(path, &answer)
+            .ok()?
+            .gateways
+            .into_iter()
+            .map(|it| it.id)
+            .collect(),
+        Name::Node => print::body::<Cluster>(path, &answer)
+            .ok()?
+            .members
+            .iter()
+            .map(|it| it.id.to_string())
+            .collect(),
+        Name::Key => print::body::<KeyList>(path, &answer)
+            .ok()?
+            .keys
+            .into_iter()
+            .map(|it| it.name)
+            .collect(),
+        _ => print::body::<WebhookList>(path, &answer)
+            .ok()?
+            .webhooks
+            .into_iter()
+            .map(|it| it.id)
+            .collect(),
     };
-    Some(names.into_iter().filter(|name| !name.contains(char::is_control)).take(NAMES_MAX).collect())
+    Some(
+        names
+            .into_iter()
+            .filter(|name| !name.contains(char::is_control))
+            .take(NAMES_MAX)
+            .collect(),
+    )
 }
 
 /// Options of the API that the typed command would call, with those of the environment and the
 /// configuration file. Trusts the authorities in `--ca-file`.
 fn api_options(command: &Command, words: &[OsString]) -> Option<ApiOptions> {
-    let mut line = vec![OsString::from("switchboard"), OsString::from("whereis"), OsString::from("anybody")];
+    let mut line = vec![
+        OsString::from("switchboard"),
+        OsString::from("whereis"),
+        OsString::from("anybody"),
+    ];
     let mut typed = words[..words.len() - 1].iter();
     while let Some(word) = typed.next() {
         let text = word.to_string_lossy();
         if API_FLAGS.contains(&&*text) {
             line.extend([word.clone(), typed.next()?.clone()]);
-        } else if text.split_once('=').is_some_and(|(flag, _)| API_FLAGS.contains(&flag)) {
+        } else if text
+            .split_once('=')
+            .is_some_and(|(flag, _)| API_FLAGS.contains(&flag))
+        {
             line.push(word.clone());
         }
     }
@@ -238,22 +316,37 @@ mod tests {
         let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
         let names: KnownNames = Arc::new(move |kind| vec![format!("{known}-{kind:?}")]);
         let found = round(&<Line as clap::CommandFactory>::command(), &words, &names);
-        found.iter().map(|found| found.get_value().to_string_lossy().into_owned()).collect()
+        found
+            .iter()
+            .map(|found| found.get_value().to_string_lossy().into_owned())
+            .collect()
     }
 
     #[test]
     fn verbs_flags_and_names_are_completed() {
         assert_eq!(completed("switchboard where", ""), ["whereis"]);
         assert_eq!(completed("switchboard push user a --de", ""), ["--device"]);
-        assert_eq!(completed("switchboard gateways drain g", "g"), ["g-Gateway"]);
-        assert_eq!(completed("switchboard gateways drain a --redirect x,g", "g"), ["x,g-Gateway"]);
-        assert_eq!(completed("switchboard status --api http://a:1 --profile p", "p"), ["p-Profile"]);
+        assert_eq!(
+            completed("switchboard gateways drain g", "g"),
+            ["g-Gateway"]
+        );
+        assert_eq!(
+            completed("switchboard gateways drain a --redirect x,g", "g"),
+            ["x,g-Gateway"]
+        );
+        assert_eq!(
+            completed("switchboard status --api http://a:1 --profile p", "p"),
+            ["p-Profile"]
+        );
         assert_eq!(completed("switchboard members promote n", "n"), ["n-Node"]);
     }
 
     #[test]
     fn candidates_stay_one_word_in_each_shell() {
-        assert_eq!(Shell::Bash.line("it's $(here)", "help"), r"'it'\''s $(here)'");
+        assert_eq!(
+            Shell::Bash.line("it's $(here)", "help"),
+            r"'it'\''s $(here)'"
+        );
         assert_eq!(Shell::Zsh.line("a:b", "help"), r"a\:b:help");
         assert_eq!(Shell::Fish.line("a b", "help"), "a b\thelp");
     }

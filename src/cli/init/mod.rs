@@ -41,7 +41,12 @@ pub struct InitArgs {
     pub nodes: Vec<String>,
     /// Hosts of all gateways. A port replaces the peer port 8200; the API lies 100 below it, and
     /// the port for clients 200
-    #[arg(long, value_name = "HOST[:PORT],…", value_delimiter = ',', requires = "nodes")]
+    #[arg(
+        long,
+        value_name = "HOST[:PORT],…",
+        value_delimiter = ',',
+        requires = "nodes"
+    )]
     pub gateways: Vec<String>,
     /// Data directory of `switchboard standalone` on this machine. The cluster takes over its
     /// secrets, and the first of --nodes continues its state
@@ -68,22 +73,45 @@ fn write(args: &InitArgs) -> Result<String, CommandError> {
     let refused = |why: String| CommandError::new(Exit::Usage, format!("init: {why}"));
     let processes = processes::parse(&args.nodes, &args.gateways).map_err(refused)?;
     let dir = absolute("--dir", &args.dir).map_err(refused)?;
-    let from = args.from.as_deref().map(standalone_dir).transpose().map_err(refused)?;
+    let from = args
+        .from
+        .as_deref()
+        .map(standalone_dir)
+        .transpose()
+        .map_err(refused)?;
     let successor = from.as_deref().zip(processes.first());
     let (config_dir, state_dir) = (args.config_dir.as_str(), args.state_dir.as_str());
     let template = Template {
         cluster: &args.cluster,
-        nodes: processes.iter().filter(|process| process.role == Role::Node).map(|node| node.peer()).collect(),
+        nodes: processes
+            .iter()
+            .filter(|process| process.role == Role::Node)
+            .map(|node| node.peer())
+            .collect(),
         config_dir,
         state_dir,
-        successor: successor.map(|(from, node)| (node, standalone_node_dir(from).to_string_lossy().into_owned())),
+        successor: successor.map(|(from, node)| {
+            (
+                node,
+                standalone_node_dir(from).to_string_lossy().into_owned(),
+            )
+        }),
     };
     let failed = |why: String| CommandError::new(Exit::Failed, format!("init: {why}"));
     let plan = Plan::new(&dir, from.as_deref(), &processes, &template).map_err(failed)?;
     plan.write().map_err(failed)?;
     let successor = successor.map(|(_, node)| node);
     let (files, has_targets) = (&plan.files, plan.targets.is_some());
-    Ok(Steps { dir: &dir, config_dir, state_dir, processes: &processes, files, successor, has_targets }.text())
+    Ok(Steps {
+        dir: &dir,
+        config_dir,
+        state_dir,
+        processes: &processes,
+        files,
+        successor,
+        has_targets,
+    }
+    .text())
 }
 
 /// Parses a directory on the hosts, and removes slashes at its end.
@@ -91,17 +119,23 @@ fn dir_on_hosts(text: &str) -> Result<String, &'static str> {
     let dir = text.trim_end_matches('/');
     // Settings with files are lists, which a comma would split.
     if !dir.starts_with('/') || dir.contains(|c: char| c == ',' || c.is_control()) {
-        return Err("it is an absolute path without commas and control characters, such as /srv/switchboard");
+        return Err(
+            "it is an absolute path without commas and control characters, such as /srv/switchboard",
+        );
     }
     Ok(dir.to_owned())
 }
 
 /// Absolute path that can stand in a configuration file and in a comment for a shell.
 fn absolute(flag: &str, dir: &Path) -> Result<PathBuf, String> {
-    let path = std::path::absolute(dir).map_err(|error| format!("{flag} {}: {error}", dir.display()))?;
+    let path =
+        std::path::absolute(dir).map_err(|error| format!("{flag} {}: {error}", dir.display()))?;
     match path.to_str() {
         Some(text) if !text.contains(char::is_control) => Ok(path),
-        _ => Err(format!("{flag} {}: give a path in UTF-8, without control characters", path.display())),
+        _ => Err(format!(
+            "{flag} {}: give a path in UTF-8, without control characters",
+            path.display()
+        )),
     }
 }
 
@@ -110,7 +144,10 @@ fn standalone_dir(dir: &Path) -> Result<PathBuf, String> {
     let dir = absolute("--from", dir)?;
     match dir.read_dir() {
         Ok(_) if is_data_dir(&standalone_node_dir(&dir)) => Ok(dir),
-        Ok(_) => Err(format!("--from {}: this is not the --data-dir of `switchboard standalone`", dir.display())),
+        Ok(_) => Err(format!(
+            "--from {}: this is not the --data-dir of `switchboard standalone`",
+            dir.display()
+        )),
         Err(error) => Err(format!("--from {} can't be read: {error}", dir.display())),
     }
 }

@@ -56,8 +56,13 @@ impl Role {
     /// Role of the process whose configuration file has this name.
     pub(super) fn of_file(name: &str) -> Option<Self> {
         let stem = name.strip_suffix(".toml")?;
-        let verb = stem.split_once('-').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(stem, |(verb, _)| verb);
-        [Self::Node, Self::Gateway].into_iter().find(|role| role.verb() == verb)
+        let verb = stem
+            .split_once('-')
+            .filter(|(_, port)| port.parse::<u16>().is_ok())
+            .map_or(stem, |(verb, _)| verb);
+        [Self::Node, Self::Gateway]
+            .into_iter()
+            .find(|role| role.verb() == verb)
     }
 }
 
@@ -74,7 +79,9 @@ impl Process {
     /// Parses `HOST` or `HOST:PORT`.
     fn parse(role: Role, text: &str) -> Result<Self, String> {
         let (host, port) = match text.rsplit_once(':') {
-            Some((host, port)) if !port.contains('/') && (!host.contains(':') || host.ends_with(']')) => {
+            Some((host, port))
+                if !port.contains('/') && (!host.contains(':') || host.ends_with(']')) =>
+            {
                 (host, Some(port))
             }
             _ => (text, None),
@@ -88,7 +95,11 @@ impl Process {
                 role.usual_port()
             )
         })?;
-        let process = Self { role, host, peer_port };
+        let process = Self {
+            role,
+            host,
+            peer_port,
+        };
         check_reachable(&process.peer()).map(|()| process)
     }
 
@@ -102,12 +113,19 @@ impl Process {
 
     fn ports(&self) -> Vec<u16> {
         let of_clients = (self.role == Role::Gateway).then(|| self.clients_port());
-        [self.peer_port, self.api_port()].into_iter().chain(of_clients).collect()
+        [self.peer_port, self.api_port()]
+            .into_iter()
+            .chain(of_clients)
+            .collect()
     }
 
     /// Address of a port for others.
     pub(super) fn address(&self, port: u16) -> String {
-        if self.host.contains(':') { format!("[{}]:{port}", self.host) } else { format!("{}:{port}", self.host) }
+        if self.host.contains(':') {
+            format!("[{}]:{port}", self.host)
+        } else {
+            format!("{}:{port}", self.host)
+        }
     }
 
     pub(super) fn peer(&self) -> String {
@@ -118,7 +136,11 @@ impl Process {
     /// a name listens on all addresses.
     pub(super) fn listener(&self, port: u16) -> String {
         let is_address = self.is_loopback() || self.host.parse::<IpAddr>().is_ok();
-        if is_address { self.address(port) } else { format!("0.0.0.0:{port}") }
+        if is_address {
+            self.address(port)
+        } else {
+            format!("0.0.0.0:{port}")
+        }
     }
 
     pub(super) fn is_loopback(&self) -> bool {
@@ -128,7 +150,11 @@ impl Process {
     /// Name that differs between the processes of a role on one host: `name`, followed by an
     /// unusual port.
     pub(super) fn own(&self, name: &str) -> String {
-        if self.peer_port == self.role.usual_port() { name.to_owned() } else { format!("{name}-{}", self.peer_port) }
+        if self.peer_port == self.role.usual_port() {
+            name.to_owned()
+        } else {
+            format!("{name}-{}", self.peer_port)
+        }
     }
 
     /// Name of the configuration file.
@@ -139,16 +165,27 @@ impl Process {
 
 /// Parses a host. The result is safe as the name of a folder and as an argument of `ssh`.
 fn parse_host(text: &str) -> Result<String, String> {
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    let bare = text
+        .strip_prefix('[')
+        .and_then(|text| text.strip_suffix(']'))
+        .unwrap_or(text);
     if let Ok(ip) = bare.parse::<Ipv6Addr>() {
         return Ok(ip.to_canonical().to_string());
     }
     let is_label = |label: &str| {
         !label.is_empty()
             && !label.starts_with('-')
-            && label.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+            && label
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
     };
-    if text.len() > NAME_BYTES_MAX || !text.strip_suffix('.').unwrap_or(text).split('.').all(is_label) {
+    if text.len() > NAME_BYTES_MAX
+        || !text
+            .strip_suffix('.')
+            .unwrap_or(text)
+            .split('.')
+            .all(is_label)
+    {
         return Err(format!(
             "a host is a name of at most {NAME_BYTES_MAX} ASCII characters or an IP address, without scheme and user, \
              such as sb-1.example.com, 10.0.0.1 or [fd00::1]:7200; put commas between hosts"
@@ -161,12 +198,22 @@ fn parse_host(text: &str) -> Result<String, String> {
 pub(super) fn parse(nodes: &[String], gateways: &[String]) -> Result<Vec<Process>, String> {
     let mut processes = Vec::new();
     for (role, hosts) in [(Role::Node, nodes), (Role::Gateway, gateways)] {
-        let named: Vec<&str> = hosts.iter().map(|host| host.trim()).filter(|host| !host.is_empty()).collect();
+        let named: Vec<&str> = hosts
+            .iter()
+            .map(|host| host.trim())
+            .filter(|host| !host.is_empty())
+            .collect();
         if named.is_empty() && !hosts.is_empty() {
-            return Err(format!("{} is empty; give hosts, or leave it out", role.flag()));
+            return Err(format!(
+                "{} is empty; give hosts, or leave it out",
+                role.flag()
+            ));
         }
         for host in named {
-            processes.push(Process::parse(role, host).map_err(|why| format!("{} {host}: {why}", role.flag()))?);
+            processes.push(
+                Process::parse(role, host)
+                    .map_err(|why| format!("{} {host}: {why}", role.flag()))?,
+            );
         }
     }
     check_ports(&processes)?;
@@ -211,18 +258,49 @@ mod tests {
     #[test]
     fn hosts_are_names_and_addresses_with_or_without_a_port() {
         for (text, peer, listener, file) in [
-            (" SB-1.Example.com\r\n", "sb-1.example.com:7200", "0.0.0.0:7100", "directory.toml"),
+            (
+                " SB-1.Example.com\r\n",
+                "sb-1.example.com:7200",
+                "0.0.0.0:7100",
+                "directory.toml",
+            ),
             ("a_b.:7200,", "a_b.:7200", "0.0.0.0:7100", "directory.toml"),
-            ("10.0.0.1:7201", "10.0.0.1:7201", "10.0.0.1:7101", "directory-7201.toml"),
-            ("FD00:0::1", "[fd00::1]:7200", "[fd00::1]:7100", "directory.toml"),
-            ("[fd00::1]", "[fd00::1]:7200", "[fd00::1]:7100", "directory.toml"),
-            ("[fd00::1]:9200", "[fd00::1]:9200", "[fd00::1]:9100", "directory-9200.toml"),
+            (
+                "10.0.0.1:7201",
+                "10.0.0.1:7201",
+                "10.0.0.1:7101",
+                "directory-7201.toml",
+            ),
+            (
+                "FD00:0::1",
+                "[fd00::1]:7200",
+                "[fd00::1]:7100",
+                "directory.toml",
+            ),
+            (
+                "[fd00::1]",
+                "[fd00::1]:7200",
+                "[fd00::1]:7100",
+                "directory.toml",
+            ),
+            (
+                "[fd00::1]:9200",
+                "[fd00::1]:9200",
+                "[fd00::1]:9100",
+                "directory-9200.toml",
+            ),
         ] {
             let node = parsed(text, "x").unwrap().remove(0);
-            assert_eq!([node.peer(), node.listener(node.api_port()), node.file()], [peer, listener, file]);
+            assert_eq!(
+                [node.peer(), node.listener(node.api_port()), node.file()],
+                [peer, listener, file]
+            );
             assert_eq!(Role::of_file(file), Some(Role::Node));
         }
-        assert_eq!(parsed("localhost", "::1").unwrap()[0].listener(7100), "localhost:7100");
+        assert_eq!(
+            parsed("localhost", "::1").unwrap()[0].listener(7100),
+            "localhost:7100"
+        );
         assert_eq!(Role::of_file("gateway-old.toml"), None);
     }
 
@@ -241,8 +319,22 @@ mod tests {
             let refused = parsed(nodes, gateways).unwrap_err();
             assert!(refused.contains(why), "{nodes}: {refused}");
         }
-        for host in ["..", ".", "../a", "a b", "-oProxyCommand", "me@a", "http://a", "$(id)", ":7200", "[a]"] {
-            assert!(parsed(host, "x").unwrap_err().contains("a host is a name"), "{host}");
+        for host in [
+            "..",
+            ".",
+            "../a",
+            "a b",
+            "-oProxyCommand",
+            "me@a",
+            "http://a",
+            "$(id)",
+            ":7200",
+            "[a]",
+        ] {
+            assert!(
+                parsed(host, "x").unwrap_err().contains("a host is a name"),
+                "{host}"
+            );
         }
     }
 }

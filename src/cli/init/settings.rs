@@ -47,8 +47,13 @@ impl Template<'_> {
 
     fn of_node(&self, node: &Process) -> Vec<String> {
         let state = |name: &str| format!("{}/{}", self.state_dir, node.own(name));
-        let data_dir = self.data_dir_of_standalone(node).map_or_else(|| state("directory"), str::to_owned);
-        let mut lines = vec![String::from("autopilot = true"), line("data_dir", &data_dir)];
+        let data_dir = self
+            .data_dir_of_standalone(node)
+            .map_or_else(|| state("directory"), str::to_owned);
+        let mut lines = vec![
+            String::from("autopilot = true"),
+            line("data_dir", &data_dir),
+        ];
         lines.extend(listeners(node));
         lines.extend([
             self.file("cluster_secret_file", CLUSTER_SECRET),
@@ -75,7 +80,10 @@ impl Template<'_> {
     }
 
     fn data_dir_of_standalone(&self, node: &Process) -> Option<&str> {
-        self.successor.as_ref().filter(|(successor, _)| *successor == node).map(|(_, dir)| dir.as_str())
+        self.successor
+            .as_ref()
+            .filter(|(successor, _)| *successor == node)
+            .map(|(_, dir)| dir.as_str())
     }
 
     fn file(&self, key: &str, name: &str) -> String {
@@ -93,27 +101,40 @@ impl Template<'_> {
         let find = |key: &str| setting(file.get_ref(), verb, key);
         // The node would miss its entry in the list, or start without the state of its predecessor.
         let own_entry = (process.role == Role::Node).then(|| ("advertise_peer", process.peer()));
-        let data_dir = self.data_dir_of_standalone(process).map(|dir| ("data_dir", dir.to_owned()));
+        let data_dir = self
+            .data_dir_of_standalone(process)
+            .map(|dir| ("data_dir", dir.to_owned()));
         for (key, wanted) in own_entry.into_iter().chain(data_dir) {
             if let Some((DeValue::String(found), _)) = find(key)
                 && !found.eq_ignore_ascii_case(&wanted)
             {
-                return Err(format!("its `{key}` is {found}, but these arguments need {wanted}"));
+                return Err(format!(
+                    "its `{key}` is {found}, but these arguments need {wanted}"
+                ));
             }
         }
         let (value, span) = find(list).ok_or_else(|| format!("it has no `{list}` in [{verb}]"))?;
         if let DeValue::Array(items) = value
-            && items.iter().map(|item| item.get_ref().as_str()).eq(self.nodes.iter().map(|node| Some(node.as_str())))
+            && items
+                .iter()
+                .map(|item| item.get_ref().as_str())
+                .eq(self.nodes.iter().map(|node| Some(node.as_str())))
         {
             return Ok(text.to_owned());
         }
-        Ok(format!("{}{}{}", &text[..span.start], self.list(), &text[span.end..]))
+        Ok(format!(
+            "{}{}{}",
+            &text[..span.start],
+            self.list(),
+            &text[span.end..]
+        ))
     }
 }
 
 /// Whether a configuration file uses the file with this secret.
 pub(super) fn names_secret(text: &str, secret: &str) -> bool {
-    text.lines().any(|line| !line.trim_start().starts_with('#') && line.contains(secret))
+    text.lines()
+        .any(|line| !line.trim_start().starts_with('#') && line.contains(secret))
 }
 
 fn listeners(process: &Process) -> [String; 4] {
@@ -130,9 +151,16 @@ fn line(key: &str, value: &str) -> String {
 }
 
 /// Value of a setting, and its position in the text. A key has `_` or `-` between its words.
-fn setting<'a, 'i>(file: &'a DeTable<'i>, table: &str, key: &str) -> Option<(&'a DeValue<'i>, Range<usize>)> {
+fn setting<'a, 'i>(
+    file: &'a DeTable<'i>,
+    table: &str,
+    key: &str,
+) -> Option<(&'a DeValue<'i>, Range<usize>)> {
     let entry = |table: &'a DeTable<'i>, key: &str| {
-        table.iter().find(|(name, _)| name.get_ref().replace('-', "_") == key).map(|(_, value)| value)
+        table
+            .iter()
+            .find(|(name, _)| name.get_ref().replace('-', "_") == key)
+            .map(|(_, value)| value)
     };
     let value = entry(entry(file, table)?.get_ref().as_table()?, key)?;
     Some((value.get_ref(), value.span()))
@@ -144,19 +172,37 @@ mod tests {
 
     #[test]
     fn an_update_changes_the_list_and_nothing_else() {
-        let node = Process { role: Role::Node, host: String::from("a"), peer_port: 7200 };
+        let node = Process {
+            role: Role::Node,
+            host: String::from("a"),
+            peer_port: 7200,
+        };
         let nodes = vec![node.peer(), String::from("b:7200")];
-        let template = Template { cluster: "c", nodes, config_dir: "/e", state_dir: "/v", successor: None };
-        let with = |list: &str| format!("# ü nodes = []\r\n[directory]\r\nnodes  =  {list} # ours\r\nheartbeat='1s'");
+        let template = Template {
+            cluster: "c",
+            nodes,
+            config_dir: "/e",
+            state_dir: "/v",
+            successor: None,
+        };
+        let with = |list: &str| {
+            format!("# ü nodes = []\r\n[directory]\r\nnodes  =  {list} # ours\r\nheartbeat='1s'")
+        };
         for list in ["[\n  'a:7200', # first\n]", "'a:7200'", "[]"] {
-            assert_eq!(template.updated(&node, &with(list)), Ok(with(r#"["a:7200", "b:7200"]"#)));
+            assert_eq!(
+                template.updated(&node, &with(list)),
+                Ok(with(r#"["a:7200", "b:7200"]"#))
+            );
         }
         let current = with("[ 'a:7200',\n'b:7200' ]");
         assert_eq!(template.updated(&node, &current), Ok(current));
         for (text, why) in [
             ("[directory", "not TOML"),
             ("[gateway]\nnodes = []", "no `nodes` in [directory]"),
-            ("[directory]\nnodes = []\nadvertise-peer = 'z:7200'", "is z:7200, but these arguments need a:7200"),
+            (
+                "[directory]\nnodes = []\nadvertise-peer = 'z:7200'",
+                "is z:7200, but these arguments need a:7200",
+            ),
         ] {
             let refused = template.updated(&node, text).unwrap_err();
             assert!(refused.contains(why), "{refused}");

@@ -42,17 +42,36 @@ impl Steps<'_> {
     pub(super) fn text(&self) -> String {
         let mut parts = vec![self.secrets()];
         if !self.processes.is_empty() {
-            parts.extend([self.copy(), self.start(), self.try_out(), self.monitor(), self.advice()]);
+            parts.extend([
+                self.copy(),
+                self.start(),
+                self.try_out(),
+                self.monitor(),
+                self.advice(),
+            ]);
         }
-        parts.iter().map(|lines| lines.join("\n")).collect::<Vec<_>>().join("\n\n")
+        parts
+            .iter()
+            .map(|lines| lines.join("\n"))
+            .collect::<Vec<_>>()
+            .join("\n\n")
     }
 
     fn secrets(&self) -> Vec<String> {
         vec![
-            format!("# The secrets are in {}. Keep a copy in a safe place.", self.dir.display()),
-            format!("#   {CLUSTER_SECRET}  for all processes (--cluster-secret-file); a backup needs it, too"),
-            format!("#   {FIRST_KEY}       for directory nodes (--first-key-file); the first key for the API"),
-            format!("#   {TOKEN_SECRET}    for gateways (--client-token-hmac-secret-file) and your application"),
+            format!(
+                "# The secrets are in {}. Keep a copy in a safe place.",
+                self.dir.display()
+            ),
+            format!(
+                "#   {CLUSTER_SECRET}  for all processes (--cluster-secret-file); a backup needs it, too"
+            ),
+            format!(
+                "#   {FIRST_KEY}       for directory nodes (--first-key-file); the first key for the API"
+            ),
+            format!(
+                "#   {TOKEN_SECRET}    for gateways (--client-token-hmac-secret-file) and your application"
+            ),
         ]
     }
 
@@ -63,24 +82,41 @@ impl Steps<'_> {
 
     /// One process of each host, in the order of the arguments.
     fn hosts(&self) -> impl Iterator<Item = &Process> {
-        let is_first =
-            |process: &&Process| self.processes.iter().find(|other| other.host == process.host) == Some(process);
+        let is_first = |process: &&Process| {
+            self.processes
+                .iter()
+                .find(|other| other.host == process.host)
+                == Some(process)
+        };
         self.processes.iter().filter(is_first)
     }
 
     fn copy(&self) -> Vec<String> {
-        let mut lines = vec![format!("# 1. Copy the files to {}, for the user switchboard alone.", self.config_dir)];
+        let mut lines = vec![format!(
+            "# 1. Copy the files to {}, for the user switchboard alone.",
+            self.config_dir
+        )];
         if self.files.iter().all(|file| file.change == Change::None) {
-            lines.push(String::from("#    No file has changed. Leave out the hosts that have theirs."));
+            lines.push(String::from(
+                "#    No file has changed. Leave out the hosts that have theirs.",
+            ));
         } else if self.files.iter().any(|file| file.change == Change::Updated) {
             lines.push(String::from(
                 "#    Running processes need no restart: they read the new list at their next start.",
             ));
-            lines.push(String::from("#    If you have edited a file on its host, change the list there instead."));
+            lines.push(String::from(
+                "#    If you have edited a file on its host, change the list there instead.",
+            ));
         }
-        let unpack = format!("sudo mkdir -p {to} && sudo tar -xf - -C {to}", to = quoted(self.config_dir));
+        let unpack = format!(
+            "sudo mkdir -p {to} && sudo tar -xf - -C {to}",
+            to = quoted(self.config_dir)
+        );
         for first in self.hosts() {
-            let files = self.files.iter().filter(|file| file.host == first.host && self.covers(file));
+            let files = self
+                .files
+                .iter()
+                .filter(|file| file.host == first.host && self.covers(file));
             let names: Vec<&str> = files.map(|file| file.name.as_str()).collect();
             if !names.is_empty() {
                 // Files belong to root on a host without the user.
@@ -99,14 +135,23 @@ impl Steps<'_> {
         let has_units = self.config_dir == CONFIG_DIR;
         let mut lines = vec![String::from("# 2. Start the new processes, in any order.")];
         if let Some(node) = self.successor {
-            lines
-                .push(format!("#    First stop the standalone process for good. {} continues its state.", node.peer()));
-            lines.extend(
-                has_units.then(|| on_host(node, SSH_WITHOUT_INPUT, "sudo systemctl disable --now switchboard")),
-            );
+            lines.push(format!(
+                "#    First stop the standalone process for good. {} continues its state.",
+                node.peer()
+            ));
+            lines.extend(has_units.then(|| {
+                on_host(
+                    node,
+                    SSH_WITHOUT_INPUT,
+                    "sudo systemctl disable --now switchboard",
+                )
+            }));
         }
         if has_units && self.state_dir != STATE_DIR {
-            lines.push(format!("#    The units of the nodes need ReadWritePaths={}.", self.state_dir));
+            lines.push(format!(
+                "#    The units of the nodes need ReadWritePaths={}.",
+                self.state_dir
+            ));
         }
         for process in self.processes.iter().filter(|process| self.is_new(process)) {
             let verb = process.role.verb();
@@ -114,11 +159,18 @@ impl Steps<'_> {
                 on_host(
                     process,
                     SSH_WITHOUT_INPUT,
-                    &format!("sudo systemctl enable --now switchboard-{verb}@{}", process.own(verb)),
+                    &format!(
+                        "sudo systemctl enable --now switchboard-{verb}@{}",
+                        process.own(verb)
+                    ),
                 )
             } else {
                 let file = format!("{}/{}", self.config_dir, process.file());
-                format!("#    On {}: switchboard --config {} {verb}", process.host, quoted(&file))
+                format!(
+                    "#    On {}: switchboard --config {} {verb}",
+                    process.host,
+                    quoted(&file)
+                )
             });
         }
         lines
@@ -126,22 +178,45 @@ impl Steps<'_> {
 
     fn is_new(&self, process: &Process) -> bool {
         let is_own = |file: &&HostFile| file.host == process.host && file.name == process.file();
-        self.files.iter().filter(is_own).any(|file| file.change != Change::Updated && self.covers(file))
+        self.files
+            .iter()
+            .filter(is_own)
+            .any(|file| file.change != Change::Updated && self.covers(file))
     }
 
     fn of_role(&self, role: Role) -> impl Iterator<Item = &Process> {
-        self.processes.iter().filter(move |process| process.role == role)
+        self.processes
+            .iter()
+            .filter(move |process| process.role == role)
     }
 
     fn try_out(&self) -> Vec<String> {
-        let apis: Vec<String> =
-            self.of_role(Role::Node).map(|node| format!("http://{}", node.address(node.api_port()))).collect();
+        let apis: Vec<String> = self
+            .of_role(Role::Node)
+            .map(|node| format!("http://{}", node.address(node.api_port())))
+            .collect();
         let (key, secret) = (self.dir.join(FIRST_KEY), self.dir.join(TOKEN_SECRET));
         let gateway = self.of_role(Role::Gateway).next();
-        let clients = gateway.map(|gateway| (format!("ws://{}/ws", gateway.address(gateway.clients_port())), &*secret));
-        let is_new = self.successor.is_none() && self.processes.iter().all(|process| self.is_new(process));
-        let mut lines = vec![String::from("# 3. Check the cluster, its keys for services, and a token for a client.")];
-        lines.extend(FirstCommands { api: apis.join(","), key_file: Some(&key), is_new, clients }.lines());
+        let clients = gateway.map(|gateway| {
+            (
+                format!("ws://{}/ws", gateway.address(gateway.clients_port())),
+                &*secret,
+            )
+        });
+        let is_new =
+            self.successor.is_none() && self.processes.iter().all(|process| self.is_new(process));
+        let mut lines = vec![String::from(
+            "# 3. Check the cluster, its keys for services, and a token for a client.",
+        )];
+        lines.extend(
+            FirstCommands {
+                api: apis.join(","),
+                key_file: Some(&key),
+                is_new,
+                clients,
+            }
+            .lines(),
+        );
         lines
     }
 
@@ -153,7 +228,8 @@ impl Steps<'_> {
             String::from("#    under a name of its own for each cluster."),
         ];
         lines.extend(
-            (!self.has_targets).then(|| String::from("#    You have rewritten its list: update that by hand.")),
+            (!self.has_targets)
+                .then(|| String::from("#    You have rewritten its list: update that by hand.")),
         );
         lines
     }
@@ -162,10 +238,15 @@ impl Steps<'_> {
         let mut lines = vec![String::from(TLS)];
         let nodes = self.of_role(Role::Node).count();
         if nodes.is_multiple_of(2) {
-            lines.push(format!("# {nodes} nodes survive no more failures than {}. Prefer 3 or 5.", nodes - 1));
+            lines.push(format!(
+                "# {nodes} nodes survive no more failures than {}. Prefer 3 or 5.",
+                nodes - 1
+            ));
         }
         if self.successor.is_some() {
-            lines.push(String::from("# The files have none of your settings of `standalone`: add them before step 1."));
+            lines.push(String::from(
+                "# The files have none of your settings of `standalone`: add them before step 1.",
+            ));
         }
         lines
     }

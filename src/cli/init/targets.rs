@@ -12,12 +12,19 @@ const LIST: &str = "- targets: [";
 
 /// Text of a new file. Most clusters have the default name, so the label has the first node, too.
 pub(super) fn text(cluster: &str, processes: &[Process]) -> String {
-    let first = processes.first().map(|node| node.own(&node.host)).unwrap_or_default();
+    let first = processes
+        .first()
+        .map(|node| node.own(&node.host))
+        .unwrap_or_default();
     let lines = [
-        String::from("# Targets for Prometheus. Edits stay: a later `switchboard init` changes only `targets`."),
+        String::from(
+            "# Targets for Prometheus. Edits stay: a later `switchboard init` changes only `targets`.",
+        ),
         list(processes),
         String::from("  labels:"),
-        String::from("    # Alerts and the dashboard tell the clusters of one Prometheus apart by this label."),
+        String::from(
+            "    # Alerts and the dashboard tell the clusters of one Prometheus apart by this label.",
+        ),
         format!("    namespace: {}", json!(format!("{cluster}-{first}"))),
     ];
     lines.join("\n") + "\n"
@@ -25,13 +32,17 @@ pub(super) fn text(cluster: &str, processes: &[Process]) -> String {
 
 /// Text of an existing file with the current targets; `None` unless one line has the whole list.
 pub(super) fn updated(text: &str, processes: &[Process]) -> Option<String> {
-    let mut lists = text.lines().filter(|line| line.starts_with(LIST) && line.trim_end().ends_with(']'));
+    let mut lists = text
+        .lines()
+        .filter(|line| line.starts_with(LIST) && line.trim_end().ends_with(']'));
     let only = lists.next().filter(|_| lists.next().is_none())?;
     Some(text.replace(only, &list(processes)))
 }
 
 fn list(processes: &[Process]) -> String {
-    let apis: Vec<String> =
-        processes.iter().map(|process| json!(process.address(process.api_port())).to_string()).collect();
+    let apis: Vec<String> = processes
+        .iter()
+        .map(|process| json!(process.address(process.api_port())).to_string())
+        .collect();
     format!("{LIST}{}]", apis.join(", "))
 }

@@ -9,10 +9,21 @@ use crate::cli::{ApiOptions, CommandError, print};
 
 /// Compacts the store, and waits for the end.
 pub(super) async fn run(api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?.post("/v1/message-store/compact", Bytes::new(), None, COPY_WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .post("/v1/message-store/compact", Bytes::new(), None, COPY_WITHIN)
+        .await?;
     api.output.body(&answer.body)?;
-    let MessageStoreCompacted { file_bytes_before, file_bytes } = print::body("messages compact", &answer)?;
+    let MessageStoreCompacted {
+        file_bytes_before,
+        file_bytes,
+    } = print::body("messages compact", &answer)?;
     let (before, after) = (ByteSize(file_bytes_before), ByteSize(file_bytes));
-    let sentence = format!("the file of the message store had {before}, and has {after} without deleted messages");
-    if api.output.is_text() { print::sentence(&sentence) } else { Ok(()) }
+    let sentence = format!(
+        "the file of the message store had {before}, and has {after} without deleted messages"
+    );
+    if api.output.is_text() {
+        print::sentence(&sentence)
+    } else {
+        Ok(())
+    }
 }

@@ -23,13 +23,24 @@ pub(super) struct StreamsArgs {
 }
 
 /// Lists streams or apps, the largest first.
-pub(super) async fn run(StreamsArgs { limit, by_app, api }: &StreamsArgs) -> Result<(), CommandError> {
-    let path = format!("/v1/message-streams{}", query(&[("limit", Some(limit.to_string().as_str()))]));
+pub(super) async fn run(
+    StreamsArgs { limit, by_app, api }: &StreamsArgs,
+) -> Result<(), CommandError> {
+    let path = format!(
+        "/v1/message-streams{}",
+        query(&[("limit", Some(limit.to_string().as_str()))])
+    );
     let answer = ApiClient::new(api)?.get(&path).await?;
     api.output.body(&answer.body)?;
-    let StreamList { streams, apps, complete } = print::body("messages streams", &answer)?;
+    let StreamList {
+        streams,
+        apps,
+        complete,
+    } = print::body("messages streams", &answer)?;
     if !complete {
-        print::note("switchboard: warning: the time was too short to look at all streams; select one app with --app");
+        print::note(
+            "switchboard: warning: the time was too short to look at all streams; select one app with --app",
+        );
     }
     match (api.output.is_text(), by_app) {
         (false, _) => Ok(()),
@@ -40,18 +51,50 @@ pub(super) async fn run(StreamsArgs { limit, by_app, api }: &StreamsArgs) -> Res
 
 fn show_streams(streams: Vec<StreamDetails>, output: OutputOptions) -> Result<(), CommandError> {
     let mut table = output.table(&["app", "user", "topic", "rule", "messages", "size"], &[]);
-    for StreamDetails { app, user, topic, rule, messages, bytes } in streams {
+    for StreamDetails {
+        app,
+        user,
+        topic,
+        rule,
+        messages,
+        bytes,
+    } in streams
+    {
         let [user, topic, rule] = [user, topic, rule].map(or_none);
-        table.row([app, user, topic, rule, messages.to_string(), ByteSize(bytes).to_string()], []);
+        table.row(
+            [
+                app,
+                user,
+                topic,
+                rule,
+                messages.to_string(),
+                ByteSize(bytes).to_string(),
+            ],
+            [],
+        );
     }
     table.show()
 }
 
 fn show_apps(apps: Vec<AppStreams>, output: OutputOptions) -> Result<(), CommandError> {
     let mut table = output.table(&["app", "streams", "messages", "size"], &[]);
-    for AppStreams { app, streams, messages, bytes } in apps {
+    for AppStreams {
+        app,
+        streams,
+        messages,
+        bytes,
+    } in apps
+    {
         let app = app.unwrap_or_else(|| String::from("(removed)"));
-        table.row([app, streams.to_string(), messages.to_string(), ByteSize(bytes).to_string()], []);
+        table.row(
+            [
+                app,
+                streams.to_string(),
+                messages.to_string(),
+                ByteSize(bytes).to_string(),
+            ],
+            [],
+        );
     }
     table.show()
 }

@@ -38,24 +38,44 @@ pub(super) struct RestoreMessagesArgs {
 pub(super) async fn run(args: &RestoreMessagesArgs) -> Result<(), CommandError> {
     super::refuse_app(&args.api)?;
     let client = ApiClient::new(&args.api)?;
-    let name = if is_stream(&args.file) { String::from("standard input") } else { args.file.display().to_string() };
+    let name = if is_stream(&args.file) {
+        String::from("standard input")
+    } else {
+        args.file.display().to_string()
+    };
     let unusable = |error: BackupError| CommandError::new(Exit::Failed, format!("{name}: {error}"));
     let mut reader = BackupReader::new(open(&args.file, &unusable)?).map_err(unusable)?;
     let (mut total, mut has_ended, mut bytes) = (MessagesRestored::default(), false, 0);
     while !has_ended {
-        let request = next_request(&mut reader, &mut has_ended).map_err(|error| partly(unusable(error), &total))?;
+        let request = next_request(&mut reader, &mut has_ended)
+            .map_err(|error| partly(unusable(error), &total))?;
         bytes += request.len();
-        total.add(send(&client, request).await.map_err(|error| partly(error, &total))?);
+        total.add(
+            send(&client, request)
+                .await
+                .map_err(|error| partly(error, &total))?,
+        );
         if bytes >= REQUEST_BYTES && io::stderr().is_terminal() {
-            print::progress(&format!("{} MiB{}", bytes >> 20, if has_ended { "\n" } else { "" }));
+            print::progress(&format!(
+                "{} MiB{}",
+                bytes >> 20,
+                if has_ended { "\n" } else { "" }
+            ));
         }
     }
-    if args.api.output.is_text() { show(&total) } else { args.api.output.value(&total) }?;
+    if args.api.output.is_text() {
+        show(&total)
+    } else {
+        args.api.output.value(&total)
+    }?;
     judge(&total)
 }
 
 /// Opens a backup, and verifies all of it first unless it comes through a pipe.
-fn open(path: &Path, unusable: &dyn Fn(BackupError) -> CommandError) -> Result<Box<dyn Read>, CommandError> {
+fn open(
+    path: &Path,
+    unusable: &dyn Fn(BackupError) -> CommandError,
+) -> Result<Box<dyn Read>, CommandError> {
     let file = match is_stream(path) {
         true => io::stdin().as_fd().try_clone_to_owned().map(File::from),
         false => File::open(path),
@@ -80,7 +100,10 @@ fn verified(mut file: File) -> Result<File, BackupError> {
 }
 
 /// Encodes the next frames as a backup of their own.
-fn next_request(reader: &mut BackupReader<impl Read>, has_ended: &mut bool) -> Result<Vec<u8>, BackupError> {
+fn next_request(
+    reader: &mut BackupReader<impl Read>,
+    has_ended: &mut bool,
+) -> Result<Vec<u8>, BackupError> {
     let (mut encoder, mut request, mut frames) = (BackupEncoder::default(), Vec::new(), 0);
     while !*has_ended && request.len() < REQUEST_BYTES && frames < REQUEST_FRAMES_MAX {
         match reader.next_frame()? {
@@ -97,8 +120,17 @@ fn next_request(reader: &mut BackupReader<impl Read>, has_ended: &mut bool) -> R
 }
 
 async fn send(client: &ApiClient, request: Vec<u8>) -> Result<MessagesRestored, CommandError> {
-    let binary = (CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    let answer = client.send(Method::POST, "/v1/message-store/restore", request.into(), Some(binary), RESTORED_WITHIN);
+    let binary = (
+        CONTENT_TYPE,
+        HeaderValue::from_static("application/octet-stream"),
+    );
+    let answer = client.send(
+        Method::POST,
+        "/v1/message-store/restore",
+        request.into(),
+        Some(binary),
+        RESTORED_WITHIN,
+    );
     print::body("messages restore", &answer.await?)
 }
 
@@ -106,7 +138,9 @@ async fn send(client: &ApiClient, request: Vec<u8>) -> Result<MessagesRestored, 
 fn partly(mut error: CommandError, total: &MessagesRestored) -> CommandError {
     if total.restored > 0 {
         let restored = total.restored;
-        error.message.push_str(&format!(". {restored} messages were restored before; a restore is safe to repeat"));
+        error.message.push_str(&format!(
+            ". {restored} messages were restored before; a restore is safe to repeat"
+        ));
     }
     error
 }
@@ -116,7 +150,10 @@ fn show(total: &MessagesRestored) -> Result<(), CommandError> {
         ("restored", total.restored.to_string()),
         ("present already", total.present.to_string()),
         ("beyond the limits of their rule", total.expired.to_string()),
-        ("in conflict with another message", total.conflicting.to_string()),
+        (
+            "in conflict with another message",
+            total.conflicting.to_string(),
+        ),
         ("without a rule", total.without_rule.to_string()),
         ("without room", total.without_room.to_string()),
     ])
@@ -124,18 +161,33 @@ fn show(total: &MessagesRestored) -> Result<(), CommandError> {
 
 /// Fails if the store lacks room, or if no rule covers any message.
 fn judge(total: &MessagesRestored) -> Result<(), CommandError> {
-    let MessagesRestored { restored, present, expired, conflicting, without_rule, without_room, .. } = total;
+    let MessagesRestored {
+        restored,
+        present,
+        expired,
+        conflicting,
+        without_rule,
+        without_room,
+        ..
+    } = total;
     if let Some(first) = &total.first_without_rule {
         let why = format!(
             "no rule covers {without_rule} messages, such as those of {first}; to restore them, create their apps and \
              rules, and repeat the command"
         );
         if restored + present + expired + conflicting + without_room == 0 {
-            return Err(CommandError::new(Exit::Failed, format!("messages restore: {why}")));
+            return Err(CommandError::new(
+                Exit::Failed,
+                format!("messages restore: {why}"),
+            ));
         }
         print::note(&format!("switchboard: warning: {why}"));
     }
-    let Some(why) = &total.room_error else { return Ok(()) };
-    let message = format!("messages restore: {without_room} messages have no room: {why}. Then repeat the command");
+    let Some(why) = &total.room_error else {
+        return Ok(());
+    };
+    let message = format!(
+        "messages restore: {without_room} messages have no room: {why}. Then repeat the command"
+    );
     Err(CommandError::new(Exit::Failed, message))
 }

@@ -88,20 +88,36 @@ struct SetRuleArgs {
 /// Parses an age into seconds.
 fn age_s(text: &str) -> Result<u64, String> {
     let (age, most) = (times::duration(text)?, *RETAINED_AGE_S.end());
-    let is_valid =
-        age.subsec_nanos() == 0 && (Duration::from_secs(1)..=Duration::from_secs(most.into())).contains(&age);
-    if is_valid { Ok(age.as_secs()) } else { Err(format!("an age is 1s to {}, in whole seconds", age_text(most))) }
+    let is_valid = age.subsec_nanos() == 0
+        && (Duration::from_secs(1)..=Duration::from_secs(most.into())).contains(&age);
+    if is_valid {
+        Ok(age.as_secs())
+    } else {
+        Err(format!(
+            "an age is 1s to {}, in whole seconds",
+            age_text(most)
+        ))
+    }
 }
 
 /// Age in the largest unit that divides it.
 fn age_text(seconds: u32) -> String {
-    let whole = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit));
-    whole.map_or_else(|| format!("{seconds}s"), |(unit, letter)| format!("{}{letter}", seconds / unit))
+    let whole = [(86_400, 'd'), (3600, 'h'), (60, 'm')]
+        .into_iter()
+        .find(|(unit, _)| seconds.is_multiple_of(*unit));
+    whole.map_or_else(
+        || format!("{seconds}s"),
+        |(unit, letter)| format!("{}{letter}", seconds / unit),
+    )
 }
 
 fn retained_bytes(text: &str) -> Result<u64, String> {
     let (bytes, most) = (size(text)?, u64::from(*RETAINED_BYTES.end()));
-    if (1..=most).contains(&bytes) { Ok(bytes) } else { Err(format!("a size is 1B to {}", size_text(most))) }
+    if (1..=most).contains(&bytes) {
+        Ok(bytes)
+    } else {
+        Err(format!("a size is 1B to {}", size_text(most)))
+    }
 }
 
 /// Lists or changes rules.
@@ -125,11 +141,28 @@ fn show(rules: Vec<MessageRuleDetails>, api: &ApiOptions) -> Result<(), CommandE
     if !api.output.is_text() {
         return Ok(());
     }
-    let mut table = api.output.table(&["name", "topics", "users", "count", "age", "bytes"], &[]);
+    let mut table = api
+        .output
+        .table(&["name", "topics", "users", "count", "age", "bytes"], &[]);
     let joined = |patterns: &[String]| or_none((!patterns.is_empty()).then(|| patterns.join(" ")));
-    for MessageRuleDetails { name, topics, users, count, age_s, bytes } in rules {
+    for MessageRuleDetails {
+        name,
+        topics,
+        users,
+        count,
+        age_s,
+        bytes,
+    } in rules
+    {
         table.row(
-            [name, joined(&topics), joined(&users), count.to_string(), age_text(age_s), size_text(bytes.into())],
+            [
+                name,
+                joined(&topics),
+                joined(&users),
+                count.to_string(),
+                age_text(age_s),
+                size_text(bytes.into()),
+            ],
             [],
         );
     }
@@ -141,23 +174,47 @@ fn path_of(name: &str) -> String {
 }
 
 async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
-    let SetRuleArgs { name, topics, users, topic, user, count, age, bytes, api } = args.clone();
+    let SetRuleArgs {
+        name,
+        topics,
+        users,
+        topic,
+        user,
+        count,
+        age,
+        bytes,
+        api,
+    } = args.clone();
     let (topics, users) = ([topics, topic].concat(), [users, user].concat());
-    let body = MessageRuleBody { topics, users, count, age_s: age, bytes };
+    let body = MessageRuleBody {
+        topics,
+        users,
+        count,
+        age_s: age,
+        bytes,
+    };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
-    let answer = ApiClient::new(&api)?.send(Method::PUT, &path_of(&name), body.into(), None, WITHIN).await?;
+    let answer = ApiClient::new(&api)?
+        .send(Method::PUT, &path_of(&name), body.into(), None, WITHIN)
+        .await?;
     api.output.body(&answer.body)?;
     show(vec![print::body("messages rules set", &answer)?], &api)
 }
 
 async fn remove(name: &str, api: &ApiOptions) -> Result<(), CommandError> {
-    let answer = ApiClient::new(api)?.send(Method::DELETE, &path_of(name), Bytes::new(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(Method::DELETE, &path_of(name), Bytes::new(), None, WITHIN)
+        .await?;
     if !answer.status.is_success() {
         api.output.body(&answer.body)?;
         return Err(CommandError::of_answer("messages rules remove", &answer));
     }
     // The answer of this route has no body.
-    if api.output.is_text() { print::sentence(&format!("the rule {name} is removed")) } else { Ok(()) }
+    if api.output.is_text() {
+        print::sentence(&format!("the rule {name} is removed"))
+    } else {
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -167,11 +224,21 @@ mod tests {
     #[test]
     fn ages_and_sizes_have_units_and_limits() {
         assert_eq!(
-            ["1s", "90m", "36h", "366d"].map(|text| age_text(age_s(text).unwrap().try_into().unwrap())),
+            ["1s", "90m", "36h", "366d"]
+                .map(|text| age_text(age_s(text).unwrap().try_into().unwrap())),
             ["1s", "90m", "36h", "366d"]
         );
-        assert!(age_s("1y").is_ok() && ["0s", "1500ms", "367d", "60"].iter().all(|text| age_s(text).is_err()));
+        assert!(
+            age_s("1y").is_ok()
+                && ["0s", "1500ms", "367d", "60"]
+                    .iter()
+                    .all(|text| age_s(text).is_err())
+        );
         assert_eq!(retained_bytes("1GiB"), Ok(1 << 30));
-        assert!(["0B", "2GiB", "100"].iter().all(|text| retained_bytes(text).is_err()));
+        assert!(
+            ["0B", "2GiB", "100"]
+                .iter()
+                .all(|text| retained_bytes(text).is_err())
+        );
     }
 }

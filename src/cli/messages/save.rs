@@ -51,29 +51,65 @@ type Saved = (String, (BackupTotals, u64));
 pub(super) async fn run(args: &SaveMessagesArgs) -> Result<(), CommandError> {
     super::refuse_app(&args.api)?;
     let destination = Destination::new(&args.file, args.overwrite)?;
-    let (from, (BackupTotals { streams, messages, .. }, bytes)) = match &args.data_dir {
+    let (
+        from,
+        (
+            BackupTotals {
+                streams, messages, ..
+            },
+            bytes,
+        ),
+    ) = match &args.data_dir {
         Some(dir) => rescue(dir, destination).await?,
         None => download(args, destination).await?,
     };
     let facts = format!("{messages} messages of {streams} streams, {bytes} bytes, from {from}");
-    destination.report(&facts, &SavedMessages { file: &args.file, from, streams, messages, bytes }, args.api.output)
+    destination.report(
+        &facts,
+        &SavedMessages {
+            file: &args.file,
+            from,
+            streams,
+            messages,
+            bytes,
+        },
+        args.api.output,
+    )
 }
 
-async fn download(args: &SaveMessagesArgs, destination: Destination<'_>) -> Result<Saved, CommandError> {
+async fn download(
+    args: &SaveMessagesArgs,
+    destination: Destination<'_>,
+) -> Result<Saved, CommandError> {
     let client = ApiClient::new(&args.api)?;
-    let path = format!("/v1/message-store/backup{}", if args.stale { "?consistency=cached" } else { "" });
+    let path = format!(
+        "/v1/message-store/backup{}",
+        if args.stale {
+            "?consistency=cached"
+        } else {
+            ""
+        }
+    );
     let (api, stream) = client.download(&path).await?;
     let from = without_secrets(api);
     if !stream.status.is_success() {
-        let answer = stream.refusal().await.map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
+        let answer = stream
+            .refusal()
+            .await
+            .map_err(|error| CommandError::new(Exit::Failed, error.to_string()))?;
         let mut refused = CommandError::of_answer("messages save", &Answer::new(api, answer));
         if refused.exit == Exit::NoQuorum {
-            refused.message.push_str(". --stale needs no majority, and --data-dir reads the store of a stopped node");
+            refused.message.push_str(
+                ". --stale needs no majority, and --data-dir reads the store of a stopped node",
+            );
         }
         return Err(refused);
     }
-    let verify =
-        |backup: &mut dyn Read| BackupReader::new(backup).and_then(BackupReader::verify).map_err(io::Error::other);
+    let verify = |backup: &mut dyn Read| {
+        BackupReader::new(backup)
+            .and_then(BackupReader::verify)
+            .map_err(io::Error::other)
+    };
     let saved = destination.download((&from, stream), verify).await?;
     Ok((from, saved))
 }
@@ -84,7 +120,9 @@ async fn rescue(dir: &Path, destination: Destination<'_>) -> Result<Saved, Comma
         paths::check_data_dir("--data-dir", dir)?;
     } else if let Some(former) = former.filter(|_| offline::store_file(dir).is_some()) {
         let former = former.display();
-        print::note(&format!("switchboard: note: the messages of a former store need --data-dir {former}"));
+        print::note(&format!(
+            "switchboard: note: the messages of a former store need --data-dir {former}"
+        ));
     }
     let rescue = MessageRescue::open(dir).await.map_err(failed)?;
     if !rescue.knows_apps {
@@ -93,6 +131,14 @@ async fn rescue(dir: &Path, destination: Destination<'_>) -> Result<Saved, Comma
              cluster and those restored from it; `switchboard check --data-dir` names the cause",
         );
     }
-    let save = async |mut to| rescue.save(&mut to).map_err(failed)?.map_err(|error| destination.unwritable(&error));
-    Ok((rescue.file.display().to_string(), destination.write(save).await?))
+    let save = async |mut to| {
+        rescue
+            .save(&mut to)
+            .map_err(failed)?
+            .map_err(|error| destination.unwritable(&error))
+    };
+    Ok((
+        rescue.file.display().to_string(),
+        destination.write(save).await?,
+    ))
 }

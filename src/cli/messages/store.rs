@@ -34,7 +34,8 @@ pub(super) async fn run(StoreArgs { node, api }: &StoreArgs) -> Result<(), Comma
 /// Shows the store. The exit code says whether its place is known, whatever its state.
 async fn show(client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> {
     let answer = client.get(PATH).await?;
-    match print::body::<MessageStoreReport>("messages store", &answer).map(store_state::with_state) {
+    match print::body::<MessageStoreReport>("messages store", &answer).map(store_state::with_state)
+    {
         Ok(report) if api.output.is_text() => {
             print::sentence(&sentence(&report.place))?;
             store_state::show_after("state", &report)
@@ -49,15 +50,25 @@ async fn show(client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> 
 
 fn sentence(place: &MessageStoreDetails) -> String {
     match place {
-        MessageStoreDetails { engine: Some(StoreEngine::Redis), .. } => String::from("messages are stored in Redis"),
-        MessageStoreDetails { node: Some(node), .. } => format!("messages are stored on directory node {node}"),
-        MessageStoreDetails { .. } => String::from("there is no message store yet; the first rule chooses one"),
+        MessageStoreDetails {
+            engine: Some(StoreEngine::Redis),
+            ..
+        } => String::from("messages are stored in Redis"),
+        MessageStoreDetails {
+            node: Some(node), ..
+        } => format!("messages are stored on directory node {node}"),
+        MessageStoreDetails { .. } => {
+            String::from("there is no message store yet; the first rule chooses one")
+        }
     }
 }
 
 async fn move_to(node: u64, client: &ApiClient, api: &ApiOptions) -> Result<(), CommandError> {
-    let body = serde_json::to_vec(&MessageStoreBody { node }).expect("a body of ours has a JSON form");
-    let answer = client.send(Method::PUT, PATH, body.into(), None, COPY_WITHIN).await?;
+    let body =
+        serde_json::to_vec(&MessageStoreBody { node }).expect("a body of ours has a JSON form");
+    let answer = client
+        .send(Method::PUT, PATH, body.into(), None, COPY_WITHIN)
+        .await?;
     api.output.body(&answer.body)?;
     let MessageStoreMoved { node, message, .. } = print::body("messages store", &answer)?;
     if api.output.is_text() {

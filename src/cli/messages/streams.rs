@@ -29,7 +29,12 @@ impl StreamArgs {
     fn locate(&self) -> (&str, String) {
         let (kind, name) = match &self.user {
             Some(user) => ("users", &**user),
-            None => ("topics", self.topic.as_deref().expect("the group of the flags is required")),
+            None => (
+                "topics",
+                self.topic
+                    .as_deref()
+                    .expect("the group of the flags is required"),
+            ),
         };
         (name, format!("/v1/{kind}/{}/messages", encoded(name)))
     }
@@ -68,10 +73,19 @@ pub(super) struct DeleteMessagesArgs {
 
 /// Shows one page of messages.
 pub(super) async fn list(args: &ListMessagesArgs) -> Result<(), CommandError> {
-    let ListMessagesArgs { stream, since, api, .. } = args;
-    let [last, limit] = [args.last, args.limit].map(|number| number.map(|number| number.to_string()));
-    let query = query(&[("since", since.as_deref()), ("last", last.as_deref()), ("limit", limit.as_deref())]);
-    let answer = ApiClient::new(api)?.get(&(stream.locate().1 + &query)).await?;
+    let ListMessagesArgs {
+        stream, since, api, ..
+    } = args;
+    let [last, limit] =
+        [args.last, args.limit].map(|number| number.map(|number| number.to_string()));
+    let query = query(&[
+        ("since", since.as_deref()),
+        ("last", last.as_deref()),
+        ("limit", limit.as_deref()),
+    ]);
+    let answer = ApiClient::new(api)?
+        .get(&(stream.locate().1 + &query))
+        .await?;
     api.output.body(&answer.body)?;
     let page: MessagePage = print::body("messages list", &answer)?;
     match (api.output.is_text(), args.last) {
@@ -86,13 +100,22 @@ fn show(page: MessagePage, output: OutputOptions) -> Result<(), CommandError> {
     for message in page.messages {
         let data = payload(&message);
         let devices = Some(message.devices.join(",")).filter(|devices| !devices.is_empty());
-        table.row([message.position, message.at, or_none(message.event), data], [or_none(devices), message.id]);
+        table.row(
+            [message.position, message.at, or_none(message.event), data],
+            [or_none(devices), message.id],
+        );
     }
     table.show()?;
     if !page.recovered {
-        print::note("switchboard: warning: messages are missing: they have expired, or were deleted or lost");
+        print::note(
+            "switchboard: warning: messages are missing: they have expired, or were deleted or lost",
+        );
     }
-    let rest = if page.more { "there are more" } else { "later messages" };
+    let rest = if page.more {
+        "there are more"
+    } else {
+        "later messages"
+    };
     print::note(&format!("{rest}: --since {}", page.position));
     Ok(())
 }
@@ -110,11 +133,19 @@ fn payload(message: &StoredMessageBody) -> String {
 }
 
 /// Deletes all messages of a user or a topic.
-pub(super) async fn delete(DeleteMessagesArgs { stream, api }: &DeleteMessagesArgs) -> Result<(), CommandError> {
+pub(super) async fn delete(
+    DeleteMessagesArgs { stream, api }: &DeleteMessagesArgs,
+) -> Result<(), CommandError> {
     let (name, path) = stream.locate();
-    let answer = ApiClient::new(api)?.send(Method::DELETE, &path, Bytes::new(), None, WITHIN).await?;
+    let answer = ApiClient::new(api)?
+        .send(Method::DELETE, &path, Bytes::new(), None, WITHIN)
+        .await?;
     api.output.body(&answer.body)?;
     let MessagesDeleted { deleted } = print::body("messages delete", &answer)?;
     let noun = if deleted == 1 { "message" } else { "messages" };
-    if api.output.is_text() { print::sentence(&format!("deleted {deleted} {noun} of {name}")) } else { Ok(()) }
+    if api.output.is_text() {
+        print::sentence(&format!("deleted {deleted} {noun} of {name}"))
+    } else {
+        Ok(())
+    }
 }

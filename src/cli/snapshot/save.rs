@@ -45,16 +45,29 @@ struct SavedBackup<'a> {
 }
 
 pub(super) async fn run(args: &SnapshotSaveArgs) -> Result<(), CommandError> {
-    let (destination, caller) = (Destination::new(&args.file, args.overwrite)?, ApiClient::new(&args.api)?);
+    let (destination, caller) = (
+        Destination::new(&args.file, args.overwrite)?,
+        ApiClient::new(&args.api)?,
+    );
     let (from, stream) = open(&caller, args.stale).await?;
-    let ((revision, cluster_id), bytes) = destination.download((&from, stream), offline::verify).await?;
+    let ((revision, cluster_id), bytes) = destination
+        .download((&from, stream), offline::verify)
+        .await?;
     if args.stale {
-        print::note(&format!("switchboard: warning: this is the state of {from}, which no majority has confirmed"));
+        print::note(&format!(
+            "switchboard: warning: this is the state of {from}, which no majority has confirmed"
+        ));
     }
     let facts = format!("{bytes} bytes, revision {revision}, cluster {cluster_id}");
     destination.report(
         &facts,
-        &SavedBackup { file: &args.file, from, revision, cluster_id, bytes },
+        &SavedBackup {
+            file: &args.file,
+            from,
+            revision,
+            cluster_id,
+            bytes,
+        },
         args.api.output,
     )?;
     // Otherwise stderr has the summary for a program.
@@ -66,43 +79,73 @@ pub(super) async fn run(args: &SnapshotSaveArgs) -> Result<(), CommandError> {
 
 /// Says that the backup lacks the stored messages, if the cluster has a store.
 async fn note_messages(caller: &ApiClient) {
-    let answer = caller.get("/v1/message-store?consistency=cached").await.ok();
-    let store = answer.and_then(|answer| print::body::<MessageStoreDetails>("snapshot save", &answer).ok());
+    let answer = caller
+        .get("/v1/message-store?consistency=cached")
+        .await
+        .ok();
+    let store =
+        answer.and_then(|answer| print::body::<MessageStoreDetails>("snapshot save", &answer).ok());
     let remedy = match store.and_then(|store| store.engine) {
         Some(StoreEngine::Embedded) => "`switchboard messages save FILE` saves them",
         Some(StoreEngine::Redis) => "the backups of Redis have them",
         None => return,
     };
-    print::note(&format!("switchboard: note: stored messages are not in this backup; {remedy}"));
+    print::note(&format!(
+        "switchboard: note: stored messages are not in this backup; {remedy}"
+    ));
 }
 
 /// APIs and paths at which a backup is asked for, in order.
-async fn sources(caller: &ApiClient, is_stale: bool) -> Result<Vec<(String, String)>, CommandError> {
+async fn sources(
+    caller: &ApiClient,
+    is_stale: bool,
+) -> Result<Vec<(String, String)>, CommandError> {
     let path = |node: Option<u64>| {
         let node = node.map(|id| id.to_string());
-        let query = [("consistency", is_stale.then_some("cached")), ("directory_node", node.as_deref())];
+        let query = [
+            ("consistency", is_stale.then_some("cached")),
+            ("directory_node", node.as_deref()),
+        ];
         format!("/v1/cluster/backup{}", crate::cli::http::query(&query))
     };
     let answer = caller.get("/v1/cluster").await?;
-    let mut members = print::body::<Cluster>("snapshot save", &answer).map_or(Vec::new(), |cluster| cluster.members);
+    let mut members = print::body::<Cluster>("snapshot save", &answer)
+        .map_or(Vec::new(), |cluster| cluster.members);
     // Followers that answer first, then the leader, then all other nodes.
     members.sort_by_key(|member| match member.state.as_str() {
         "follower" => 0,
         "leader" => 1,
         _ => 2,
     });
-    let announced = members.iter().map(|member| &member.api).filter(|api| !api.is_empty());
+    let announced = members
+        .iter()
+        .map(|member| &member.api)
+        .filter(|api| !api.is_empty());
     // The nodes' own addresses may be unreachable from here. The given ones answer or relay then.
     let given = caller.apis();
-    let direct: Vec<_> =
-        if is_stale { given.iter().chain(announced).collect() } else { announced.chain(given).collect() };
-    let relayed = given.iter().flat_map(|api| members.iter().map(|member| (api.clone(), path(Some(member.id)))));
-    Ok(direct.into_iter().map(|api| (api.clone(), path(None))).chain(relayed).collect())
+    let direct: Vec<_> = if is_stale {
+        given.iter().chain(announced).collect()
+    } else {
+        announced.chain(given).collect()
+    };
+    let relayed = given.iter().flat_map(|api| {
+        members
+            .iter()
+            .map(|member| (api.clone(), path(Some(member.id))))
+    });
+    Ok(direct
+        .into_iter()
+        .map(|api| (api.clone(), path(None)))
+        .chain(relayed)
+        .collect())
 }
 
 /// Opens a backup stream, and also returns the address of its node. Other nodes are tried only
 /// here, before the first byte is written.
-async fn open(caller: &ApiClient, is_stale: bool) -> Result<(String, ResponseStream), CommandError> {
+async fn open(
+    caller: &ApiClient,
+    is_stale: bool,
+) -> Result<(String, ResponseStream), CommandError> {
     let mut refused = None;
     for (api, path) in sources(caller, is_stale).await? {
         let node = without_secrets(&api);
@@ -111,17 +154,25 @@ async fn open(caller: &ApiClient, is_stale: bool) -> Result<(String, ResponseStr
             Ok(stream) => {
                 let what = format!("the backup from {node}");
                 let answer = stream.refusal().await.ok();
-                refused = answer.map(|answer| CommandError::of_answer(&what, &Answer::new(&node, answer))).or(refused);
+                refused = answer
+                    .map(|answer| CommandError::of_answer(&what, &Answer::new(&node, answer)))
+                    .or(refused);
             }
             Err(error) => {
-                let why = format!("no directory node sends a backup: {}", explain(&error).await);
+                let why = format!(
+                    "no directory node sends a backup: {}",
+                    explain(&error).await
+                );
                 refused = refused.or(Some(CommandError::new(Exit::Failed, why)));
             }
         }
     }
-    let mut refused = refused.unwrap_or_else(|| CommandError::new(Exit::Usage, "--api: name at least one URL"));
+    let mut refused =
+        refused.unwrap_or_else(|| CommandError::new(Exit::Usage, "--api: name at least one URL"));
     if refused.exit == Exit::NoQuorum && !is_stale {
-        refused.message.push_str(". Without a majority, --stale saves the state of the node at --api");
+        refused
+            .message
+            .push_str(". Without a majority, --stale saves the state of the node at --api");
     }
     Err(refused)
 }

@@ -20,19 +20,28 @@ pub(super) struct Source {
 impl Source {
     pub(super) fn open(path: &Path) -> Result<Self, CommandError> {
         if is_stream(path) {
-            return Ok(Self { name: String::from("standard input"), reader: Box::new(stdin()?) });
+            return Ok(Self {
+                name: String::from("standard input"),
+                reader: Box::new(stdin()?),
+            });
         }
         let file = newest_in(path)?.unwrap_or_else(|| path.to_owned());
         paths::check_backup(&file, "snapshot")?;
         let name = file.display().to_string();
-        let opened = File::open(&file).map_err(|error| CommandError::new(Exit::Failed, format!("{name}: {error}")))?;
-        Ok(Self { name, reader: Box::new(BufReader::new(opened)) })
+        let opened = File::open(&file)
+            .map_err(|error| CommandError::new(Exit::Failed, format!("{name}: {error}")))?;
+        Ok(Self {
+            name,
+            reader: Box::new(BufReader::new(opened)),
+        })
     }
 
     /// Converts an error, and names the backup if that is the cause.
     pub(super) fn failed(&self, error: FilesError) -> CommandError {
         match error {
-            FilesError::Backup(why) => CommandError::new(Exit::Failed, format!("{}: {why}", self.name)),
+            FilesError::Backup(why) => {
+                CommandError::new(Exit::Failed, format!("{}: {why}", self.name))
+            }
             other => super::failed(other),
         }
     }
@@ -48,9 +57,14 @@ fn newest_in(dir: &Path) -> Result<Option<PathBuf>, CommandError> {
         }
         // The newest of all may be from an empty cluster that was founded after a loss.
         several => {
-            let files: String = several.iter().map(|file| format!("\n  {}", file.display())).collect();
-            let why =
-                format!("{} has backups of several clusters; name a file. The newest of each:{files}", dir.display());
+            let files: String = several
+                .iter()
+                .map(|file| format!("\n  {}", file.display()))
+                .collect();
+            let why = format!(
+                "{} has backups of several clusters; name a file. The newest of each:{files}",
+                dir.display()
+            );
             Err(CommandError::new(Exit::Usage, why))
         }
     }

@@ -20,21 +20,29 @@ pub(super) fn item(item: &Item<'_>) -> Vec<u8> {
         Target::Connection(name) => (r#"{"connection":"#, name),
         Target::Topic(name) => (r#"{"topic":"#, name),
     };
-    let key = item.idempotency_key.map(|key| (r#","idempotency_key":"#, key));
+    let key = item
+        .idempotency_key
+        .map(|key| (r#","idempotency_key":"#, key));
     let mut json = Vec::new();
     for (field, text) in [(field, name)].into_iter().chain(key) {
         json.extend_from_slice(field.as_bytes());
         serde_json::to_writer(&mut json, text).expect("a text has a JSON form");
     }
     json.push(b',');
-    json.extend_from_slice(item.body.strip_prefix(b"{").expect("the body of a push is an object"));
+    json.extend_from_slice(
+        item.body
+            .strip_prefix(b"{")
+            .expect("the body of a push is an object"),
+    );
     json
 }
 
 /// Body of a request with these items.
 pub(super) fn body<'a>(items: impl Iterator<Item = &'a [u8]>) -> Bytes {
     let items = items.collect::<Vec<_>>().join(&b',');
-    [br#"{"independent":["#.as_slice(), &items, b"]}"].concat().into()
+    [br#"{"independent":["#.as_slice(), &items, b"]}"]
+        .concat()
+        .into()
 }
 
 /// Meaning of the answer to a batch.
@@ -56,8 +64,13 @@ pub(super) fn verdict(answer: Result<Response, NoAnswer>, count: usize) -> Verdi
         Ok(whole) if whole.status.is_success() => match results(&whole.body) {
             Some(results) if results.len() == count => Verdict::Results(results),
             _ => {
-                let why = String::from("the answer to a batch can't be read; does the address belong to Switchboard?");
-                Verdict::Unreadable(NoAnswer { why, was_sent: true })
+                let why = String::from(
+                    "the answer to a batch can't be read; does the address belong to Switchboard?",
+                );
+                Verdict::Unreadable(NoAnswer {
+                    why,
+                    was_sent: true,
+                })
             }
         },
         Ok(whole) if whole.status == StatusCode::TOO_MANY_REQUESTS => Verdict::RateLimited,
@@ -79,21 +92,36 @@ struct Status {
 
 fn results(body: &Bytes) -> Option<Vec<Response>> {
     let Results { results } = serde_json::from_slice(body).ok()?;
-    results.into_iter().map(|result| single(body.slice_ref(result.get().as_bytes()))).collect()
+    results
+        .into_iter()
+        .map(|result| single(body.slice_ref(result.get().as_bytes())))
+        .collect()
 }
 
 /// Answer of the single route, from a result of a batch.
 fn single(result: Bytes) -> Option<Response> {
-    let status = StatusCode::from_u16(serde_json::from_slice::<Status>(&result).ok()?.status).ok()?;
+    let status =
+        StatusCode::from_u16(serde_json::from_slice::<Status>(&result).ok()?.status).ok()?;
     let mut headers = HeaderMap::new();
     if status.is_success() {
-        return Some(Response { status, headers, body: result });
+        return Some(Response {
+            status,
+            headers,
+            body: result,
+        });
     }
-    if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+    if matches!(
+        status,
+        StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE
+    ) {
         headers.insert(RETRY_AFTER, RETRY_AFTER_SECONDS);
     }
     // Callers see all fields of an error.
     let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&result).ok()?;
     fields.remove("status");
-    Some(Response { status, headers, body: serde_json::to_vec(&fields).ok()?.into() })
+    Some(Response {
+        status,
+        headers,
+        body: serde_json::to_vec(&fields).ok()?.into(),
+    })
 }

@@ -204,7 +204,9 @@ impl Gatherer {
         S: FnOnce(Bytes) -> F + Send + 'static,
         F: Future<Output = Reply> + Send + 'static,
     {
-        let Some(kind) = item.kind() else { return Route::Alone(Place::default()) };
+        let Some(kind) = item.kind() else {
+            return Route::Alone(Place::default());
+        };
         let lane = Arc::clone(locked(&self.lanes).entry(kind).or_default());
         match lane.enter(&item, send) {
             Entry::Alone(place) => Route::Alone(place),
@@ -228,7 +230,10 @@ struct Lane {
 
 impl Default for Lane {
     fn default() -> Self {
-        Self { places: Arc::new(Semaphore::new(PLACES)), state: Mutex::default() }
+        Self {
+            places: Arc::new(Semaphore::new(PLACES)),
+            state: Mutex::default(),
+        }
     }
 }
 
@@ -263,8 +268,12 @@ impl Batch {
     /// Adds a member and returns the request, or else gives the member back.
     fn admit(&mut self, member: Member) -> Result<Shared<BoxFuture<'static, ()>>, Member> {
         let bytes = self.bytes + member.json.len();
-        let Some(request) = self.request.upgrade().filter(|_| bytes <= BATCH_BYTES_MAX) else { return Err(member) };
-        self.members.try_send(member).map_err(mpsc::error::TrySendError::into_inner)?;
+        let Some(request) = self.request.upgrade().filter(|_| bytes <= BATCH_BYTES_MAX) else {
+            return Err(member);
+        };
+        self.members
+            .try_send(member)
+            .map_err(mpsc::error::TrySendError::into_inner)?;
         self.bytes = bytes;
         Ok(request)
     }
@@ -283,11 +292,16 @@ impl Lane {
         }
         let (runtime, mut state) = (Handle::current().id(), locked(&self.state));
         let is_foreign = |batch: &Batch| batch.runtime != runtime && !batch.members.is_closed();
-        if state.pause.is_some_and(|end| !end.has_passed()) || state.latest.as_ref().is_some_and(is_foreign) {
+        if state.pause.is_some_and(|end| !end.has_passed())
+            || state.latest.as_ref().is_some_and(is_foreign)
+        {
             return Entry::Alone(Place::default());
         }
         let (caller, route) = oneshot::channel();
-        let mut member = Member { json: batch::item(item), caller };
+        let mut member = Member {
+            json: batch::item(item),
+            caller,
+        };
         if let Some(batch) = &mut state.latest {
             match batch.admit(member) {
                 Ok(request) => return Entry::InBatch(request, route),
@@ -298,17 +312,27 @@ impl Lane {
         members.try_send(member).expect("a new channel has room");
         let request = Arc::clone(self).depart(waiting, send).boxed().shared();
         let weak = request.downgrade().expect("the request has not begun");
-        state.latest = Some(Batch { members, bytes, request: weak, runtime });
+        state.latest = Some(Batch {
+            members,
+            bytes,
+            request: weak,
+            runtime,
+        });
         Entry::InBatch(request, route)
     }
 
     /// Waits for a place, sends the members that have joined until then, and answers each.
-    async fn depart<F>(self: Arc<Self>, mut waiting: mpsc::Receiver<Member>, send: impl FnOnce(Bytes) -> F)
-    where
+    async fn depart<F>(
+        self: Arc<Self>,
+        mut waiting: mpsc::Receiver<Member>,
+        send: impl FnOnce(Bytes) -> F,
+    ) where
         F: Future<Output = Reply>,
     {
         // The holders of all places may be futures that nobody polls.
-        let permit = Deadline::after(HOLD).limit(Arc::clone(&self.places).acquire_owned()).await;
+        let permit = Deadline::after(HOLD)
+            .limit(Arc::clone(&self.places).acquire_owned())
+            .await;
         let (place, mut members) = (Place(permit.ok().and_then(Result::ok)), Vec::new());
         waiting.close();
         while waiting.recv_many(&mut members, ITEMS_MAX).await > 0 {}
@@ -317,7 +341,8 @@ impl Lane {
             0 | 1 => vec![Route::Alone(place)],
             count => {
                 let request = send(batch::body(members.iter().map(|member| &*member.json)));
-                let reply = if_slower(STALL, place.hold(request), || self.pause(PAUSE_AFTER_STALL)).await;
+                let reply =
+                    if_slower(STALL, place.hold(request), || self.pause(PAUSE_AFTER_STALL)).await;
                 self.routes(reply, count)
             }
         };
@@ -336,7 +361,9 @@ impl Lane {
         }
         match verdict {
             Verdict::Results(results) => results.into_iter().map(Ok).map(gathered).collect(),
-            Verdict::Refused | Verdict::RateLimited => (0..count).map(|_| Route::Alone(Place::default())).collect(),
+            Verdict::Refused | Verdict::RateLimited => {
+                (0..count).map(|_| Route::Alone(Place::default())).collect()
+            }
             Verdict::Failed(answer) => vec![answer; count].into_iter().map(gathered).collect(),
             Verdict::Unreadable(lost) => vec![Err(lost); count].into_iter().map(gathered).collect(),
         }

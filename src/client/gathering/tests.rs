@@ -22,27 +22,60 @@ struct Rig {
 }
 
 fn to(user: &str) -> Item<'_> {
-    Item { target: Target::User(user), body: br#"{"data":1}"#, idempotency_key: None, waits: Waits::default() }
+    Item {
+        target: Target::User(user),
+        body: br#"{"data":1}"#,
+        idempotency_key: None,
+        waits: Waits::default(),
+    }
 }
 
 impl Rig {
     fn new(latency: Duration) -> Self {
         let (gatherer, requests) = Default::default();
-        Self { gatherer, requests, began: Instant::now(), latency, answer: (200, None) }
+        Self {
+            gatherer,
+            requests,
+            began: Instant::now(),
+            latency,
+            answer: (200, None),
+        }
     }
 
     /// Pushes, and returns the answer from a batch; `None` for a push that went alone.
     async fn push(&self, item: Item<'_>) -> Option<Result<Response, NoAnswer>> {
-        let (requests, Self { began, latency, answer: (status, text), .. }) = (Arc::clone(&self.requests), self);
+        let (
+            requests,
+            Self {
+                began,
+                latency,
+                answer: (status, text),
+                ..
+            },
+        ) = (Arc::clone(&self.requests), self);
         let (began, latency, status, text) = (*began, *latency, *status, *text);
         let send = move |body: Bytes| async move {
-            let mut items = serde_json::from_slice::<Value>(&body).unwrap()["independent"].as_array().unwrap().clone();
+            let mut items = serde_json::from_slice::<Value>(&body).unwrap()["independent"]
+                .as_array()
+                .unwrap()
+                .clone();
             locked(&requests).push((began.elapsed(), items.len()));
             Deadline::after(latency).passed().await;
-            items.iter_mut().for_each(|item| item["status"] = json!(200));
-            let body = text.map_or_else(|| json!({ "results": items }).to_string(), str::to_owned).into();
+            items
+                .iter_mut()
+                .for_each(|item| item["status"] = json!(200));
+            let body = text
+                .map_or_else(|| json!({ "results": items }).to_string(), str::to_owned)
+                .into();
             let status = StatusCode::from_u16(status).unwrap();
-            Reply { api: 0, answer: Ok(Response { status, headers: HeaderMap::new(), body }) }
+            Reply {
+                api: 0,
+                answer: Ok(Response {
+                    status,
+                    headers: HeaderMap::new(),
+                    body,
+                }),
+            }
         };
         match self.gatherer.route(item, send).await {
             Route::Gathered(reply) => Some(reply.answer),
@@ -58,8 +91,12 @@ impl Rig {
     async fn sizes(&self, items: impl IntoIterator<Item = Item<'_>>) -> Vec<usize> {
         locked(&self.requests).clear();
         // The budget of a task would let requests end before all pushes have begun.
-        tokio::task::coop::unconstrained(join_all(items.into_iter().map(|item| self.push(item)))).await;
-        let mut sizes: Vec<usize> = locked(&self.requests).iter().map(|(_, size)| *size).collect();
+        tokio::task::coop::unconstrained(join_all(items.into_iter().map(|item| self.push(item))))
+            .await;
+        let mut sizes: Vec<usize> = locked(&self.requests)
+            .iter()
+            .map(|(_, size)| *size)
+            .collect();
         sizes.sort_unstable_by(|a, b| b.cmp(a));
         sizes
     }
@@ -72,11 +109,23 @@ async fn a_lone_push_goes_at_once_and_concurrent_ones_get_their_own_results() {
     assert_eq!(*locked(&rig.requests), [(Duration::ZERO, 1)]);
 
     let users: Vec<String> = (0..20).map(|n| format!("u\"{n}")).collect();
-    let answers = join_all(users.iter().map(|user| rig.push(Item { idempotency_key: Some(user), ..to(user) }))).await;
-    assert_eq!(locked(&rig.requests)[1..], [(QUICK, 1), (QUICK, 1), (2 * QUICK, 18)]);
+    let answers = join_all(users.iter().map(|user| {
+        rig.push(Item {
+            idempotency_key: Some(user),
+            ..to(user)
+        })
+    }))
+    .await;
+    assert_eq!(
+        locked(&rig.requests)[1..],
+        [(QUICK, 1), (QUICK, 1), (2 * QUICK, 18)]
+    );
     for (user, answer) in users.iter().zip(answers).skip(PLACES) {
         let echo: Value = serde_json::from_slice(&answer.unwrap().unwrap().body).unwrap();
-        assert_eq!(echo, json!({ "user": user, "idempotency_key": user, "data": 1, "status": 200 }));
+        assert_eq!(
+            echo,
+            json!({ "user": user, "idempotency_key": user, "data": 1, "status": 200 })
+        );
     }
 }
 
@@ -102,7 +151,9 @@ async fn slow_and_unpolled_requests_hold_later_pushes_back_only_briefly() {
 #[tokio::test(start_paused = true)]
 async fn dropped_pushes_harm_no_others_and_are_withdrawn_before_the_batch_leaves() {
     let rig = Rig::new(10 * HOLD);
-    let mut pushes: Vec<_> = (0..PLACES + 4).map(|_| Box::pin(rig.push(to("ann")))).collect();
+    let mut pushes: Vec<_> = (0..PLACES + 4)
+        .map(|_| Box::pin(rig.push(to("ann"))))
+        .collect();
     for push in &mut pushes {
         assert!(poll!(push).is_pending());
     }
@@ -111,50 +162,102 @@ async fn dropped_pushes_harm_no_others_and_are_withdrawn_before_the_batch_leaves
     advance(HOLD).await;
     assert!(poll!(pushes.remove(PLACES)).is_pending());
     assert_eq!(locked(&rig.requests)[PLACES..], [(HOLD, 3)]);
-    assert!(join_all(pushes).await[PLACES..].iter().all(|answer| matches!(answer, Some(Ok(_)))));
+    assert!(
+        join_all(pushes).await[PLACES..]
+            .iter()
+            .all(|answer| matches!(answer, Some(Ok(_))))
+    );
 
-    let mut pushes: Vec<_> = (0..PLACES + 2).map(|_| Box::pin(rig.push(to("ann")))).collect();
+    let mut pushes: Vec<_> = (0..PLACES + 2)
+        .map(|_| Box::pin(rig.push(to("ann"))))
+        .collect();
     for push in &mut pushes {
         assert!(poll!(push).is_pending());
     }
     drop(pushes);
-    assert_eq!(rig.sizes([to("ann"); 5]).await, [3, 1, 1], "an abandoned batch leaves nothing behind");
+    assert_eq!(
+        rig.sizes([to("ann"); 5]).await,
+        [3, 1, 1],
+        "an abandoned batch leaves nothing behind"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn only_similar_pushes_share_a_batch_and_batches_have_limits() {
     let (rig, ann) = (Rig::new(QUICK), to("ann"));
-    let with = |ack, store| Item { waits: Waits { ack, store }, ..ann };
-    let kinds =
-        [ann, Item { target: Target::Topic("room"), ..ann }, with(Ack::None, None), with(Ack::Written, Some(true))];
+    let with = |ack, store| Item {
+        waits: Waits { ack, store },
+        ..ann
+    };
+    let kinds = [
+        ann,
+        Item {
+            target: Target::Topic("room"),
+            ..ann
+        },
+        with(Ack::None, None),
+        with(Ack::Written, Some(true)),
+    ];
     assert_eq!(rig.sizes(kinds.repeat(5)).await[..5], [3, 3, 3, 3, 1]);
 
     let body = |bytes: usize| json!({ "data": "x".repeat(bytes) }).to_string();
     let (large, medium) = (body(ITEM_BYTES_MAX), body(BATCH_BYTES_MAX / 20));
-    let padded = Item { idempotency_key: Some("key "), ..ann };
-    for alone in [with(Ack::Client, None), to(""), padded, Item { body: large.as_bytes(), ..ann }] {
+    let padded = Item {
+        idempotency_key: Some("key "),
+        ..ann
+    };
+    for alone in [
+        with(Ack::Client, None),
+        to(""),
+        padded,
+        Item {
+            body: large.as_bytes(),
+            ..ann
+        },
+    ] {
         assert_eq!(rig.sizes([alone; 5]).await, [1; 5], "{:?}", alone.target);
     }
-    assert_eq!(rig.sizes([ann; PLACES + ITEMS_MAX + 7]).await, [ITEMS_MAX, 7, 1, 1]);
-    assert_eq!(rig.sizes([Item { body: medium.as_bytes(), ..ann }; PLACES + 25]).await, [19, 6, 1, 1]);
+    assert_eq!(
+        rig.sizes([ann; PLACES + ITEMS_MAX + 7]).await,
+        [ITEMS_MAX, 7, 1, 1]
+    );
+    assert_eq!(
+        rig.sizes(
+            [Item {
+                body: medium.as_bytes(),
+                ..ann
+            }; PLACES + 25]
+        )
+        .await,
+        [19, 6, 1, 1]
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_or_stalled_batch_pauses_the_gathering() {
     let five = [to("ann"); 5];
     for status in [400, 403, 404, 413] {
-        let rig = Rig { answer: (status, Some("no")), ..Rig::new(QUICK) };
+        let rig = Rig {
+            answer: (status, Some("no")),
+            ..Rig::new(QUICK)
+        };
         assert_eq!(rig.sizes(five).await, [3, 1, 1, 1, 1, 1], "{status}");
         assert_eq!(rig.sizes(five).await, [1; 5]);
         advance(PAUSE_AFTER_REFUSAL).await;
         assert_eq!(rig.sizes(five).await[0], 3);
     }
-    let rig = Rig { answer: (429, Some("later")), ..Rig::new(QUICK) };
+    let rig = Rig {
+        answer: (429, Some("later")),
+        ..Rig::new(QUICK)
+    };
     for _ in 0..2 {
         assert_eq!(rig.sizes(five).await, [3, 1, 1, 1, 1, 1]);
     }
     let rig = Rig::new(2 * STALL);
-    assert_eq!((rig.sizes(five).await, rig.sizes(five).await), (vec![3, 1, 1], vec![1; 5]));
+    assert_eq!(
+        (rig.sizes(five).await, rig.sizes(five).await),
+        (vec![3, 1, 1], vec![1; 5])
+    );
     advance(PAUSE_AFTER_STALL).await;
     assert_eq!(rig.sizes(five).await[0], 3);
 }
@@ -162,25 +265,67 @@ async fn a_refused_or_stalled_batch_pauses_the_gathering() {
 #[tokio::test(start_paused = true)]
 async fn a_batch_that_may_have_been_pushed_is_not_sent_again() {
     let answers = async |status, body| {
-        let rig = Rig { answer: (status, Some(body)), ..Rig::new(QUICK) };
+        let rig = Rig {
+            answer: (status, Some(body)),
+            ..Rig::new(QUICK)
+        };
         let answers = join_all([to("ann"); PLACES + 2].map(|item| rig.push(item))).await;
-        answers.into_iter().skip(PLACES).map(Option::unwrap).collect::<Vec<_>>()
+        answers
+            .into_iter()
+            .skip(PLACES)
+            .map(Option::unwrap)
+            .collect::<Vec<_>>()
     };
-    assert!(answers(502, "<html>").await.iter().all(|answer| answer.as_ref().unwrap().status == 502));
-    for unreadable in ["<html>", r#"{"results":[{"status":200}]}"#, r#"{"results":[{},{}]}"#] {
-        assert!(answers(200, unreadable).await.iter().all(|answer| answer.as_ref().unwrap_err().was_sent));
+    assert!(
+        answers(502, "<html>")
+            .await
+            .iter()
+            .all(|answer| answer.as_ref().unwrap().status == 502)
+    );
+    for unreadable in [
+        "<html>",
+        r#"{"results":[{"status":200}]}"#,
+        r#"{"results":[{},{}]}"#,
+    ] {
+        assert!(
+            answers(200, unreadable)
+                .await
+                .iter()
+                .all(|answer| answer.as_ref().unwrap_err().was_sent)
+        );
     }
-    let errors = answers(200, r#"{"results":[{"error":{},"status":429},{"status":404,"error":{},"queued":1}]}"#).await;
+    let errors = answers(
+        200,
+        r#"{"results":[{"error":{},"status":429},{"status":404,"error":{},"queued":1}]}"#,
+    )
+    .await;
     let [limited, offline] = [0, 1].map(|n| errors[n].as_ref().unwrap());
-    assert_eq!((limited.status.as_u16(), limited.headers["retry-after"].as_bytes()), (429, &b"1"[..]));
-    assert_eq!((offline.headers.len(), &offline.body[..]), (0, &br#"{"error":{},"queued":1}"#[..]));
+    assert_eq!(
+        (
+            limited.status.as_u16(),
+            limited.headers["retry-after"].as_bytes()
+        ),
+        (429, &b"1"[..])
+    );
+    assert_eq!(
+        (offline.headers.len(), &offline.body[..]),
+        (0, &br#"{"error":{},"queued":1}"#[..])
+    );
 }
 
 #[test]
 fn a_push_joins_no_batch_of_another_runtime() {
-    let runtime = || runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+    let runtime = || {
+        runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap()
+    };
     let (idle, rig) = (runtime(), Rig::new(QUICK));
-    let mut pushes: Vec<_> = (0..=PLACES).map(|_| Box::pin(rig.push(to("ann")))).collect();
+    let mut pushes: Vec<_> = (0..=PLACES)
+        .map(|_| Box::pin(rig.push(to("ann"))))
+        .collect();
     idle.block_on(async {
         for push in &mut pushes {
             assert!(poll!(push).is_pending());

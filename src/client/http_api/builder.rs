@@ -40,20 +40,32 @@ pub struct ClientBuilder {
 
 impl std::fmt::Debug for ClientBuilder {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("ClientBuilder").field("addresses", &self.addresses.len()).finish_non_exhaustive()
+        f.debug_struct("ClientBuilder")
+            .field("addresses", &self.addresses.len())
+            .finish_non_exhaustive()
     }
 }
 
 impl ClientBuilder {
     pub(super) fn new(addresses: &str) -> Self {
-        Self { addresses: Vec::new(), key: None, app: None, authorities: Vec::new(), within: None }.or(addresses)
+        Self {
+            addresses: Vec::new(),
+            key: None,
+            app: None,
+            authorities: Vec::new(),
+            within: None,
+        }
+        .or(addresses)
     }
 
     /// Adds another process of the same cluster. Requests go to the process that answered last, and
     /// to the others if it does not answer.
     #[must_use]
     pub fn or(mut self, addresses: &str) -> Self {
-        let named = addresses.split(',').map(str::trim).filter(|address| !address.is_empty());
+        let named = addresses
+            .split(',')
+            .map(str::trim)
+            .filter(|address| !address.is_empty());
         self.addresses.extend(named.map(str::to_owned));
         self
     }
@@ -95,13 +107,23 @@ impl ClientBuilder {
     /// # Errors
     /// If an address, the key, the app or an authority can't be used.
     pub fn build(self) -> Result<Client, Error> {
-        let read = |address: &String| Endpoint::read(address, self.key.as_deref())?.in_app(self.app.as_deref());
-        let endpoints: Vec<Endpoint> =
-            self.addresses.iter().map(read).collect::<Result<_, _>>().map_err(Error::argument)?;
+        let read = |address: &String| {
+            Endpoint::read(address, self.key.as_deref())?.in_app(self.app.as_deref())
+        };
+        let endpoints: Vec<Endpoint> = self
+            .addresses
+            .iter()
+            .map(read)
+            .collect::<Result<_, _>>()
+            .map_err(Error::argument)?;
         if endpoints.is_empty() {
-            return Err(Error::argument("name at least one address of an API, such as http://host:port"));
+            return Err(Error::argument(
+                "name at least one address of an API, such as http://host:port",
+            ));
         }
-        let (within, store_wait) = self.within.map_or((WITHIN, STORE_WAIT), |within| (within, Duration::ZERO));
+        let (within, store_wait) = self
+            .within
+            .map_or((WITHIN, STORE_WAIT), |within| (within, Duration::ZERO));
         if within.is_zero() {
             return Err(Error::argument("the maximum wait for an answer is zero"));
         }
@@ -116,7 +138,13 @@ impl ClientBuilder {
             .pool_idle_timeout(POOL_IDLE)
             .build(HttpsConnector::from((tcp, tls)));
         let apis = Arc::new(Apis::new(pool, endpoints));
-        Ok(Client { apis, within, store_wait, freshness: Vec::new(), gatherer: Arc::default() })
+        Ok(Client {
+            apis,
+            within,
+            store_wait,
+            freshness: Vec::new(),
+            gatherer: Arc::default(),
+        })
     }
 }
 
@@ -130,7 +158,9 @@ fn tls(named: &[u8], is_encrypted: bool) -> Result<Arc<ClientConfig>, String> {
         added.map_err(|why| format!("an authority can't be used: {why}"))?;
     }
     if roots.is_empty() && !named.is_empty() {
-        return Err("the text with authorities has no certificate in PEM (BEGIN CERTIFICATE)".to_owned());
+        return Err(
+            "the text with authorities has no certificate in PEM (BEGIN CERTIFICATE)".to_owned(),
+        );
     }
     if is_encrypted {
         // System stores contain some unreadable certificates, which are skipped.
@@ -141,10 +171,17 @@ fn tls(named: &[u8], is_encrypted: bool) -> Result<Arc<ClientConfig>, String> {
                 .to_owned());
         }
     }
-    #[expect(deprecated, reason = "the provider that is advised takes minutes to build")]
+    #[expect(
+        deprecated,
+        reason = "the provider that is advised takes minutes to build"
+    )]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let versions = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let config = versions.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth();
+    let versions =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let config = versions
+        .map_err(|error| error.to_string())?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
     Ok(Arc::new(config))
 }
 
@@ -154,11 +191,17 @@ mod tests {
 
     #[test]
     fn settings_that_can_not_work_are_refused_at_once() {
-        let refusal = |builder: ClientBuilder| builder.build().expect_err("it can't work").to_string();
+        let refusal =
+            |builder: ClientBuilder| builder.build().expect_err("it can't work").to_string();
         assert!(refusal(Client::builder(" , ")).contains("at least one"));
         assert!(refusal(Client::builder("ftp://host")).contains("http://host:port"));
-        assert!(refusal(Client::builder("http://host").authorities("no PEM")).contains("BEGIN CERTIFICATE"));
+        assert!(
+            refusal(Client::builder("http://host").authorities("no PEM"))
+                .contains("BEGIN CERTIFICATE")
+        );
         assert!(refusal(Client::builder("http://host").key("two\nlines")).contains("one line"));
-        assert!(refusal(Client::builder("http://host").wait_at_most(Duration::ZERO)).contains("zero"));
+        assert!(
+            refusal(Client::builder("http://host").wait_at_most(Duration::ZERO)).contains("zero")
+        );
     }
 }

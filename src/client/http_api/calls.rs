@@ -39,7 +39,10 @@ impl Call {
     pub fn new(event: impl Into<String>) -> Self {
         let mut body = CallBody::default();
         body.event = event.into();
-        Self { body, wait: Duration::ZERO }
+        Self {
+            body,
+            wait: Duration::ZERO,
+        }
     }
 
     /// Sets the data.
@@ -47,7 +50,8 @@ impl Call {
     /// # Errors
     /// If the value has no JSON form.
     pub fn json(mut self, value: &impl Serialize) -> Result<Self, Error> {
-        let data = to_raw_value(value).map_err(|error| Error::argument(format!("data: no JSON form: {error}")))?;
+        let data = to_raw_value(value)
+            .map_err(|error| Error::argument(format!("data: no JSON form: {error}")))?;
         self.body.data = Some(data);
         Ok(self)
     }
@@ -143,38 +147,74 @@ impl Client {
         let path = match to {
             To::User(user) => format!("/v1/users/{}/call", encoded(user)),
             To::Connection(id) => format!("/v1/connections/{}/call", encoded(id)),
-            To::Topic(_) | To::Everybody => return Err(Error::argument("a call is for a user or a connection").into()),
+            To::Topic(_) | To::Everybody => {
+                return Err(Error::argument("a call is for a user or a connection").into());
+            }
         };
-        let CallResponse { reply, error, connection, gateway, granted, .. } = self.send_call(&path, call).await?;
+        let CallResponse {
+            reply,
+            error,
+            connection,
+            gateway,
+            granted,
+            ..
+        } = self.send_call(&path, call).await?;
         match error {
             Some(error) => Err(CallError::Handler { error, connection }),
-            None => Ok(Answer { reply: reply.unwrap_or_default(), connection, gateway, granted }),
+            None => Ok(Answer {
+                reply: reply.unwrap_or_default(),
+                connection,
+                gateway,
+                granted,
+            }),
         }
     }
 
     async fn send_call(&self, path: &str, call: &Call) -> Result<CallResponse, Error> {
-        if call.wait.max(Duration::from_millis(call.body.timeout_ms.unwrap_or(0))) > LONGEST {
-            return Err(Error::argument(format!("each wait of a call is at most {LONGEST:?}")));
+        if call
+            .wait
+            .max(Duration::from_millis(call.body.timeout_ms.unwrap_or(0)))
+            > LONGEST
+        {
+            return Err(Error::argument(format!(
+                "each wait of a call is at most {LONGEST:?}"
+            )));
         }
         let (wait, mut failures, mut retry_after) = (Deadline::after(call.wait), Vec::new(), None);
         for api in self.apis.turns() {
             let request = call.request(path, wait.left(), self.within + API_MARGIN)?;
             match self.apis.send_to(api, &request).await {
                 Ok(response) => return read(&request, &response),
-                Err(Error::Unavailable { why, retry_after: pause }) => {
+                Err(Error::Unavailable {
+                    why,
+                    retry_after: pause,
+                }) => {
                     retry_after = retry_after.max(pause);
                     failures.push(why);
                 }
                 // A fault of the server does not show what became of the call.
-                Err(Error::Refused { status: 500.., body }) => return Err(Error::Unknown { why: body.error.message }),
+                Err(Error::Refused {
+                    status: 500..,
+                    body,
+                }) => {
+                    return Err(Error::Unknown {
+                        why: body.error.message,
+                    });
+                }
                 Err(settled) => return Err(settled),
             }
         }
-        Err(Error::Unavailable { why: failures.join("; "), retry_after })
+        Err(Error::Unavailable {
+            why: failures.join("; "),
+            retry_after,
+        })
     }
 }
 
 /// Milliseconds of a time, rounded up.
 fn millis(time: Duration) -> u64 {
-    time.as_micros().div_ceil(1000).try_into().unwrap_or(u64::MAX)
+    time.as_micros()
+        .div_ceil(1000)
+        .try_into()
+        .unwrap_or(u64::MAX)
 }

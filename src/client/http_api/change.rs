@@ -124,8 +124,10 @@ mod tests {
             ChangeKind::Other("user.asleep".to_owned()),
         ];
         for kind in kinds {
-            let line =
-                format!(r#"{{"revision":1,"n":0,"type":"{}","at":"2030-01-31T12:00:00Z","new":1}}"#, kind.name());
+            let line = format!(
+                r#"{{"revision":1,"n":0,"type":"{}","at":"2030-01-31T12:00:00Z","new":1}}"#,
+                kind.name()
+            );
             assert_eq!(serde_json::from_str::<Change>(&line).unwrap().kind, kind);
         }
     }

@@ -12,22 +12,49 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. A user without connections is no error.
-    pub async fn disconnect(&self, user: &str, how: &DisconnectBody) -> Result<DisconnectAnswer, Error> {
+    pub async fn disconnect(
+        &self,
+        user: &str,
+        how: &DisconnectBody,
+    ) -> Result<DisconnectAnswer, Error> {
         let path = format!("/v1/users/{}/disconnect", encoded(user));
-        self.ask(&ApiRequest { method: Method::POST, path, body: json(how)?, is_repeatable: true, ..self.blank() })
-            .await
+        self.ask(&ApiRequest {
+            method: Method::POST,
+            path,
+            body: json(how)?,
+            is_repeatable: true,
+            ..self.blank()
+        })
+        .await
     }
 
     /// Closes one connection with this code, from 4000 to 4999. Returns whether it existed.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn disconnect_connection(&self, id: &str, code: u16, reason: Option<&str>) -> Result<bool, Error> {
+    pub async fn disconnect_connection(
+        &self,
+        id: &str,
+        code: u16,
+        reason: Option<&str>,
+    ) -> Result<bool, Error> {
         let query = query(&[("code", Some(&code.to_string())), ("reason", reason)]);
         let path = format!("/v1/connections/{}{query}", encoded(id));
-        match self.apis.send(&ApiRequest { method: Method::DELETE, path, ..self.blank() }).await {
+        match self
+            .apis
+            .send(&ApiRequest {
+                method: Method::DELETE,
+                path,
+                ..self.blank()
+            })
+            .await
+        {
             Ok(_) => Ok(true),
-            Err(error) if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Offline)) => Ok(false),
+            Err(error)
+                if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Offline)) =>
+            {
+                Ok(false)
+            }
             Err(error) => Err(error),
         }
     }
@@ -48,6 +75,13 @@ impl Client {
             Some(version) => header("if-match", &format!("\"{version}\""))?,
             None => HeaderMap::new(),
         };
-        self.ask(&ApiRequest { method: Method::PUT, path, body: json(meta)?, headers, ..self.blank() }).await
+        self.ask(&ApiRequest {
+            method: Method::PUT,
+            path,
+            body: json(meta)?,
+            headers,
+            ..self.blank()
+        })
+        .await
     }
 }

@@ -37,7 +37,10 @@ impl Endpoint {
     /// # Errors
     /// A sentence that names the mistake, without the password.
     pub(super) fn read(text: &str, key: Option<&str>) -> Result<Self, String> {
-        let (scheme, rest) = text.trim().split_once("://").unwrap_or(("http", text.trim()));
+        let (scheme, rest) = text
+            .trim()
+            .split_once("://")
+            .unwrap_or(("http", text.trim()));
         let (scheme, rest) = (scheme.to_ascii_lowercase(), rest.trim_end_matches('/'));
         let (authority, path) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         let (proxy, host) = match authority.rsplit_once('@') {
@@ -52,14 +55,23 @@ impl Endpoint {
             let shown = url.rsplit_once('@').map_or(&*url, |(_, host)| host);
             format!("{shown:?} is no address of an API; it is written as http://host:port or https://host")
         })?;
-        Ok(Self { url, uri, credentials: credentials(proxy, key)? })
+        Ok(Self {
+            url,
+            uri,
+            credentials: credentials(proxy, key)?,
+        })
     }
 
     /// Selects an app in all requests.
     pub(super) fn in_app(mut self, app: Option<&str>) -> Result<Self, String> {
         if let Some(app) = app {
-            let value = HeaderValue::try_from(app.trim()).ok().filter(|value| !value.is_empty());
-            self.credentials.insert(APP_HEADER, value.ok_or_else(|| format!("{app:?} is no id of an app"))?);
+            let value = HeaderValue::try_from(app.trim())
+                .ok()
+                .filter(|value| !value.is_empty());
+            self.credentials.insert(
+                APP_HEADER,
+                value.ok_or_else(|| format!("{app:?} is no id of an app"))?,
+            );
         }
         Ok(self)
     }
@@ -67,7 +79,12 @@ impl Endpoint {
     /// Host and port.
     pub(crate) fn host(&self) -> (&str, u16) {
         let host = self.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        (host, self.uri.port_u16().unwrap_or(if self.is_encrypted() { 443 } else { 80 }))
+        (
+            host,
+            self.uri
+                .port_u16()
+                .unwrap_or(if self.is_encrypted() { 443 } else { 80 }),
+        )
     }
 
     pub(super) fn is_encrypted(&self) -> bool {
@@ -80,7 +97,9 @@ impl Endpoint {
 
     /// URI of a path with its query.
     pub(super) fn uri(&self, path: &str) -> Result<Uri, String> {
-        format!("{}{path}", self.url).parse().map_err(|error| format!("{path:?} is no path: {error}"))
+        format!("{}{path}", self.url)
+            .parse()
+            .map_err(|error| format!("{path:?} is no path: {error}"))
     }
 }
 
@@ -92,12 +111,18 @@ fn credentials(proxy: Option<&str>, key: Option<&str>) -> Result<HeaderMap, Stri
         let mut plain: Vec<u8> = percent_decode_str(user).collect();
         plain.push(b':');
         plain.extend(percent_decode_str(password));
-        headers.insert(AUTHORIZATION, secret(format!("Basic {}", STANDARD.encode(plain)))?);
+        headers.insert(
+            AUTHORIZATION,
+            secret(format!("Basic {}", STANDARD.encode(plain)))?,
+        );
     }
     match key.map(str::trim).filter(|key| !key.is_empty()) {
         None => {}
         Some(key) if proxy.is_some() => {
-            headers.insert(HeaderName::from_static("x-api-key"), secret(key.to_owned())?);
+            headers.insert(
+                HeaderName::from_static("x-api-key"),
+                secret(key.to_owned())?,
+            );
         }
         Some(key) => {
             headers.insert(AUTHORIZATION, secret(format!("Bearer {key}"))?);
@@ -107,7 +132,8 @@ fn credentials(proxy: Option<&str>, key: Option<&str>) -> Result<HeaderMap, Stri
 }
 
 fn secret(text: String) -> Result<HeaderValue, String> {
-    let mut value = HeaderValue::try_from(text).map_err(|_| "the key is not one line of text".to_owned())?;
+    let mut value =
+        HeaderValue::try_from(text).map_err(|_| "the key is not one line of text".to_owned())?;
     value.set_sensitive(true);
     Ok(value)
 }
@@ -120,21 +146,40 @@ mod tests {
     fn addresses_are_read_as_people_write_them() {
         for (text, url) in [
             (" 10.0.0.1:8101/ ", "http://10.0.0.1:8101"),
-            ("HTTPS://Switchboard.example.com", "https://Switchboard.example.com"),
+            (
+                "HTTPS://Switchboard.example.com",
+                "https://Switchboard.example.com",
+            ),
             ("http://[::1]:81//", "http://[::1]:81"),
             ("https://user:secret@host/prefix/", "https://host/prefix"),
         ] {
             let endpoint = Endpoint::read(text, None).unwrap();
             assert_eq!(endpoint.to_string(), url);
             assert_eq!(
-                endpoint.uri("/v1/a%2Fb?c=d").unwrap().to_string().to_lowercase(),
+                endpoint
+                    .uri("/v1/a%2Fb?c=d")
+                    .unwrap()
+                    .to_string()
+                    .to_lowercase(),
                 format!("{url}/v1/a%2Fb?c=d").to_lowercase()
             );
         }
-        assert_eq!(Endpoint::read("http://[::1]:81", None).unwrap().host(), ("::1", 81));
-        for text in ["", "http://", "ftp://host", "http://host?a=b", "http://user:sec/ret@host"] {
+        assert_eq!(
+            Endpoint::read("http://[::1]:81", None).unwrap().host(),
+            ("::1", 81)
+        );
+        for text in [
+            "",
+            "http://",
+            "ftp://host",
+            "http://host?a=b",
+            "http://user:sec/ret@host",
+        ] {
             let why = Endpoint::read(text, None).expect_err(text);
-            assert!(why.contains("http://host:port") && !why.contains("sec"), "{why}");
+            assert!(
+                why.contains("http://host:port") && !why.contains("sec"),
+                "{why}"
+            );
         }
     }
 

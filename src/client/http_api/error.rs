@@ -68,12 +68,25 @@ impl Error {
     /// Error of an argument that can't be sent.
     pub(crate) fn argument(message: impl Into<String>) -> Self {
         let error = detail(ErrorCode::BadRequest, message.into());
-        Self::Refused { status: 0, body: Box::new(ErrorBody { error, more: Map::new() }) }
+        Self::Refused {
+            status: 0,
+            body: Box::new(ErrorBody {
+                error,
+                more: Map::new(),
+            }),
+        }
     }
 
     /// Error without an answer of the API.
     pub(crate) fn without_answer(why: String, may_have_applied: bool) -> Self {
-        if may_have_applied { Self::Unknown { why } } else { Self::Unavailable { why, retry_after: None } }
+        if may_have_applied {
+            Self::Unknown { why }
+        } else {
+            Self::Unavailable {
+                why,
+                retry_after: None,
+            }
+        }
     }
 
     /// Error of an answer without success. `changes` says whether the request can change something.
@@ -82,7 +95,10 @@ impl Error {
             Ok(body) => body,
             Err(_) => foreign(answer),
         };
-        let seconds = answer.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+        let seconds = answer
+            .headers
+            .get(RETRY_AFTER)
+            .and_then(|value| value.to_str().ok()?.parse().ok());
         let retry_after = seconds.map(Duration::from_secs);
         let why = || format!("{api}: {}", error.message);
         let may_have_applied = match error.applied {
@@ -91,22 +107,40 @@ impl Error {
             None => changes && error.code == ErrorCode::Timeout,
         };
         match more.get("as_of_revision").and_then(Value::as_u64) {
-            Some(as_of_revision) if error.code == ErrorCode::Offline => Self::Offline { as_of_revision },
+            Some(as_of_revision) if error.code == ErrorCode::Offline => {
+                Self::Offline { as_of_revision }
+            }
             _ if may_have_applied => Self::Unknown { why: why() },
             // A conflict can be temporary, too, but its reason is of use.
-            _ if is_passing(error.code) => Self::Unavailable { why: why(), retry_after },
-            _ => Self::Refused { status: answer.status.as_u16(), body: Box::new(ErrorBody { error, more }) },
+            _ if is_passing(error.code) => Self::Unavailable {
+                why: why(),
+                retry_after,
+            },
+            _ => Self::Refused {
+                status: answer.status.as_u16(),
+                body: Box::new(ErrorBody { error, more }),
+            },
         }
     }
 }
 
 /// Whether the process can't answer now, whatever the request is.
 fn is_passing(code: ErrorCode) -> bool {
-    matches!(code, ErrorCode::Unavailable | ErrorCode::Timeout | ErrorCode::RateLimited)
+    matches!(
+        code,
+        ErrorCode::Unavailable | ErrorCode::Timeout | ErrorCode::RateLimited
+    )
 }
 
 fn detail(code: ErrorCode, message: String) -> ErrorDetail {
-    ErrorDetail { code, message, temporary: false, applied: None, leader: None, owner: None }
+    ErrorDetail {
+        code,
+        message,
+        temporary: false,
+        applied: None,
+        leader: None,
+        owner: None,
+    }
 }
 
 /// Error of an answer that is not in the format of the API: from a proxy, from a later release with
@@ -116,7 +150,10 @@ fn foreign(answer: &Response) -> ErrorBody {
     let json: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let message = json["error"]["message"].as_str().map_or_else(
         || {
-            let excerpt: String = String::from_utf8_lossy(&answer.body).chars().take(EXCERPT_CHARS_MAX).collect();
+            let excerpt: String = String::from_utf8_lossy(&answer.body)
+                .chars()
+                .take(EXCERPT_CHARS_MAX)
+                .collect();
             format!("status {status}, which is no answer of Switchboard: {excerpt:?}")
         },
         str::to_owned,
@@ -132,7 +169,13 @@ fn foreign(answer: &Response) -> ErrorBody {
         _ => ErrorCode::BadRequest,
     };
     let temporary = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-    ErrorBody { error: ErrorDetail { temporary, ..detail(code, message) }, more: Map::new() }
+    ErrorBody {
+        error: ErrorDetail {
+            temporary,
+            ..detail(code, message)
+        },
+        more: Map::new(),
+    }
 }
 
 #[cfg(test)]
@@ -145,33 +188,59 @@ mod tests {
     fn error(status: u16, body: &str, changes: bool) -> Error {
         let headers = HeaderMap::from_iter([(RETRY_AFTER, "2".parse().unwrap())]);
         let body = Bytes::copy_from_slice(body.as_bytes());
-        let answer = Response { status: StatusCode::from_u16(status).unwrap(), headers, body };
+        let answer = Response {
+            status: StatusCode::from_u16(status).unwrap(),
+            headers,
+            body,
+        };
         Error::of_answer("http://a", &answer, changes)
     }
 
     #[test]
     fn offline_is_a_fact_and_everything_unknown_is_not() {
-        let offline = r#"{"error":{"code":"offline","message":"m","temporary":false},"as_of_revision":9}"#;
-        assert!(matches!(error(404, offline, true), Error::Offline { as_of_revision: 9 }));
+        let offline =
+            r#"{"error":{"code":"offline","message":"m","temporary":false},"as_of_revision":9}"#;
+        assert!(matches!(
+            error(404, offline, true),
+            Error::Offline { as_of_revision: 9 }
+        ));
         let unavailable = r#"{"error":{"code":"unavailable","message":"m","temporary":true}}"#;
         let later = error(503, unavailable, true);
-        assert!(matches!(later, Error::Unavailable { retry_after: Some(pause), .. } if pause.as_secs() == 2));
+        assert!(
+            matches!(later, Error::Unavailable { retry_after: Some(pause), .. } if pause.as_secs() == 2)
+        );
         let lost = r#"{"error":{"code":"unavailable","message":"m","temporary":true,"applied":"unknown"}}"#;
         assert!(matches!(error(503, lost, true), Error::Unknown { .. }));
         let late = r#"{"error":{"code":"timeout","message":"m","temporary":true}}"#;
         assert!(matches!(error(504, late, true), Error::Unknown { .. }));
-        assert!(matches!(error(504, late, false), Error::Unavailable { .. }), "a look-up has no effect");
+        assert!(
+            matches!(error(504, late, false), Error::Unavailable { .. }),
+            "a look-up has no effect"
+        );
         let changed = r#"{"error":{"code":"fenced","message":"m","temporary":true}}"#;
-        assert_eq!(error(412, changed, true).code(), Some(ErrorCode::Fenced), "the caller reads and tries again");
+        assert_eq!(
+            error(412, changed, true).code(),
+            Some(ErrorCode::Fenced),
+            "the caller reads and tries again"
+        );
     }
 
     #[test]
     fn foreign_answers_are_refusals_with_their_text() {
         let page = error(404, "<h1>It works!</h1>\n", false);
         assert_eq!(page.code(), Some(ErrorCode::NotFound));
-        assert!(page.to_string().contains(r#""<h1>It works!</h1>\n""#), "{page}");
-        assert!(matches!(error(502, "bad gateway", true), Error::Unknown { .. }));
-        assert!(matches!(error(502, "bad gateway", false), Error::Unavailable { .. }));
+        assert!(
+            page.to_string().contains(r#""<h1>It works!</h1>\n""#),
+            "{page}"
+        );
+        assert!(matches!(
+            error(502, "bad gateway", true),
+            Error::Unknown { .. }
+        ));
+        assert!(matches!(
+            error(502, "bad gateway", false),
+            Error::Unavailable { .. }
+        ));
         let newer = r#"{"error":{"code":"out_of_tune","message":"the piano","temporary":false}}"#;
         assert_eq!(error(418, newer, false).to_string(), "the piano");
     }

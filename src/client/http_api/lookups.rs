@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{ApiRequest, Client, Error, encoded, json};
-use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode, UserBody, UsersBody, UsersQuery};
+use switchboard_wire::http::{
+    ConnectionBody, ConnectionList, ErrorCode, UserBody, UsersBody, UsersQuery,
+};
 
 /// Connections in one page.
 const PAGE: &str = "1000";
@@ -14,16 +16,24 @@ impl Client {
     /// # Errors
     /// See [`Error`]. If the state is not known, this is an error and never an offline user.
     pub async fn user(&self, user: &str) -> Result<UserBody, Error> {
-        self.look_up(&format!("/v1/users/{}", encoded(user)), &[]).await
+        self.look_up(&format!("/v1/users/{}", encoded(user)), &[])
+            .await
     }
 
     /// Looks up to 10,000 users up, all at one revision.
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn users<U: AsRef<str>>(&self, users: &[U]) -> Result<BTreeMap<String, UserBody>, Error> {
+    pub async fn users<U: AsRef<str>>(
+        &self,
+        users: &[U],
+    ) -> Result<BTreeMap<String, UserBody>, Error> {
         let users = users.iter().map(|user| user.as_ref().to_owned()).collect();
-        let fresh: Vec<_> = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str()))).collect();
+        let fresh: Vec<_> = self
+            .freshness
+            .iter()
+            .map(|(name, value)| (*name, Some(value.as_str())))
+            .collect();
         let path = format!("/v1/users:lookup{}", super::query(&fresh));
         let call = ApiRequest {
             method: hyper::Method::POST,
@@ -45,16 +55,27 @@ impl Client {
     /// # Errors
     /// See [`Error`].
     pub async fn connection(&self, id: &str) -> Result<Option<ConnectionBody>, Error> {
-        match self.look_up(&format!("/v1/connections/{}", encoded(id)), &[]).await {
+        match self
+            .look_up(&format!("/v1/connections/{}", encoded(id)), &[])
+            .await
+        {
             Ok(connection) => Ok(Some(connection)),
-            Err(error) if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Offline)) => Ok(None),
+            Err(error)
+                if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Offline)) =>
+            {
+                Ok(None)
+            }
             Err(error) => Err(error),
         }
     }
 
     /// Lists connections in pages.
     pub fn connections(&self, filter: ConnectionFilter) -> ConnectionPages {
-        ConnectionPages { client: self.clone(), filter, cursor: Some(String::new()) }
+        ConnectionPages {
+            client: self.clone(),
+            filter,
+            cursor: Some(String::new()),
+        }
     }
 }
 
@@ -88,15 +109,25 @@ impl ConnectionPages {
     /// # Errors
     /// See [`Error`]. Another call repeats the page.
     pub async fn next(&mut self) -> Result<Option<ConnectionList>, Error> {
-        let Some(cursor) = &self.cursor else { return Ok(None) };
-        let ConnectionFilter { user, gateway, device, topic } = &self.filter;
+        let Some(cursor) = &self.cursor else {
+            return Ok(None);
+        };
+        let ConnectionFilter {
+            user,
+            gateway,
+            device,
+            topic,
+        } = &self.filter;
         let query = [
             ("user", user.as_deref()),
             ("gateway", gateway.as_deref()),
             ("device", device.as_deref()),
             ("topic", topic.as_deref()),
             ("limit", Some(PAGE)),
-            ("cursor", Some(&**cursor).filter(|cursor| !cursor.is_empty())),
+            (
+                "cursor",
+                Some(&**cursor).filter(|cursor| !cursor.is_empty()),
+            ),
         ];
         let page: ConnectionList = self.client.look_up("/v1/connections", &query).await?;
         self.cursor.clone_from(&page.next_cursor);

@@ -48,7 +48,13 @@ impl Client {
     }
 
     async fn delete_messages(&self, path: String) -> Result<u64, Error> {
-        let answer: MessagesDeleted = self.ask(&ApiRequest { method: Method::DELETE, path, ..self.blank() }).await?;
+        let answer: MessagesDeleted = self
+            .ask(&ApiRequest {
+                method: Method::DELETE,
+                path,
+                ..self.blank()
+            })
+            .await?;
         Ok(answer.deleted)
     }
 }
@@ -70,20 +76,33 @@ pub struct MessagePages {
 
 impl MessagePages {
     fn new(client: &Client, path: String) -> Self {
-        Self { client: client.clone(), path, since: None, last: None, limit: PAGE, more: true }
+        Self {
+            client: client.clone(),
+            path,
+            since: None,
+            last: None,
+            limit: PAGE,
+            more: true,
+        }
     }
 
     /// Starts after a position. This wins over [`last`](Self::last).
     #[must_use]
     pub fn since(self, position: impl Into<String>) -> Self {
-        Self { since: Some(position.into()), ..self }
+        Self {
+            since: Some(position.into()),
+            ..self
+        }
     }
 
     /// Starts at the oldest of this many newest messages. With 0, the only page has the current
     /// position.
     #[must_use]
     pub fn last(self, count: u32) -> Self {
-        Self { last: Some(count), ..self }
+        Self {
+            last: Some(count),
+            ..self
+        }
     }
 
     /// Sets the maximum of messages in a page, up to 10,000; default 1,000.
@@ -102,10 +121,22 @@ impl MessagePages {
         if !self.more {
             return Ok(None);
         }
-        let (last, limit) = (self.last.map(|last| last.to_string()), self.limit.to_string());
-        let query = query(&[("since", self.since.as_deref()), ("last", last.as_deref()), ("limit", Some(&limit))]);
-        let page: MessagePage =
-            self.client.ask(&ApiRequest::get(format!("{}{query}", self.path), self.client.within)).await?;
+        let (last, limit) = (
+            self.last.map(|last| last.to_string()),
+            self.limit.to_string(),
+        );
+        let query = query(&[
+            ("since", self.since.as_deref()),
+            ("last", last.as_deref()),
+            ("limit", Some(&limit)),
+        ]);
+        let page: MessagePage = self
+            .client
+            .ask(&ApiRequest::get(
+                format!("{}{query}", self.path),
+                self.client.within,
+            ))
+            .await?;
         (self.since, self.more) = (Some(page.position.clone()), page.more);
         Ok(Some(page))
     }

@@ -71,7 +71,10 @@ impl Client {
     #[must_use]
     pub fn cached(&self, age_max: Duration) -> Self {
         let age_max = age_max.as_millis().to_string();
-        self.with(&[("consistency", "cached".to_owned()), ("max_stale_ms", age_max)])
+        self.with(&[
+            ("consistency", "cached".to_owned()),
+            ("max_stale_ms", age_max),
+        ])
     }
 
     /// The same client, whose look-ups and pushes know at least this revision, such as the one in
@@ -82,9 +85,16 @@ impl Client {
     }
 
     fn with(&self, parameters: &[(&'static str, String)]) -> Self {
-        let kept = self.freshness.iter().filter(|(name, _)| parameters.iter().all(|(other, _)| other != name));
+        let kept = self
+            .freshness
+            .iter()
+            .filter(|(name, _)| parameters.iter().all(|(other, _)| other != name));
         let freshness = kept.chain(parameters).cloned().collect();
-        Self { freshness, gatherer: Arc::default(), ..self.clone() }
+        Self {
+            freshness,
+            gatherer: Arc::default(),
+            ..self.clone()
+        }
     }
 
     /// Sends a request to a route for which this client has no method, and returns the JSON of the
@@ -100,14 +110,33 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`].
-    pub async fn request(&self, method: &str, path: &str, body: &impl Serialize) -> Result<Value, Error> {
+    pub async fn request(
+        &self,
+        method: &str,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<Value, Error> {
         let method = Method::from_bytes(method.to_ascii_uppercase().as_bytes());
         let method = method.map_err(|_| Error::argument("the method is no word of HTTP"))?;
-        let body = if method == Method::GET { Bytes::new() } else { json(body)? };
+        let body = if method == Method::GET {
+            Bytes::new()
+        } else {
+            json(body)?
+        };
         let is_repeatable = method == Method::GET;
-        let call = ApiRequest { method, path: path.to_owned(), body, is_repeatable, ..self.blank() };
+        let call = ApiRequest {
+            method,
+            path: path.to_owned(),
+            body,
+            is_repeatable,
+            ..self.blank()
+        };
         let answer = self.apis.send(&call).await?;
-        if answer.body.is_empty() { Ok(Value::Null) } else { read(&call, &answer) }
+        if answer.body.is_empty() {
+            Ok(Value::Null)
+        } else {
+            read(&call, &answer)
+        }
     }
 
     pub(crate) fn apis(&self) -> &Apis {
@@ -120,7 +149,10 @@ impl Client {
     }
 
     fn blank(&self) -> ApiRequest {
-        ApiRequest { within: self.within, ..ApiRequest::default() }
+        ApiRequest {
+            within: self.within,
+            ..ApiRequest::default()
+        }
     }
 
     /// Sends a request, and reads the JSON of its answer.
@@ -130,32 +162,57 @@ impl Client {
 
     /// Reads an object, as fresh as the client wants it. The API gives up a little earlier than the
     /// client, so that its reason arrives.
-    async fn look_up<A: DeserializeOwned>(&self, path: &str, query: &[(&str, Option<&str>)]) -> Result<A, Error> {
-        let patience = (self.within * 4 / 5).as_millis().clamp(1, 60_000).to_string();
-        let fresh = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str())));
-        let pairs: Vec<_> = query.iter().copied().chain(fresh).chain([("timeout_ms", Some(&*patience))]).collect();
-        self.ask(&ApiRequest::get(format!("{path}{}", self::query(&pairs)), self.within)).await
+    async fn look_up<A: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, Option<&str>)],
+    ) -> Result<A, Error> {
+        let patience = (self.within * 4 / 5)
+            .as_millis()
+            .clamp(1, 60_000)
+            .to_string();
+        let fresh = self
+            .freshness
+            .iter()
+            .map(|(name, value)| (*name, Some(value.as_str())));
+        let pairs: Vec<_> = query
+            .iter()
+            .copied()
+            .chain(fresh)
+            .chain([("timeout_ms", Some(&*patience))])
+            .collect();
+        self.ask(&ApiRequest::get(
+            format!("{path}{}", self::query(&pairs)),
+            self.within,
+        ))
+        .await
     }
 }
 
 fn read<A: DeserializeOwned>(call: &ApiRequest, answer: &Response) -> Result<A, Error> {
     serde_json::from_slice(&answer.body).map_err(|error| {
-        let why =
-            format!("the answer to {} can't be read ({error}); does the address belong to Switchboard?", call.path);
+        let why = format!(
+            "the answer to {} can't be read ({error}); does the address belong to Switchboard?",
+            call.path
+        );
         Error::without_answer(why, call.method != Method::GET)
     })
 }
 
 /// JSON of a body.
 pub(crate) fn json(body: &impl Serialize) -> Result<Bytes, Error> {
-    let text =
-        serde_json::to_vec(body).map_err(|error| Error::argument(format!("a value has no JSON form: {error}")))?;
+    let text = serde_json::to_vec(body)
+        .map_err(|error| Error::argument(format!("a value has no JSON form: {error}")))?;
     Ok(text.into())
 }
 
 /// Header with a value that a caller chose.
 fn header(name: &'static str, value: &str) -> Result<HeaderMap, Error> {
-    let value =
-        value.parse().map_err(|_| Error::argument(format!("{name}: {value:?} is not one line of ASCII text")))?;
-    Ok(HeaderMap::from_iter([(hyper::header::HeaderName::from_static(name), value)]))
+    let value = value
+        .parse()
+        .map_err(|_| Error::argument(format!("{name}: {value:?} is not one line of ASCII text")))?;
+    Ok(HeaderMap::from_iter([(
+        hyper::header::HeaderName::from_static(name),
+        value,
+    )]))
 }

@@ -75,14 +75,27 @@ impl Push {
     /// # Errors
     /// If the value has no JSON form.
     pub fn json(value: &impl Serialize) -> Result<Self, Error> {
-        let data = to_raw_value(value).map_err(|error| Error::argument(format!("data: no JSON form: {error}")))?;
-        Ok(Self { body: PushBody { data: Some(data), ..PushBody::default() }, ..Self::default() })
+        let data = to_raw_value(value)
+            .map_err(|error| Error::argument(format!("data: no JSON form: {error}")))?;
+        Ok(Self {
+            body: PushBody {
+                data: Some(data),
+                ..PushBody::default()
+            },
+            ..Self::default()
+        })
     }
 
     /// Message with binary data.
     pub fn bytes(data: impl AsRef<[u8]>) -> Self {
         let data_b64 = Some(STANDARD.encode(data));
-        Self { body: PushBody { data_b64, ..PushBody::default() }, ..Self::default() }
+        Self {
+            body: PushBody {
+                data_b64,
+                ..PushBody::default()
+            },
+            ..Self::default()
+        }
     }
 
     /// Names the message for the receiving program.
@@ -173,7 +186,11 @@ impl Push {
 
     fn headers(&self) -> Result<HeaderMap, Error> {
         let mut headers = HeaderMap::new();
-        if let Some(key) = self.key.clone().or_else(|| (self.body.store == Some(true)).then(random::token)) {
+        if let Some(key) = self
+            .key
+            .clone()
+            .or_else(|| (self.body.store == Some(true)).then(random::token))
+        {
             headers.extend(header(IDEMPOTENCY_KEY, &key)?);
         }
         if let Some(epoch) = self.epoch {
@@ -198,19 +215,44 @@ impl Push {
 
     /// Check for routes that know no epoch, and so would reach the connections of any epoch.
     fn refuse_epoch(&self) -> Result<(), Error> {
-        self.epoch.map_or(Ok(()), |_| Err(Error::argument("epoch: only for messages to a connection")))
+        self.epoch.map_or(Ok(()), |_| {
+            Err(Error::argument("epoch: only for messages to a connection"))
+        })
     }
 
     /// Body for a list of users.
     fn for_users<U: AsRef<str>>(&self, users: &[U]) -> Result<UsersPushBody, Error> {
-        let PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s, store } =
-            self.body.clone();
+        let PushBody {
+            data,
+            data_b64,
+            event,
+            ack,
+            timeout_ms,
+            devices,
+            except,
+            ttl_ms,
+            rate_per_s,
+            store,
+        } = self.body.clone();
         self.refuse_epoch()?;
         if rate_per_s > 0 {
-            return Err(Error::argument("rate: only for messages to a topic or to everybody"));
+            return Err(Error::argument(
+                "rate: only for messages to a topic or to everybody",
+            ));
         }
         let users = users.iter().map(|user| user.as_ref().to_owned()).collect();
-        Ok(UsersPushBody { users, data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store })
+        Ok(UsersPushBody {
+            users,
+            data,
+            data_b64,
+            event,
+            ack,
+            timeout_ms,
+            devices,
+            except,
+            ttl_ms,
+            store,
+        })
     }
 }
 
@@ -297,10 +339,22 @@ struct ResultMarks {
 
 impl Marks {
     fn reply_errors(&self) -> ReplyErrors {
-        let mut errors = ReplyErrors { count: self.reply_errors, ..ReplyErrors::default() };
-        for ResultMarks { connection: name, reply_error, reply_errors } in &self.results {
-            errors.connections.extend(reply_error.map(|error| (name.clone(), error)));
-            errors.users.extend((*reply_errors > 0).then(|| (name.clone(), *reply_errors)));
+        let mut errors = ReplyErrors {
+            count: self.reply_errors,
+            ..ReplyErrors::default()
+        };
+        for ResultMarks {
+            connection: name,
+            reply_error,
+            reply_errors,
+        } in &self.results
+        {
+            errors
+                .connections
+                .extend(reply_error.map(|error| (name.clone(), error)));
+            errors
+                .users
+                .extend((*reply_errors > 0).then(|| (name.clone(), *reply_errors)));
             errors.count += reply_errors;
         }
         errors
@@ -324,7 +378,11 @@ impl Client {
     ///
     /// # Errors
     /// Those of [`push`](Self::push).
-    pub async fn push_checked(&self, to: To<'_>, push: &Push) -> Result<Checked<PushAnswer>, Error> {
+    pub async fn push_checked(
+        &self,
+        to: To<'_>,
+        push: &Push,
+    ) -> Result<Checked<PushAnswer>, Error> {
         let (call, response) = self.post_to(to, push).await?;
         checked(&call, &response)
     }
@@ -338,10 +396,22 @@ impl Client {
         let push = push.clone().store(true);
         let (call, response) = self.post_to(to, &push).await?;
         let marks: Marks = read(&call, &response)?;
-        let (reply_errors, Marks { position, offline, .. }) = (marks.reply_errors(), marks);
-        let why = || String::from("the message was pushed but not stored: the API is of an earlier release");
+        let (
+            reply_errors,
+            Marks {
+                position, offline, ..
+            },
+        ) = (marks.reply_errors(), marks);
+        let why = || {
+            String::from("the message was pushed but not stored: the API is of an earlier release")
+        };
         let position = position.ok_or_else(|| Error::Unknown { why: why() })?;
-        Ok(Stored { position, offline, answer: read(&call, &response)?, reply_errors })
+        Ok(Stored {
+            position,
+            offline,
+            answer: read(&call, &response)?,
+            reply_errors,
+        })
     }
 
     /// Stores one message for up to 10,000 users, and pushes it. Each of them has a result.
@@ -362,7 +432,11 @@ impl Client {
     ///
     /// # Errors
     /// See [`Error`]. An offline user is no error here.
-    pub async fn push_to_users<U: AsRef<str>>(&self, users: &[U], push: &Push) -> Result<UsersPushAnswer, Error> {
+    pub async fn push_to_users<U: AsRef<str>>(
+        &self,
+        users: &[U],
+        push: &Push,
+    ) -> Result<UsersPushAnswer, Error> {
         Ok(self.push_to_users_checked(users, push).await?.answer)
     }
 
@@ -380,7 +454,11 @@ impl Client {
         checked(&call, &response)
     }
 
-    async fn post_to_users<U: AsRef<str>>(&self, users: &[U], push: &Push) -> Result<(ApiRequest, Response), Error> {
+    async fn post_to_users<U: AsRef<str>>(
+        &self,
+        users: &[U],
+        push: &Push,
+    ) -> Result<(ApiRequest, Response), Error> {
         let call = self.push_call(TO_USERS, push, &push.for_users(users)?)?;
         let response = self.apis.send(&call).await?;
         Ok((call, response))
@@ -389,38 +467,95 @@ impl Client {
     async fn post_to(&self, to: To<'_>, push: &Push) -> Result<(ApiRequest, Response), Error> {
         let call = self.push_call(&to.path(push)?, push, &push.body)?;
         let response = match push.target_in_batch(to) {
-            Some(target) => self.gather(&call, target, Waits { ack: push.body.ack, store: push.body.store }).await?,
+            Some(target) => {
+                self.gather(
+                    &call,
+                    target,
+                    Waits {
+                        ack: push.body.ack,
+                        store: push.body.store,
+                    },
+                )
+                .await?
+            }
             None => self.apis.send(&call).await?,
         };
         Ok((call, response))
     }
 
     /// Sends the request of a push. Its first attempt may be part of a batch.
-    async fn gather(&self, call: &ApiRequest, target: Target<'_>, waits: Waits) -> Result<Response, Error> {
+    async fn gather(
+        &self,
+        call: &ApiRequest,
+        target: Target<'_>,
+        waits: Waits,
+    ) -> Result<Response, Error> {
         let key = call.headers.get(IDEMPOTENCY_KEY);
-        let idempotency_key = key.map(|key| str::from_utf8(key.as_bytes()).expect("the header was made of a text"));
+        let idempotency_key =
+            key.map(|key| str::from_utf8(key.as_bytes()).expect("the header was made of a text"));
         // All pushes of a batch have the same time limits.
-        let (apis, &ApiRequest { within, last_chance, is_repeatable, .. }) = (Arc::clone(&self.apis), call);
+        let (
+            apis,
+            &ApiRequest {
+                within,
+                last_chance,
+                is_repeatable,
+                ..
+            },
+        ) = (Arc::clone(&self.apis), call);
         let path = self.with_freshness(BATCH_PATH);
         let send = move |body| async move {
             let (method, headers) = (Method::POST, HeaderMap::new());
-            apis.send_once(&ApiRequest { method, path, body, headers, within, last_chance, is_repeatable }).await
+            apis.send_once(&ApiRequest {
+                method,
+                path,
+                body,
+                headers,
+                within,
+                last_chance,
+                is_repeatable,
+            })
+            .await
         };
-        match self.gatherer.route(Item { target, body: &call.body, idempotency_key, waits }, send).await {
+        match self
+            .gatherer
+            .route(
+                Item {
+                    target,
+                    body: &call.body,
+                    idempotency_key,
+                    waits,
+                },
+                send,
+            )
+            .await
+        {
             Route::Alone(place) => place.hold(pin!(self.apis.send(call))).await,
             Route::Gathered(reply) => self.apis.resume(call, reply).await,
         }
     }
 
-    fn push_call(&self, path: &str, push: &Push, body: &impl Serialize) -> Result<ApiRequest, Error> {
+    fn push_call(
+        &self,
+        path: &str,
+        push: &Push,
+        body: &impl Serialize,
+    ) -> Result<ApiRequest, Error> {
         let headers = push.headers()?;
-        let may_be_stored = push.body.store.unwrap_or_else(|| path.starts_with("/v1/topics/"));
+        let may_be_stored = push
+            .body
+            .store
+            .unwrap_or_else(|| path.starts_with("/v1/topics/"));
         Ok(ApiRequest {
             method: Method::POST,
             path: self.with_freshness(path),
             body: json(body)?,
             within: self.within + Duration::from_millis(push.body.timeout_ms.unwrap_or(2000)),
-            last_chance: if may_be_stored { self.store_wait } else { Duration::ZERO },
+            last_chance: if may_be_stored {
+                self.store_wait
+            } else {
+                Duration::ZERO
+            },
             is_repeatable: headers.contains_key(IDEMPOTENCY_KEY),
             headers,
         })
@@ -428,14 +563,25 @@ impl Client {
 
     /// Path with the query of this client.
     fn with_freshness(&self, path: &str) -> String {
-        let fresh: Vec<_> = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str()))).collect();
+        let fresh: Vec<_> = self
+            .freshness
+            .iter()
+            .map(|(name, value)| (*name, Some(value.as_str())))
+            .collect();
         format!("{path}{}", query(&fresh))
     }
 }
 
-fn checked<A: DeserializeOwned>(call: &ApiRequest, response: &Response) -> Result<Checked<A>, Error> {
+fn checked<A: DeserializeOwned>(
+    call: &ApiRequest,
+    response: &Response,
+) -> Result<Checked<A>, Error> {
     let marks: Marks = read(call, response)?;
-    Ok(Checked { answer: read(call, response)?, is_stale: marks.stale, reply_errors: marks.reply_errors() })
+    Ok(Checked {
+        answer: read(call, response)?,
+        is_stale: marks.stale,
+        reply_errors: marks.reply_errors(),
+    })
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -55,12 +55,22 @@ pub(crate) struct ApiRequest {
 impl ApiRequest {
     /// `GET` of a path.
     pub(crate) fn get(path: String, within: Duration) -> Self {
-        Self { path, within, is_repeatable: true, ..Self::default() }
+        Self {
+            path,
+            within,
+            is_repeatable: true,
+            ..Self::default()
+        }
     }
 
     /// Maximum wait for an attempt while this number of APIs is left.
     fn wait(&self, left: usize) -> Duration {
-        self.within + if !self.is_repeatable || left == 1 { self.last_chance } else { Duration::ZERO }
+        self.within
+            + if !self.is_repeatable || left == 1 {
+                self.last_chance
+            } else {
+                Duration::ZERO
+            }
     }
 
     /// Whether the request can change something.
@@ -78,13 +88,21 @@ pub(crate) struct Apis {
 
 impl fmt::Debug for Apis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Apis").field("endpoints", &self.endpoints.all()).finish_non_exhaustive()
+        f.debug_struct("Apis")
+            .field("endpoints", &self.endpoints.all())
+            .finish_non_exhaustive()
     }
 }
 
 impl Apis {
-    pub(super) fn new(pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>, endpoints: Vec<Endpoint>) -> Self {
-        Self { pool, endpoints: Failover::new(endpoints) }
+    pub(super) fn new(
+        pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>,
+        endpoints: Vec<Endpoint>,
+    ) -> Self {
+        Self {
+            pool,
+            endpoints: Failover::new(endpoints),
+        }
     }
 
     /// URL of the API that answered last.
@@ -108,7 +126,11 @@ impl Apis {
     }
 
     /// Sends a request to one API, and to no other.
-    pub(super) async fn send_to(&self, api: usize, request: &ApiRequest) -> Result<Response, Error> {
+    pub(super) async fn send_to(
+        &self,
+        api: usize,
+        request: &ApiRequest,
+    ) -> Result<Response, Error> {
         let result = self.result(request, self.attempt(api, request).await);
         result.inspect(|_| self.endpoints.prefer(api))
     }
@@ -118,8 +140,17 @@ impl Apis {
         let deadline = Deadline::after(within);
         let answer = match self.ask(self.endpoints.at(api), call, within).await {
             Ok(answer) => {
-                let limit = if answer.status().is_success() { ANSWER_BYTES_MAX } else { ERROR_BYTES_MAX };
-                read_all(answer, limit, deadline).await.map_err(|why| NoAnswer { why, was_sent: true })
+                let limit = if answer.status().is_success() {
+                    ANSWER_BYTES_MAX
+                } else {
+                    ERROR_BYTES_MAX
+                };
+                read_all(answer, limit, deadline)
+                    .await
+                    .map_err(|why| NoAnswer {
+                        why,
+                        was_sent: true,
+                    })
             }
             Err(missing) => Err(missing),
         };
@@ -135,16 +166,28 @@ impl Apis {
         }
     }
 
-    fn result(&self, request: &ApiRequest, Reply { api, answer }: Reply) -> Result<Response, Error> {
+    fn result(
+        &self,
+        request: &ApiRequest,
+        Reply { api, answer }: Reply,
+    ) -> Result<Response, Error> {
         let endpoint = self.endpoints.at(api);
         match answer {
             Ok(answer) if answer.status.is_success() => Ok(answer),
-            Ok(answer) => Err(Error::of_answer(&endpoint.to_string(), &answer, request.changes())),
+            Ok(answer) => Err(Error::of_answer(
+                &endpoint.to_string(),
+                &answer,
+                request.changes(),
+            )),
             Err(missing) => Err(unanswered(endpoint, request, &missing)),
         }
     }
 
-    async fn send_after(&self, call: &ApiRequest, failed: Option<(usize, Error)>) -> Result<Response, Error> {
+    async fn send_after(
+        &self,
+        call: &ApiRequest,
+        failed: Option<(usize, Error)>,
+    ) -> Result<Response, Error> {
         let (endpoint, answer, deadline) = self.answered(call, failed).await?;
         let read = read_all(answer, ANSWER_BYTES_MAX, deadline).await;
         read.map_err(|why| Error::without_answer(format!("{endpoint}: {why}"), call.changes()))
@@ -153,9 +196,14 @@ impl Apis {
     /// Opens a stream of lines.
     pub(super) async fn lines(&self, call: &ApiRequest) -> Result<Lines, Error> {
         let mut call = call.clone();
-        call.headers.insert(ACCEPT, NDJSON.parse().expect("a media type is a header"));
+        call.headers
+            .insert(ACCEPT, NDJSON.parse().expect("a media type is a header"));
         let (_, answer, _) = self.answered(&call, None).await?;
-        Ok(Lines { body: answer.into_body(), buffer: BytesMut::new(), silence: None })
+        Ok(Lines {
+            body: answer.into_body(),
+            buffer: BytesMut::new(),
+            silence: None,
+        })
     }
 
     /// Sends the request to one API after another, until one answers with success, or with a
@@ -166,7 +214,9 @@ impl Apis {
         call: &ApiRequest,
         mut failed: Option<(usize, Error)>,
     ) -> Result<(&Endpoint, hyper::Response<Incoming>, Deadline), Error> {
-        let first = failed.as_ref().map_or_else(|| self.endpoints.first(), |(turn, _)| *turn);
+        let first = failed
+            .as_ref()
+            .map_or_else(|| self.endpoints.first(), |(turn, _)| *turn);
         let attempt = |turn, endpoint, left| {
             let (failed, within) = (failed.take(), call.wait(left));
             async move {
@@ -183,8 +233,12 @@ impl Apis {
                     },
                 };
                 match error {
-                    Error::Unavailable { why, retry_after } => ControlFlow::Continue((why, retry_after, false)),
-                    Error::Unknown { why } if call.is_repeatable => ControlFlow::Continue((why, None, true)),
+                    Error::Unavailable { why, retry_after } => {
+                        ControlFlow::Continue((why, retry_after, false))
+                    }
+                    Error::Unknown { why } if call.is_repeatable => {
+                        ControlFlow::Continue((why, None, true))
+                    }
                     settled => ControlFlow::Break(Err(settled)),
                 }
             }
@@ -198,8 +252,17 @@ impl Apis {
             None => None,
         };
         let retry_after = failures.iter().filter_map(|(_, pause, _)| *pause).max();
-        let why = failures.into_iter().map(|(why, ..)| why).chain(settled).collect::<Vec<_>>().join("; ");
-        Err(if may_have_applied { Error::Unknown { why } } else { Error::Unavailable { why, retry_after } })
+        let why = failures
+            .into_iter()
+            .map(|(why, ..)| why)
+            .chain(settled)
+            .collect::<Vec<_>>()
+            .join("; ");
+        Err(if may_have_applied {
+            Error::Unknown { why }
+        } else {
+            Error::Unavailable { why, retry_after }
+        })
     }
 
     async fn ask(
@@ -210,23 +273,47 @@ impl Apis {
     ) -> Result<hyper::Response<Incoming>, NoAnswer> {
         let mut request = Request::new(Full::new(call.body.clone()));
         *request.method_mut() = call.method.clone();
-        *request.uri_mut() = endpoint.uri(&call.path).map_err(|why| NoAnswer { why, was_sent: false })?;
+        *request.uri_mut() = endpoint.uri(&call.path).map_err(|why| NoAnswer {
+            why,
+            was_sent: false,
+        })?;
         let headers = request.headers_mut();
         headers.clone_from(&call.headers);
         headers.extend(endpoint.credentials().clone());
-        headers.insert(USER_AGENT, SENDER.parse().expect("a name with a version is a header"));
+        headers.insert(
+            USER_AGENT,
+            SENDER.parse().expect("a name with a version is a header"),
+        );
         if !call.body.is_empty() {
-            headers.insert(CONTENT_TYPE, "application/json".parse().expect("a media type is a header"));
+            headers.insert(
+                CONTENT_TYPE,
+                "application/json"
+                    .parse()
+                    .expect("a media type is a header"),
+            );
         }
-        match Deadline::after(within).limit(self.pool.request(request)).await {
+        match Deadline::after(within)
+            .limit(self.pool.request(request))
+            .await
+        {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(NoAnswer { why: cause(&error), was_sent: !error.is_connect() }),
-            Err(_) => Err(NoAnswer { why: format!("no answer within {within:?}"), was_sent: true }),
+            Ok(Err(error)) => Err(NoAnswer {
+                why: cause(&error),
+                was_sent: !error.is_connect(),
+            }),
+            Err(_) => Err(NoAnswer {
+                why: format!("no answer within {within:?}"),
+                was_sent: true,
+            }),
         }
     }
 }
 
-fn unanswered(endpoint: &Endpoint, call: &ApiRequest, NoAnswer { why, was_sent }: &NoAnswer) -> Error {
+fn unanswered(
+    endpoint: &Endpoint,
+    call: &ApiRequest,
+    NoAnswer { why, was_sent }: &NoAnswer,
+) -> Error {
     Error::without_answer(format!("{endpoint}: {why}"), *was_sent && call.changes())
 }
 
@@ -243,12 +330,22 @@ async fn refusal(
     }
 }
 
-async fn read_all(answer: hyper::Response<Incoming>, limit: usize, deadline: Deadline) -> Result<Response, String> {
+async fn read_all(
+    answer: hyper::Response<Incoming>,
+    limit: usize,
+    deadline: Deadline,
+) -> Result<Response, String> {
     let (head, body) = answer.into_parts();
     let collected = deadline.limit(Limited::new(body, limit).collect()).await;
     match collected.map_err(|_| "the answer did not arrive in time".to_owned())? {
-        Ok(body) => Ok(Response { status: head.status, headers: head.headers, body: body.to_bytes() }),
-        Err(error) if error.is::<LengthLimitError>() => Err(format!("the answer is longer than {limit} bytes")),
+        Ok(body) => Ok(Response {
+            status: head.status,
+            headers: head.headers,
+            body: body.to_bytes(),
+        }),
+        Err(error) if error.is::<LengthLimitError>() => {
+            Err(format!("the answer is longer than {limit} bytes"))
+        }
         Err(error) => Err(format!("the connection broke: {error}")),
     }
 }
@@ -259,7 +356,11 @@ fn cause(error: &PoolError) -> String {
     while let Some(inner) = why.source() {
         why = inner;
     }
-    if error.is_connect() { format!("can't connect: {why}") } else { format!("the connection broke: {why}") }
+    if error.is_connect() {
+        format!("can't connect: {why}")
+    } else {
+        format!("the connection broke: {why}")
+    }
 }
 
 /// Stream of lines.
@@ -276,7 +377,10 @@ impl Lines {
     pub(super) async fn next(&mut self) -> Option<Bytes> {
         let mut searched = 0;
         loop {
-            if let Some(end) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+            if let Some(end) = self.buffer[searched..]
+                .iter()
+                .position(|byte| *byte == b'\n')
+            {
                 let line = self.buffer.split_to(searched + end).freeze();
                 self.buffer.advance(1);
                 return Some(line);
@@ -285,7 +389,9 @@ impl Lines {
             if searched > LINE_BYTES_MAX {
                 return None;
             }
-            let silence = *self.silence.get_or_insert_with(|| Deadline::after(SILENCE_MAX));
+            let silence = *self
+                .silence
+                .get_or_insert_with(|| Deadline::after(SILENCE_MAX));
             let frame = silence.limit(self.body.frame()).await.ok()??.ok()?;
             self.silence = None;
             if let Ok(data) = frame.into_data() {

@@ -98,7 +98,11 @@ impl Watch {
     /// Shows only changes of these kinds.
     #[must_use]
     pub fn only(mut self, kinds: impl IntoIterator<Item = ChangeKind>) -> Self {
-        self.types = kinds.into_iter().map(|kind| kind.name().to_owned()).collect::<Vec<_>>().join(",");
+        self.types = kinds
+            .into_iter()
+            .map(|kind| kind.name().to_owned())
+            .collect::<Vec<_>>()
+            .join(",");
         self
     }
 
@@ -126,7 +130,10 @@ impl Watch {
 
     /// Starts after a revision, or after a [`Self::mark`] that was stored.
     #[must_use]
-    #[expect(clippy::needless_pass_by_value, reason = "a caller has a number or a text")]
+    #[expect(
+        clippy::needless_pass_by_value,
+        reason = "a caller has a number or a text"
+    )]
     pub fn after(mut self, mark: impl ToString) -> Self {
         self.mark = Some(mark.to_string());
         self
@@ -171,12 +178,20 @@ impl Watch {
     }
 
     fn read(&mut self, line: &Bytes) -> Result<WatchItem, Error> {
-        let unreadable = |error| Error::without_answer(format!("a line of the watch can't be read: {error}"), false);
+        let unreadable = |error| {
+            Error::without_answer(format!("a line of the watch can't be read: {error}"), false)
+        };
         let progress: Progress = serde_json::from_slice(line).map_err(unreadable)?;
         self.pause = PAUSE.0;
         if progress.kind == "progress" {
-            self.mark = Some(progress.mark.unwrap_or_else(|| progress.revision.to_string()));
-            return Ok(WatchItem::Progress { revision: progress.revision });
+            self.mark = Some(
+                progress
+                    .mark
+                    .unwrap_or_else(|| progress.revision.to_string()),
+            );
+            return Ok(WatchItem::Progress {
+                revision: progress.revision,
+            });
         }
         let change: Change = serde_json::from_slice(line).map_err(unreadable)?;
         let plain = || format!("{}.{}", change.revision, change.n);
@@ -187,7 +202,12 @@ impl Watch {
     /// Opens a stream. Returns an item if changes were missed.
     async fn open(&mut self) -> Result<Option<WatchItem>, Error> {
         let opened = match &self.mark {
-            Some(_) => self.client.apis.lines(&ApiRequest::get(self.path(), self.client.within)).await,
+            Some(_) => {
+                self.client
+                    .apis
+                    .lines(&ApiRequest::get(self.path(), self.client.within))
+                    .await
+            }
             // With a mark from the beginning, also the first reconnect is without a gap.
             None => match self.revision().await {
                 Ok(revision) => {
@@ -203,7 +223,10 @@ impl Watch {
                 Ok(None)
             }
             Err(Error::Refused { body, .. }) if body.error.code == ErrorCode::Compacted => {
-                let oldest = body.more.get("oldest_revision").and_then(serde_json::Value::as_u64);
+                let oldest = body
+                    .more
+                    .get("oldest_revision")
+                    .and_then(serde_json::Value::as_u64);
                 let oldest_revision = oldest.unwrap_or_default();
                 self.mark = Some(oldest_revision.to_string());
                 Ok(Some(WatchItem::Compacted { oldest_revision }))
@@ -218,16 +241,33 @@ impl Watch {
 
     /// Current revision. The look-up names a user that the key of this service may see.
     async fn revision(&self) -> Result<u64, Error> {
-        let user = self.user.as_deref().or(self.prefix.as_deref()).filter(|user| !user.is_empty()).unwrap_or("-");
-        let found = Client { freshness: Vec::new(), ..self.client.clone() }.user(user).await?;
-        found.revision.ok_or_else(|| Error::without_answer("a look-up came without its revision".to_owned(), false))
+        let user = self
+            .user
+            .as_deref()
+            .or(self.prefix.as_deref())
+            .filter(|user| !user.is_empty())
+            .unwrap_or("-");
+        let found = Client {
+            freshness: Vec::new(),
+            ..self.client.clone()
+        }
+        .user(user)
+        .await?;
+        found.revision.ok_or_else(|| {
+            Error::without_answer("a look-up came without its revision".to_owned(), false)
+        })
     }
 
     fn path(&self) -> String {
-        let offline_after = self.offline_after.map(|grace| grace.as_millis().to_string());
+        let offline_after = self
+            .offline_after
+            .map(|grace| grace.as_millis().to_string());
         let query = query(&[
             ("from_revision", self.mark.as_deref()),
-            ("types", Some(&*self.types).filter(|types| !types.is_empty())),
+            (
+                "types",
+                Some(&*self.types).filter(|types| !types.is_empty()),
+            ),
             ("user", self.user.as_deref()),
             ("prefix", self.prefix.as_deref()),
             ("offline_after_ms", offline_after.as_deref()),

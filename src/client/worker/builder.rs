@@ -39,7 +39,13 @@ impl Client {
     /// Begins a worker, which owns names. `name` identifies the process in the cluster: two
     /// processes can't have the same one.
     pub fn worker(&self, name: impl Into<String>) -> WorkerBuilder {
-        WorkerBuilder { client: self.clone(), name: name.into(), listen: None, reachable_at: None, lease: LEASE }
+        WorkerBuilder {
+            client: self.clone(),
+            name: name.into(),
+            listen: None,
+            reachable_at: None,
+            lease: LEASE,
+        }
     }
 }
 
@@ -77,8 +83,14 @@ impl WorkerBuilder {
     pub async fn start(self) -> Result<Worker, Error> {
         let (listener, address) = self.bind().await.map_err(Error::argument)?;
         let secret: Arc<str> = token().into();
-        let url = self.reachable_at.as_deref().map(|url| url.trim().trim_end_matches('/').to_owned());
-        let deliver_url = format!("{}/{secret}", url.unwrap_or_else(|| format!("http://{address}")));
+        let url = self
+            .reachable_at
+            .as_deref()
+            .map(|url| url.trim().trim_end_matches('/').to_owned());
+        let deliver_url = format!(
+            "{}/{secret}",
+            url.unwrap_or_else(|| format!("http://{address}"))
+        );
         let body = OpenSessionBody {
             gateway: self.name.clone(),
             nonce: Some(token()),
@@ -95,7 +107,13 @@ impl WorkerBuilder {
         let session = self.first_session(&mut opener, &names).await?;
         let (sender, current) = watch::channel(session.clone());
         tasks.spawn(session::keep(opener, session, Arc::clone(&names), sender));
-        Ok(Worker { name: self.name, client: self.client, names, session: current, tasks })
+        Ok(Worker {
+            name: self.name,
+            client: self.client,
+            names,
+            session: current,
+            tasks,
+        })
     }
 
     /// Opens the first session. A process that was killed keeps its name for one lease.
@@ -103,7 +121,9 @@ impl WorkerBuilder {
         let deadline = Deadline::after(self.lease * 2);
         loop {
             match opener.open(names).await {
-                Err(error) if error.code() == Some(ErrorCode::Conflict) && !deadline.has_passed() => {
+                Err(error)
+                    if error.code() == Some(ErrorCode::Conflict) && !deadline.has_passed() =>
+                {
                     sleep(jittered(NAME_PAUSE)).await;
                 }
                 opened => return opened,
@@ -113,7 +133,9 @@ impl WorkerBuilder {
 
     /// Binds the listener. Returns it with its address for the cluster.
     async fn bind(&self) -> Result<(TcpListener, SocketAddr), String> {
-        let own = |error: io::Error| format!("the address of this machine is not known, so name one: {error}");
+        let own = |error: io::Error| {
+            format!("the address of this machine is not known, so name one: {error}")
+        };
         let listen = match &self.listen {
             Some(address) => address.trim().to_owned(),
             None => SocketAddr::new(own_address(&self.client).await.map_err(own)?, 0).to_string(),
@@ -134,7 +156,11 @@ impl WorkerBuilder {
 async fn own_address(client: &Client) -> io::Result<IpAddr> {
     let api = lookup_host(client.apis().latest().host()).await?.next();
     let api = api.ok_or_else(|| io::Error::other("the name of the API has no address"))?;
-    let any: IpAddr = if api.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let any: IpAddr = if api.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(api).await?;
     Ok(socket.local_addr()?.ip())

@@ -26,7 +26,12 @@ pub struct Claim {
 impl Claim {
     /// Claim that leaves the name to its present owner, if there is one.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), policy: Policy::OldestWins, device: None, meta: None }
+        Self {
+            name: name.into(),
+            policy: Policy::OldestWins,
+            device: None,
+            meta: None,
+        }
     }
 
     /// Takes the name from its present owner. That one has to give it up first, or to lose its
@@ -79,7 +84,9 @@ impl From<String> for Claim {
 
 /// JSON object of a value.
 pub(super) fn object(meta: &impl Serialize) -> Result<Box<RawValue>, Error> {
-    let text = to_raw_value(meta).ok().filter(|text| text.get().starts_with('{'));
+    let text = to_raw_value(meta)
+        .ok()
+        .filter(|text| text.get().starts_with('{'));
     text.ok_or_else(|| Error::argument("meta: not a JSON object"))
 }
 
@@ -121,12 +128,18 @@ impl ClaimError {
     pub(super) fn new(claim: &Claim, detail: ErrorDetail, revision: u64) -> Self {
         match (detail.code, detail.owner) {
             (_, Some(owner)) if claim.policy == Policy::NewestWins => {
-                let why = format!("the claim was late, and {} has the name; claim it again", owner.gateway);
+                let why = format!(
+                    "the claim was late, and {} has the name; claim it again",
+                    owner.gateway
+                );
                 Error::without_answer(why, false).into()
             }
             (_, Some(owner)) => Self::Taken { owner, revision },
             (ErrorCode::ConnectionLimit, _) => Self::Full,
-            (code, None) => Self::Refused { code, message: detail.message },
+            (code, None) => Self::Refused {
+                code,
+                message: detail.message,
+            },
         }
     }
 }

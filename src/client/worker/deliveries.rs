@@ -79,15 +79,24 @@ pub(super) async fn serve(listener: TcpListener, secret: Arc<str>, names: Arc<Na
 async fn connection(stream: TcpStream, secret: Arc<str>, names: Arc<Names>) {
     let answer = service_fn(|request| answer(request, &secret, &names));
     let mut server = http1::Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(REQUEST_TIMEOUT);
+    server
+        .timer(TokioTimer::new())
+        .header_read_timeout(REQUEST_TIMEOUT);
     // A broken connection concerns its sender, who repeats the request or reports the loss.
     let _ = server.serve_connection(TokioIo::new(stream), answer).await;
 }
 
-async fn answer(request: Request<Incoming>, secret: &str, names: &Names) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn answer(
+    request: Request<Incoming>,
+    secret: &str,
+    names: &Names,
+) -> Result<Response<Full<Bytes>>, Infallible> {
     let is_of_cluster = request.uri().path().rsplit('/').next() == Some(secret);
     let (status, body) = match is_of_cluster {
-        true => match Deadline::after(REQUEST_TIMEOUT).limit(Limited::new(request, BODY_BYTES_MAX).collect()).await {
+        true => match Deadline::after(REQUEST_TIMEOUT)
+            .limit(Limited::new(request, BODY_BYTES_MAX).collect())
+            .await
+        {
             Ok(Ok(body)) => handle(&body.to_bytes(), names).await,
             Ok(Err(_)) => (StatusCode::PAYLOAD_TOO_LARGE, Bytes::new()),
             Err(_) => (StatusCode::REQUEST_TIMEOUT, Bytes::new()),
@@ -96,7 +105,12 @@ async fn answer(request: Request<Incoming>, secret: &str, names: &Names) -> Resu
     };
     let mut response = Response::new(Full::new(body));
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, "application/json".parse().expect("a media type is a header"));
+    response.headers_mut().insert(
+        CONTENT_TYPE,
+        "application/json"
+            .parse()
+            .expect("a media type is a header"),
+    );
     Ok(response)
 }
 
@@ -106,7 +120,13 @@ async fn handle(body: &[u8], names: &Names) -> (StatusCode, Bytes) {
         let Ok(ReleaseBody { request, .. }) = serde_json::from_slice(body) else {
             return (StatusCode::BAD_REQUEST, Bytes::new());
         };
-        names.release(&request.connection, &Loss::Released { code: request.code, reason: request.reason });
+        names.release(
+            &request.connection,
+            &Loss::Released {
+                code: request.code,
+                reason: request.reason,
+            },
+        );
         return (StatusCode::OK, Bytes::from_static(b"{}"));
     }
     let Ok(message) = serde_json::from_slice::<DeliverBody>(body) else {
@@ -116,16 +136,32 @@ async fn handle(body: &[u8], names: &Names) -> (StatusCode, Bytes) {
     let json = if message.connections.is_empty() {
         // A worker subscribes to no topic.
         let is_for_all = message.all && message.topic.is_none();
-        serde_json::to_vec(&if is_for_all { names.deliver_to_all(&message) } else { Default::default() })
+        serde_json::to_vec(&if is_for_all {
+            names.deliver_to_all(&message)
+        } else {
+            Default::default()
+        })
     } else {
-        let results = message.connections.iter().map(|connection| deliver(connection, &message, names));
-        serde_json::to_vec(&Results { results: join_all(results).await })
+        let results = message
+            .connections
+            .iter()
+            .map(|connection| deliver(connection, &message, names));
+        serde_json::to_vec(&Results {
+            results: join_all(results).await,
+        })
     };
-    (StatusCode::OK, json.expect("a result has a JSON form").into())
+    (
+        StatusCode::OK,
+        json.expect("a result has a JSON form").into(),
+    )
 }
 
 /// Delivers a message to one name, and waits until the program has handled it.
-async fn deliver<'a>(connection: &'a str, message: &Arc<DeliverBody>, names: &Names) -> ResultOf<'a> {
+async fn deliver<'a>(
+    connection: &'a str,
+    message: &Arc<DeliverBody>,
+    names: &Names,
+) -> ResultOf<'a> {
     let outcome = match names.deliver(connection, message) {
         // The name was lost before the program got the message.
         Ok(mut outcome) => match outcome.wait_for(Option::is_some).await {
@@ -134,5 +170,8 @@ async fn deliver<'a>(connection: &'a str, message: &Arc<DeliverBody>, names: &Na
         },
         Err(status) => status.into(),
     };
-    ResultOf { connection, outcome }
+    ResultOf {
+        connection,
+        outcome,
+    }
 }

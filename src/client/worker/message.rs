@@ -23,7 +23,10 @@ pub(super) struct Outcome {
 
 impl From<TargetStatus> for Outcome {
     fn from(status: TargetStatus) -> Self {
-        Self { status, reply: None }
+        Self {
+            status,
+            reply: None,
+        }
     }
 }
 
@@ -45,7 +48,11 @@ pub struct Message {
 
 impl Message {
     pub(super) fn new(delivery: Delivery, connection: Arc<str>, names: Arc<Names>) -> Self {
-        Self { delivery, connection, names }
+        Self {
+            delivery,
+            connection,
+            names,
+        }
     }
 
     /// ID of the message.
@@ -63,7 +70,13 @@ impl Message {
     /// # Errors
     /// If the message has another form, or is binary.
     pub fn json<T: DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
-        serde_json::from_str(self.delivery.message.data.as_deref().map_or("", RawValue::get))
+        serde_json::from_str(
+            self.delivery
+                .message
+                .data
+                .as_deref()
+                .map_or("", RawValue::get),
+        )
     }
 
     /// Binary data of the message, or its JSON text.
@@ -72,7 +85,9 @@ impl Message {
             (Some(json), _) => json.get().as_bytes().to_vec(),
             (None, text) => {
                 let text = text.as_deref().unwrap_or_default();
-                STANDARD.decode(text).expect("the API accepts only base64 of the standard alphabet")
+                STANDARD
+                    .decode(text)
+                    .expect("the API accepts only base64 of the standard alphabet")
             }
         }
     }
@@ -82,8 +97,12 @@ impl Message {
     /// # Errors
     /// If the value has no JSON form. The message then counts as received.
     pub fn reply(self, value: &impl Serialize) -> Result<(), Error> {
-        let reply = to_raw_value(value).map_err(|error| Error::argument(format!("reply: no JSON form: {error}")))?;
-        self.finish(Outcome { status: TargetStatus::Acked, reply: Some(reply.into()) });
+        let reply = to_raw_value(value)
+            .map_err(|error| Error::argument(format!("reply: no JSON form: {error}")))?;
+        self.finish(Outcome {
+            status: TargetStatus::Acked,
+            reply: Some(reply.into()),
+        });
         Ok(())
     }
 
@@ -96,8 +115,14 @@ impl Message {
     /// owner does not know the effect of the message, so the sender must not rely on it.
     fn finish(&self, outcome: Outcome) {
         let may_serve = self.names.serves(&self.connection);
-        let outcome = if may_serve { outcome } else { TargetStatus::Timeout.into() };
-        self.delivery.outcome.send_if_modified(|slot| slot.is_none() && slot.replace(outcome).is_none());
+        let outcome = if may_serve {
+            outcome
+        } else {
+            TargetStatus::Timeout.into()
+        };
+        self.delivery
+            .outcome
+            .send_if_modified(|slot| slot.is_none() && slot.replace(outcome).is_none());
     }
 }
 

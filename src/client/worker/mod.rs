@@ -93,13 +93,24 @@ impl Worker {
                 return Err(ClaimError::Stopped);
             }
             let (answer, registered) = oneshot::channel();
-            self.names.claim(Registration { claim: claim.clone(), claimed_at, answer, place: None })?;
+            self.names.claim(Registration {
+                claim: claim.clone(),
+                claimed_at,
+                answer,
+                place: None,
+            })?;
             match deadline.limit(registered).await {
-                Ok(Ok(RegistrationResult { revision, name: Ok(name) })) if name.granted() == 0 => {
+                Ok(Ok(RegistrationResult {
+                    revision,
+                    name: Ok(name),
+                })) if name.granted() == 0 => {
                     return self.grant(name, revision).await;
                 }
                 Ok(Ok(RegistrationResult { name: Ok(name), .. })) => return Ok(name),
-                Ok(Ok(RegistrationResult { revision, name: Err(error) })) => {
+                Ok(Ok(RegistrationResult {
+                    revision,
+                    name: Err(error),
+                })) => {
                     return Err(ClaimError::new(&claim, error, revision));
                 }
                 // The session ended before the answer. The next one claims the name again.
@@ -120,7 +131,8 @@ impl Worker {
         loop {
             match self.claim(claim.clone()).await {
                 Err(ClaimError::Taken { owner, revision }) if owner.live => {
-                    self.closed(&claim.name, &owner.connection, revision).await?;
+                    self.closed(&claim.name, &owner.connection, revision)
+                        .await?;
                     pause = CLAIM_PAUSE.0;
                 }
                 Err(ClaimError::Taken { .. } | ClaimError::Failed(Error::Unavailable { .. })) => {
@@ -140,7 +152,10 @@ impl Worker {
     pub async fn stop(mut self) -> Result<(), Error> {
         self.names.stop();
         let session = self.session.borrow().clone();
-        let is_fenced = Deadline::after(session.lease() / 2).limit(self.names.given_up()).await.is_ok();
+        let is_fenced = Deadline::after(session.lease() / 2)
+            .limit(self.names.given_up())
+            .await
+            .is_ok();
         self.names.end(&Loss::Stopped);
         // Otherwise the worker would begin another session.
         self.tasks.shutdown().await;
@@ -149,7 +164,12 @@ impl Worker {
 
     /// Waits until the directory grants a name that its former owner has to release first.
     async fn grant(&self, name: OwnedName, revision: u64) -> Result<OwnedName, ClaimError> {
-        let mut watch = self.client.watch().user(name.name()).only([ChangeKind::ConnectionOpened]).after(revision);
+        let mut watch = self
+            .client
+            .watch()
+            .user(name.name())
+            .only([ChangeKind::ConnectionOpened])
+            .after(revision);
         loop {
             let item = tokio::select! {
                 loss = name.lost() => return Err(match loss {
@@ -160,10 +180,16 @@ impl Worker {
                 item = watch.next() => item?,
             };
             let granted = match item {
-                WatchItem::Change(change) if change.connection.as_deref() == Some(name.connection()) => change.granted,
-                WatchItem::Compacted { .. } => {
-                    self.client.connection(name.connection()).await?.map(|connection| connection.granted)
+                WatchItem::Change(change)
+                    if change.connection.as_deref() == Some(name.connection()) =>
+                {
+                    change.granted
                 }
+                WatchItem::Compacted { .. } => self
+                    .client
+                    .connection(name.connection())
+                    .await?
+                    .map(|connection| connection.granted),
                 _ => None,
             };
             if let Some(granted) = granted {
@@ -174,10 +200,19 @@ impl Worker {
 
     /// Waits until a connection has ended that had the name at this revision.
     async fn closed(&self, name: &str, connection: &str, revision: u64) -> Result<(), Error> {
-        let mut watch = self.client.watch().user(name).only([ChangeKind::ConnectionClosed]).after(revision);
+        let mut watch = self
+            .client
+            .watch()
+            .user(name)
+            .only([ChangeKind::ConnectionClosed])
+            .after(revision);
         loop {
             match watch.next().await {
-                Ok(WatchItem::Change(change)) if change.connection.as_deref() == Some(connection) => return Ok(()),
+                Ok(WatchItem::Change(change))
+                    if change.connection.as_deref() == Some(connection) =>
+                {
+                    return Ok(());
+                }
                 Ok(WatchItem::Compacted { .. }) | Err(Error::Unavailable { .. }) => return Ok(()),
                 Ok(_) => {}
                 Err(error) => return Err(error),

@@ -71,24 +71,34 @@ impl Place {
     /// Tells the program that the name is lost. The first reason counts.
     fn lose(&mut self, loss: &Loss) {
         self.lost_at.get_or_insert_with(clock::now);
-        self.loss.send_if_modified(|slot| slot.is_none() && slot.replace(loss.clone()).is_none());
+        self.loss
+            .send_if_modified(|slot| slot.is_none() && slot.replace(loss.clone()).is_none());
     }
 }
 
 impl Names {
     pub(super) fn new() -> Arc<Self> {
-        Arc::new(Self { state: Mutex::default(), queued: Notify::new(), held: watch::Sender::new(0) })
+        Arc::new(Self {
+            state: Mutex::default(),
+            queued: Notify::new(),
+            held: watch::Sender::new(0),
+        })
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no code panics while holding this lock")
+        self.state
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 
     /// Begins a session, which has no names yet. Claims that wait belong to it.
     pub(super) fn begin(&self, epoch: u64, serve_until: Duration) {
         let mut state = self.state();
-        state.queue.retain(|operation| matches!(operation, Operation::Register(_)));
-        (state.epoch, state.serve_until, state.serial, state.problem) = (epoch, serve_until, 0, None);
+        state
+            .queue
+            .retain(|operation| matches!(operation, Operation::Register(_)));
+        (state.epoch, state.serve_until, state.serial, state.problem) =
+            (epoch, serve_until, 0, None);
         self.queued.notify_one();
     }
 
@@ -116,7 +126,10 @@ impl Names {
         }
         state.is_draining = is_draining;
         if is_draining {
-            state.places.values_mut().for_each(|place| place.lose(&Loss::Drained));
+            state
+                .places
+                .values_mut()
+                .for_each(|place| place.lose(&Loss::Drained));
         }
         self.queued.notify_one();
     }
@@ -125,8 +138,13 @@ impl Names {
     pub(super) fn stop(&self) {
         let mut state = self.state();
         state.is_stopped = true;
-        state.places.values_mut().for_each(|place| place.lose(&Loss::Stopped));
-        state.queue.retain(|operation| !matches!(operation, Operation::Register(_)));
+        state
+            .places
+            .values_mut()
+            .for_each(|place| place.lose(&Loss::Stopped));
+        state
+            .queue
+            .retain(|operation| !matches!(operation, Operation::Register(_)));
     }
 
     /// Waits until the program has dropped all names.
@@ -145,7 +163,10 @@ impl Names {
         if state.is_draining {
             return "the worker is drained, and claims no names".to_owned();
         }
-        state.problem.clone().unwrap_or_else(|| "the directory does not answer".to_owned())
+        state
+            .problem
+            .clone()
+            .unwrap_or_else(|| "the directory does not answer".to_owned())
     }
 
     /// Whether the name of this connection may be served now.
@@ -156,7 +177,12 @@ impl Names {
 
     /// Names that this worker owns or waits for.
     pub(super) fn list(&self) -> Vec<String> {
-        let mut names: Vec<_> = self.state().places.values().map(|place| place.name.to_string()).collect();
+        let mut names: Vec<_> = self
+            .state()
+            .places
+            .values()
+            .map(|place| place.name.to_string())
+            .collect();
         names.sort_unstable();
         names
     }
@@ -171,19 +197,29 @@ impl Names {
     /// Gives up all names that the program has held for longer than `grace` after their loss.
     pub(super) fn give_up_overdue(&self, grace: Duration) {
         let now = clock::now();
-        let is_overdue = |place: &Place| place.lost_at.is_some_and(|at| now.saturating_sub(at) > grace);
+        let is_overdue = |place: &Place| {
+            place
+                .lost_at
+                .is_some_and(|at| now.saturating_sub(at) > grace)
+        };
         let overdue: Vec<Arc<str>> = {
             let state = self.state();
             let overdue = state.places.iter().filter(|(_, place)| is_overdue(place));
-            overdue.map(|(connection, _)| Arc::clone(connection)).collect()
+            overdue
+                .map(|(connection, _)| Arc::clone(connection))
+                .collect()
         };
-        overdue.iter().for_each(|connection| self.give_up(connection));
+        overdue
+            .iter()
+            .for_each(|connection| self.give_up(connection));
     }
 
     /// Removes the place of a name, and then unregisters it.
     pub(super) fn give_up(&self, connection: &str) {
         if let Some(serial) = self.forget(connection) {
-            self.state().queue.push_back(Operation::Unregister { serial });
+            self.state()
+                .queue
+                .push_back(Operation::Unregister { serial });
             self.queued.notify_one();
         }
     }
@@ -200,7 +236,10 @@ impl Names {
     pub(super) fn claim(&self, registration: Registration) -> Result<(), Error> {
         let mut state = self.state();
         if state.queue.len() >= QUEUE_MAX {
-            return Err(Error::without_answer(format!("{QUEUE_MAX} changes are waiting for the directory"), false));
+            return Err(Error::without_answer(
+                format!("{QUEUE_MAX} changes are waiting for the directory"),
+                false,
+            ));
         }
         state.queue.push_back(Operation::Register(registration));
         self.queued.notify_one();
@@ -246,7 +285,9 @@ impl Names {
                     later.push_back(operation);
                     continue;
                 }
-                Operation::Register(registration) => registration.place = Some(self.place(&mut state, registration)),
+                Operation::Register(registration) => {
+                    registration.place = Some(self.place(&mut state, registration))
+                }
                 Operation::Unregister { .. } | Operation::Meta { .. } => {}
             }
             batch.push(operation);
@@ -260,12 +301,21 @@ impl Names {
     fn place(self: &Arc<Self>, state: &mut State, registration: &Registration) -> OwnedName {
         state.serial += 1;
         let (serial, epoch) = (state.serial, state.epoch);
-        let (name, connection): (Arc<str>, Arc<str>) =
-            (registration.claim.name.as_str().into(), format!("c-{epoch}-{serial}").into());
+        let (name, connection): (Arc<str>, Arc<str>) = (
+            registration.claim.name.as_str().into(),
+            format!("c-{epoch}-{serial}").into(),
+        );
         let (inbox, messages) = mpsc::channel(INBOX_MAX);
         let (loss, lost) = watch::channel(None);
         let device = registration.claim.device.clone();
-        let place = Place { name: Arc::clone(&name), serial, device, inbox, loss, lost_at: None };
+        let place = Place {
+            name: Arc::clone(&name),
+            serial,
+            device,
+            inbox,
+            loss,
+            lost_at: None,
+        };
         state.places.insert(Arc::clone(&connection), place);
         OwnedName::new((name, connection, serial), messages, lost, Arc::clone(self))
     }
@@ -282,13 +332,23 @@ impl Names {
             return Ok(outcome);
         }
         let now = clock::now();
-        let place = state.places.get(connection).filter(|place| place.lost_at.is_none()).ok_or(TargetStatus::Gone)?;
+        let place = state
+            .places
+            .get(connection)
+            .filter(|place| place.lost_at.is_none())
+            .ok_or(TargetStatus::Gone)?;
         if now >= state.serve_until {
             return Err(TargetStatus::Fenced);
         }
         let (sender, outcome) = watch::channel(None);
-        let delivery = Delivery { message: Arc::clone(message), outcome: sender };
-        place.inbox.try_send(delivery).map_err(|_| TargetStatus::Refused)?;
+        let delivery = Delivery {
+            message: Arc::clone(message),
+            outcome: sender,
+        };
+        place
+            .inbox
+            .try_send(delivery)
+            .map_err(|_| TargetStatus::Refused)?;
         state.repeated.add(&message.id, connection, &outcome, now);
         Ok(outcome)
     }
@@ -302,11 +362,17 @@ impl Names {
         let connections: Vec<Arc<str>> = {
             let state = self.state();
             let places = state.places.iter().filter(|(_, place)| wanted(place));
-            places.map(|(connection, _)| Arc::clone(connection)).collect()
+            places
+                .map(|(connection, _)| Arc::clone(connection))
+                .collect()
         };
         let mut answer = DeliverManyAnswer::default();
         for connection in connections {
-            if message.except.iter().any(|excepted| **excepted == *connection) {
+            if message
+                .except
+                .iter()
+                .any(|excepted| **excepted == *connection)
+            {
                 answer.excepted += 1;
             } else if self.deliver(&connection, message).is_ok() {
                 answer.delivered += 1;

@@ -87,25 +87,43 @@ impl Operation {
         match self {
             Self::Register(Registration { claim, place, .. }) => {
                 let (policy, max) = match claim.policy {
-                    Policy::NewestWins if self.takeover_time_left().is_some() => ("newest_wins", None),
+                    Policy::NewestWins if self.takeover_time_left().is_some() => {
+                        ("newest_wins", None)
+                    }
                     Policy::NewestWins | Policy::OldestWins => ("oldest_wins", None),
                     Policy::Shared { max } => ("multi", Some(max)),
                 };
                 let serial = place.as_ref().map_or(0, OwnedName::serial);
                 let (device, meta) = (claim.device.as_deref(), claim.meta.as_deref());
-                OperationBody::Register { serial, user: &claim.name, policy, max, device, meta }
+                OperationBody::Register {
+                    serial,
+                    user: &claim.name,
+                    policy,
+                    max,
+                    device,
+                    meta,
+                }
             }
             Self::Unregister { serial } => OperationBody::Unregister { serial: *serial },
-            Self::Meta { serial, meta, if_version, .. } => {
-                OperationBody::Meta { serial: *serial, meta, if_version: *if_version }
-            }
+            Self::Meta {
+                serial,
+                meta,
+                if_version,
+                ..
+            } => OperationBody::Meta {
+                serial: *serial,
+                meta,
+                if_version: *if_version,
+            },
         }
     }
 
     /// Time for which this operation may still take a name from its owner.
     pub(super) fn takeover_time_left(&self) -> Option<Duration> {
         match self {
-            Self::Register(Registration { claim, claimed_at, .. }) if claim.policy == Policy::NewestWins => {
+            Self::Register(Registration {
+                claim, claimed_at, ..
+            }) if claim.policy == Policy::NewestWins => {
                 (*claimed_at + TAKEOVER_WAIT).checked_sub(clock::now())
             }
             _ => None,
@@ -137,7 +155,11 @@ impl Operation {
                 let _ = answer.send(RegistrationResult { revision, name });
             }
             Self::Meta { answer, .. } => {
-                let _ = answer.send(result.error.map_or(Ok(result.meta_version.unwrap_or_default()), Err));
+                let _ = answer.send(
+                    result
+                        .error
+                        .map_or(Ok(result.meta_version.unwrap_or_default()), Err),
+                );
             }
             Self::Unregister { .. } => {}
         }
@@ -153,14 +175,29 @@ mod tests {
     #[test]
     fn operations_have_the_form_of_the_api() {
         let (answer, _) = oneshot::channel();
-        let claim = Claim::new("a/b").shared(3).device("group").meta(&json!({ "v": 1 })).unwrap();
-        let register = Operation::Register(Registration { claim, claimed_at: clock::now(), answer, place: None });
-        let batch = Batch { seq: 2, ops: vec![register.body(), OperationBody::Unregister { serial: 9 }] };
+        let claim = Claim::new("a/b")
+            .shared(3)
+            .device("group")
+            .meta(&json!({ "v": 1 }))
+            .unwrap();
+        let register = Operation::Register(Registration {
+            claim,
+            claimed_at: clock::now(),
+            answer,
+            place: None,
+        });
+        let batch = Batch {
+            seq: 2,
+            ops: vec![register.body(), OperationBody::Unregister { serial: 9 }],
+        };
         let ops = json!([
             { "op": "register", "serial": 0, "user": "a/b", "policy": "multi", "max": 3, "device": "group", "meta": { "v": 1 } },
             { "op": "unregister", "serial": 9 },
         ]);
-        assert_eq!(serde_json::to_value(&batch).unwrap(), json!({ "seq": 2, "ops": ops }));
+        assert_eq!(
+            serde_json::to_value(&batch).unwrap(),
+            json!({ "seq": 2, "ops": ops })
+        );
         assert!(!register.is_wanted(), "nobody waits for it");
     }
 }

@@ -54,7 +54,15 @@ impl OwnedName {
         loss: watch::Receiver<Option<Loss>>,
         names: Arc<Names>,
     ) -> Self {
-        Self { name, connection, serial, granted: 0, inbox, loss, names }
+        Self {
+            name,
+            connection,
+            serial,
+            granted: 0,
+            inbox,
+            loss,
+            names,
+        }
     }
 
     pub(super) fn serial(&self) -> u64 {
@@ -105,7 +113,11 @@ impl OwnedName {
             };
             // Without a result, the sender looks for the present owner.
             if self.names.serves(&self.connection) {
-                return Some(Message::new(delivery, Arc::clone(&self.connection), Arc::clone(&self.names)));
+                return Some(Message::new(
+                    delivery,
+                    Arc::clone(&self.connection),
+                    Arc::clone(&self.names),
+                ));
             }
         }
     }
@@ -113,7 +125,11 @@ impl OwnedName {
     /// Waits until the name is lost.
     pub async fn lost(&self) -> Loss {
         let mut loss = self.loss.clone();
-        loss.wait_for(Option::is_some).await.ok().and_then(|loss| loss.clone()).unwrap_or(Loss::Stopped)
+        loss.wait_for(Option::is_some)
+            .await
+            .ok()
+            .and_then(|loss| loss.clone())
+            .unwrap_or(Loss::Stopped)
     }
 
     /// Replaces the metadata of the name with a JSON object. Returns its new version.
@@ -121,16 +137,31 @@ impl OwnedName {
     /// # Errors
     /// [`Error::Refused`] with the code `fenced` if `if_version` is given and the metadata has
     /// another version. See [`Error`] for the others.
-    pub async fn set_meta(&self, meta: &impl Serialize, if_version: Option<u32>) -> Result<u32, Error> {
+    pub async fn set_meta(
+        &self,
+        meta: &impl Serialize,
+        if_version: Option<u32>,
+    ) -> Result<u32, Error> {
         let (answer, version) = oneshot::channel();
-        let change = Operation::Meta { serial: self.serial, meta: object(meta)?, if_version, answer };
+        let change = Operation::Meta {
+            serial: self.serial,
+            meta: object(meta)?,
+            if_version,
+            answer,
+        };
         self.names.enqueue(&self.connection, change)?;
         match version.await {
             Ok(Ok(version)) => Ok(version),
-            Ok(Err(error)) => {
-                Err(Error::Refused { status: 200, body: Box::new(ErrorBody { error, more: serde_json::Map::new() }) })
-            }
-            Err(_) => Err(Error::Unknown { why: "the lease ended before the answer".to_owned() }),
+            Ok(Err(error)) => Err(Error::Refused {
+                status: 200,
+                body: Box::new(ErrorBody {
+                    error,
+                    more: serde_json::Map::new(),
+                }),
+            }),
+            Err(_) => Err(Error::Unknown {
+                why: "the lease ended before the answer".to_owned(),
+            }),
         }
     }
 }

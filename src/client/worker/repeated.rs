@@ -30,7 +30,11 @@ pub(super) struct RepeatedMessages {
 impl RepeatedMessages {
     /// Result of an earlier message with this ID. A message that was dropped in the inbox has none,
     /// and may come again.
-    pub(super) fn find(&self, id: &str, connection: &str) -> Option<watch::Receiver<Option<Outcome>>> {
+    pub(super) fn find(
+        &self,
+        id: &str,
+        connection: &str,
+    ) -> Option<watch::Receiver<Option<Outcome>>> {
         let outcome = self.outcomes.get(&(id.to_owned(), connection.to_owned()))?;
         let is_lost = outcome.has_changed().is_err() && outcome.borrow().is_none();
         (!is_lost).then(|| outcome.clone())
@@ -48,7 +52,9 @@ impl RepeatedMessages {
             return;
         }
         let is_over = |at: Duration| now.saturating_sub(at) > KNOWN_FOR;
-        while self.order.len() >= RESULTS_MAX || self.order.front().is_some_and(|(at, _)| is_over(*at)) {
+        while self.order.len() >= RESULTS_MAX
+            || self.order.front().is_some_and(|(at, _)| is_over(*at))
+        {
             if let Some((_, key)) = self.order.pop_front() {
                 self.outcomes.remove(&key);
             }
@@ -71,16 +77,24 @@ mod tests {
         let (sender, outcome) = watch::channel(None);
         repeated.add("m-1", "c-1-1", &outcome, Duration::ZERO);
         repeated.add("m-k-1", "c-1-1", &outcome, Duration::ZERO);
-        assert!(repeated.find("m-1", "c-1-1").is_none() && repeated.find("m-k-1", "c-1-2").is_none());
+        assert!(
+            repeated.find("m-1", "c-1-1").is_none() && repeated.find("m-k-1", "c-1-2").is_none()
+        );
         sender.send_replace(Some(TargetStatus::Acked.into()));
         let known = repeated.find("m-k-1", "c-1-1").expect("it is known");
-        assert_eq!(known.borrow().as_ref().map(|outcome| outcome.status), Some(TargetStatus::Acked));
+        assert_eq!(
+            known.borrow().as_ref().map(|outcome| outcome.status),
+            Some(TargetStatus::Acked)
+        );
         repeated.add("m-k-2", "c-1-1", &outcome, KNOWN_FOR * 2);
         assert!(repeated.find("m-k-1", "c-1-1").is_none());
         for n in 0..RESULTS_MAX {
             repeated.add(&format!("m-k-x{n}"), "c-1-1", &outcome, KNOWN_FOR * 2);
         }
-        assert_eq!((repeated.outcomes.len(), repeated.order.len()), (RESULTS_MAX, RESULTS_MAX));
+        assert_eq!(
+            (repeated.outcomes.len(), repeated.order.len()),
+            (RESULTS_MAX, RESULTS_MAX)
+        );
     }
 
     #[test]
@@ -88,7 +102,10 @@ mod tests {
         let mut repeated = RepeatedMessages::default();
         let (sender, outcome) = watch::channel(None);
         repeated.add("m-k-1", "c-1-1", &outcome, Duration::ZERO);
-        assert!(repeated.find("m-k-1", "c-1-1").is_some(), "it is being handled");
+        assert!(
+            repeated.find("m-k-1", "c-1-1").is_some(),
+            "it is being handled"
+        );
         drop(sender);
         assert!(repeated.find("m-k-1", "c-1-1").is_none());
     }

@@ -15,7 +15,8 @@ use super::owned_name::Loss;
 use crate::http_api::{ApiRequest, Client, Error, json};
 use crate::random::jittered;
 use switchboard_wire::http::{
-    BatchAnswer, EndSessionBody, ErrorBody, ErrorCode, OpAnswer, OpenSessionBody, RenewAnswer, RenewBody, SessionBody,
+    BatchAnswer, EndSessionBody, ErrorBody, ErrorCode, OpAnswer, OpenSessionBody, RenewAnswer,
+    RenewBody, SessionBody,
 };
 
 /// First and longest pause before a failed request is repeated.
@@ -42,7 +43,11 @@ pub(super) struct Session {
 
 impl Opener {
     pub(super) fn new(client: Client, body: OpenSessionBody) -> Self {
-        Self { client, body, sent: None }
+        Self {
+            client,
+            body,
+            sent: None,
+        }
     }
 
     /// Opens the next session, and begins it with `names`.
@@ -110,8 +115,14 @@ impl Session {
         let body = json(&EndSessionBody { fenced })?;
         let path = format!("/v1/sessions/{}", self.id);
         let within = self.client.within();
-        let call =
-            ApiRequest { method: Method::DELETE, path, body, within, is_repeatable: true, ..ApiRequest::default() };
+        let call = ApiRequest {
+            method: Method::DELETE,
+            path,
+            body,
+            within,
+            is_repeatable: true,
+            ..ApiRequest::default()
+        };
         self.client.apis().send(&call).await.map(drop)
     }
 
@@ -120,7 +131,14 @@ impl Session {
         let body = json(&RenewBody::default()).expect("a body of ours has a JSON form");
         // A process that hangs leaves time to ask others.
         let within = self.renew_every * 3 / 2;
-        ApiRequest { method: Method::PUT, path, body, within, is_repeatable: true, ..ApiRequest::default() }
+        ApiRequest {
+            method: Method::PUT,
+            path,
+            body,
+            within,
+            is_repeatable: true,
+            ..ApiRequest::default()
+        }
     }
 
     /// Renews the lease until the session is over.
@@ -135,7 +153,10 @@ impl Session {
                     names.extend(sent + Duration::from_millis(answer.serve_ms));
                     names.drain(answer.draining);
                     for request in answer.requests {
-                        let loss = Loss::Released { code: request.code, reason: request.reason };
+                        let loss = Loss::Released {
+                            code: request.code,
+                            reason: request.reason,
+                        };
                         names.release(&request.connection, &loss);
                     }
                     names.give_up_overdue(self.lease / 2);
@@ -157,10 +178,19 @@ impl Session {
                     finished.for_each(|(operation, result)| operation.finish(revision, result));
                 }
                 // The next session makes the claims again.
-                Err(ErrorBody { error, .. }) if matches!(error.code, ErrorCode::Fenced | ErrorCode::Gone) => return,
+                Err(ErrorBody { error, .. })
+                    if matches!(error.code, ErrorCode::Fenced | ErrorCode::Gone) =>
+                {
+                    return;
+                }
                 Err(ErrorBody { error, .. }) => {
-                    let refused = || OpAnswer { error: Some(error.clone()), ..OpAnswer::default() };
-                    operations.into_iter().for_each(|operation| operation.finish(0, refused()));
+                    let refused = || OpAnswer {
+                        error: Some(error.clone()),
+                        ..OpAnswer::default()
+                    };
+                    operations
+                        .into_iter()
+                        .for_each(|operation| operation.finish(0, refused()));
                     return;
                 }
             }
@@ -168,12 +198,21 @@ impl Session {
     }
 
     /// Sends a batch, and changes it whenever one of its takeovers becomes late.
-    async fn send_in_time(&self, seq: u64, operations: &[Operation]) -> Result<BatchAnswer, ErrorBody> {
+    async fn send_in_time(
+        &self,
+        seq: u64,
+        operations: &[Operation],
+    ) -> Result<BatchAnswer, ErrorBody> {
         loop {
-            let time_left = operations.iter().filter_map(Operation::takeover_time_left).min();
+            let time_left = operations
+                .iter()
+                .filter_map(Operation::takeover_time_left)
+                .min();
             let ops = operations.iter().map(Operation::body).collect();
             let body = json(&Batch { seq, ops }).expect("operations have a JSON form");
-            let Some(time_left) = time_left else { return self.send(body).await };
+            let Some(time_left) = time_left else {
+                return self.send(body).await;
+            };
 
             let takeover = async {
                 // A request can't be recalled from a network that holds it up.
@@ -200,8 +239,14 @@ impl Session {
     async fn send(&self, body: bytes::Bytes) -> Result<BatchAnswer, ErrorBody> {
         let path = format!("/v1/sessions/{}/batch", self.id);
         let within = self.client.within();
-        let call =
-            ApiRequest { method: Method::POST, path, body, within, is_repeatable: true, ..ApiRequest::default() };
+        let call = ApiRequest {
+            method: Method::POST,
+            path,
+            body,
+            within,
+            is_repeatable: true,
+            ..ApiRequest::default()
+        };
         let mut pause = PAUSE.0;
         loop {
             match self.client.ask(&call).await {

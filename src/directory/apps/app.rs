@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::changes::changes;
 use crate::ids::Revision;
 use crate::limits::{
-    APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, PRESENCE_GRACE_MS_MAX, TEXT_BYTES_MAX, is_app_id, is_app_key,
-    is_optional_name,
+    APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, PRESENCE_GRACE_MS_MAX, TEXT_BYTES_MAX, is_app_id,
+    is_app_key, is_optional_name,
 };
 use crate::webhooks::Secret;
 
@@ -102,7 +102,8 @@ pub struct AppWebhook {
 impl AppWebhook {
     /// Whether the receiver wants this event of this channel.
     pub fn wants(&self, event: AppEvent, channel: &str) -> bool {
-        (self.events.is_empty() || self.events.contains(&event)) && channel.starts_with(&*self.channel_prefix)
+        (self.events.is_empty() || self.events.contains(&event))
+            && channel.starts_with(&*self.channel_prefix)
     }
 }
 
@@ -145,7 +146,11 @@ impl App {
 
     /// Whether two apps differ at most in their versions.
     pub fn is_same(&self, other: &Self) -> bool {
-        *other == Self { version: other.version, ..self.clone() }
+        *other
+            == Self {
+                version: other.version,
+                ..self.clone()
+            }
     }
 
     /// Whether this is a later version of an app with the same id, and not a new app after its
@@ -156,13 +161,18 @@ impl App {
 
     /// Size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
-        let webhooks = self.webhooks.iter().map(|webhook| webhook.url.len() + webhook.channel_prefix.len());
+        let webhooks = self
+            .webhooks
+            .iter()
+            .map(|webhook| webhook.url.len() + webhook.channel_prefix.len());
         self.id.len() + self.key.len() + self.secret_lengths().chain(webhooks).sum::<usize>()
     }
 
     fn secret_lengths(&self) -> impl Iterator<Item = usize> {
         let previous = self.previous_secret.iter().map(|(secret, _)| secret);
-        previous.chain([&self.secret]).map(|secret| secret.reveal().len())
+        previous
+            .chain([&self.secret])
+            .map(|secret| secret.reveal().len())
     }
 
     pub(super) fn is_within_limits(&self) -> bool {
@@ -241,7 +251,8 @@ impl Apps {
     /// Changes that lead from `former` to these apps.
     pub fn changes_since(&self, former: &Self) -> Vec<AppChange> {
         let change = |(id, app): (&Arc<str>, Option<&Arc<App>>)| {
-            app.cloned().map_or_else(|| AppChange::Removed(Arc::clone(id)), AppChange::Put)
+            app.cloned()
+                .map_or_else(|| AppChange::Removed(Arc::clone(id)), AppChange::Put)
         };
         changes(&former.by_id, &self.by_id).map(change).collect()
     }

@@ -22,14 +22,18 @@ struct Counts {
 
 impl AppCounts {
     pub(crate) fn add(&mut self, user: &str, epoch: Epoch, is_first: bool) {
-        let Some(app) = scope::split(user).0 else { return };
+        let Some(app) = scope::split(user).0 else {
+            return;
+        };
         let counts = self.0.entry(app.into()).or_default();
         counts.users += u64::from(is_first);
         *counts.connections.entry(epoch).or_default() += 1;
     }
 
     pub(crate) fn remove(&mut self, user: &str, epoch: Epoch, was_last: bool) {
-        let Some(app) = scope::split(user).0 else { return };
+        let Some(app) = scope::split(user).0 else {
+            return;
+        };
         let counts = self.0.get_mut(app).expect("the connection was counted");
         counts.users -= u64::from(was_last);
         counts.connections[&epoch] -= 1;
@@ -43,8 +47,15 @@ impl AppCounts {
 
     /// Connections of an app in the sessions that `is_counted` accepts.
     pub(super) fn connections(&self, app: &str, is_counted: impl Fn(Epoch) -> bool) -> u64 {
-        let sessions = self.0.get(app).into_iter().flat_map(|counts| &counts.connections);
-        sessions.filter(|(epoch, _)| is_counted(**epoch)).map(|(_, count)| count).sum()
+        let sessions = self
+            .0
+            .get(app)
+            .into_iter()
+            .flat_map(|counts| &counts.connections);
+        sessions
+            .filter(|(epoch, _)| is_counted(**epoch))
+            .map(|(_, count)| count)
+            .sum()
     }
 }
 
@@ -53,8 +64,14 @@ impl Directory {
     pub fn stats_of(&self, app: Option<&str>) -> Stats {
         let mut stats = self.stats();
         if let Some(app) = app {
-            let connections = self.app_counts.connections(app, |epoch| self.sessions.contains_key(&epoch));
-            return Stats { connections, users: self.app_counts.0.get(app).map_or(0, |counts| counts.users), ..stats };
+            let connections = self
+                .app_counts
+                .connections(app, |epoch| self.sessions.contains_key(&epoch));
+            return Stats {
+                connections,
+                users: self.app_counts.0.get(app).map_or(0, |counts| counts.users),
+                ..stats
+            };
         }
         for other in self.app_counts.0.keys().map(|app| self.stats_of(Some(app))) {
             stats.connections -= other.connections;
@@ -65,7 +82,9 @@ impl Directory {
 
     /// Connections of an app, or with `None` of the default app, in a live session.
     pub fn connections_in(&self, app: Option<&str>, epoch: Epoch) -> u64 {
-        let Some(session) = self.sessions.get(&epoch) else { return 0 };
+        let Some(session) = self.sessions.get(&epoch) else {
+            return 0;
+        };
         let in_session = |counts: &Counts| counts.connections.get(&epoch).copied().unwrap_or(0);
         match app {
             Some(app) => self.app_counts.0.get(app).map_or(0, in_session),
@@ -76,7 +95,11 @@ impl Directory {
     /// Counts the connections of all apps from scratch.
     pub(crate) fn count_apps(&self) -> AppCounts {
         let (mut counts, mut users) = (AppCounts::default(), std::collections::BTreeSet::new());
-        for (id, connection) in self.pages.iter().filter(|(_, there)| scope::split(there.user).0.is_some()) {
+        for (id, connection) in self
+            .pages
+            .iter()
+            .filter(|(_, there)| scope::split(there.user).0.is_some())
+        {
             counts.add(connection.user, id.epoch, users.insert(connection.user));
         }
         counts

@@ -29,11 +29,21 @@ impl Members {
 
     /// Whether the user is a member of the channel, with any `info`.
     pub fn contains(&self, member: &Membership<'_>) -> bool {
-        self.with_prefix(Membership::prefix(&[member.app, member.channel, member.user])).next().is_some()
+        self.with_prefix(Membership::prefix(&[
+            member.app,
+            member.channel,
+            member.user,
+        ]))
+        .next()
+        .is_some()
     }
 
     /// Members of a channel ordered by user, each once.
-    pub fn of_channel<'a>(&'a self, app: &str, channel: &str) -> impl Iterator<Item = Membership<'a>> + use<'a> {
+    pub fn of_channel<'a>(
+        &'a self,
+        app: &str,
+        channel: &str,
+    ) -> impl Iterator<Item = Membership<'a>> + use<'a> {
         let mut last = None;
         let all = self.with_prefix(Membership::prefix(&[app, channel]));
         all.filter(move |member| last.replace(member.user) != Some(member.user))
@@ -45,30 +55,46 @@ impl Members {
     }
 
     /// Topics of the memberships in a channel, each with its sessions.
-    pub fn topics_of_channel(&self, app: &str, channel: &str) -> impl Iterator<Item = Topic> + use<'_> {
+    pub fn topics_of_channel(
+        &self,
+        app: &str,
+        channel: &str,
+    ) -> impl Iterator<Item = Topic> + use<'_> {
         let prefix = Membership::prefix(&[app, channel]);
-        self.0.grouped(&prefix, |_| true).take_while(move |of| of.topic.starts_with(&prefix))
+        self.0
+            .grouped(&prefix, |_| true)
+            .take_while(move |of| of.topic.starts_with(&prefix))
     }
 
     fn with_prefix(&self, prefix: String) -> impl Iterator<Item = Membership<'_>> {
-        let pairs = self.0.from(&prefix).take_while(move |(topic, _)| topic.starts_with(&prefix));
+        let pairs = self
+            .0
+            .from(&prefix)
+            .take_while(move |(topic, _)| topic.starts_with(&prefix));
         pairs.filter_map(|(topic, _)| Membership::of(topic))
     }
 
     /// Topics of the memberships that a session has in an app.
     pub(super) fn of_session(&self, epoch: Epoch, app: &str, limit: usize) -> Vec<Arc<str>> {
         let prefix: Arc<str> = Membership::prefix(&[app]).into();
-        let topics = self.0.of_session(epoch, Some(&prefix)).take_while(|topic| topic.starts_with(&*prefix));
+        let topics = self
+            .0
+            .of_session(epoch, Some(&prefix))
+            .take_while(|topic| topic.starts_with(&*prefix));
         topics.take(limit).map(Arc::from).collect()
     }
 
     /// Apps in which a session has memberships.
     pub(super) fn apps_of(&self, epoch: Epoch) -> impl Iterator<Item = Arc<str>> {
         let first_after = move |after: Option<&Arc<str>>| {
-            Some(Arc::<str>::from(Membership::of(self.0.of_session(epoch, after).next()?)?.app))
+            Some(Arc::<str>::from(
+                Membership::of(self.0.of_session(epoch, after).next()?)?.app,
+            ))
         };
         // A space sorts behind the separator, and before every character of an id.
         let behind = |app: &str| Arc::from(format!("{}{app} ", Membership::prefix(&[])));
-        std::iter::successors(first_after(None), move |app| first_after(Some(&behind(app))))
+        std::iter::successors(first_after(None), move |app| {
+            first_after(Some(&behind(app)))
+        })
     }
 }

@@ -64,7 +64,9 @@ pub enum AppRefused {
     #[error("10,000 apps exist already; remove one first")]
     TooMany,
     /// A field is outside its limits.
-    #[error("the id, the key, the secret, the presence grace or a webhook of the app is outside its limits")]
+    #[error(
+        "the id, the key, the secret, the presence grace or a webhook of the app is outside its limits"
+    )]
     Invalid,
 }
 
@@ -127,7 +129,11 @@ impl Directory {
 
     /// Ended sessions that still have members, each with the app of these.
     pub fn absent_members(&self) -> impl Iterator<Item = (Epoch, Arc<str>)> {
-        let ended = self.members.0.epochs().filter(|epoch| !self.sessions.contains_key(epoch));
+        let ended = self
+            .members
+            .0
+            .epochs()
+            .filter(|epoch| !self.sessions.contains_key(epoch));
         ended.flat_map(|epoch| self.members.apps_of(epoch).map(move |app| (epoch, app)))
     }
 
@@ -137,13 +143,20 @@ impl Directory {
     }
 
     /// Applies a command, and returns whether it changed anything.
-    pub(super) fn change_app(&mut self, command: &AppCommand, events: &mut Vec<Event>) -> Result<bool, AppRefused> {
+    pub(super) fn change_app(
+        &mut self,
+        command: &AppCommand,
+        events: &mut Vec<Event>,
+    ) -> Result<bool, AppRefused> {
         Ok(match command {
             AppCommand::Put(app) => self.put_app(app)?,
             AppCommand::Remove(id) => self.remove_app(id),
             AppCommand::DropMembers { app, epoch } => self.drop_members(app, *epoch, events),
             AppCommand::ReportWebhooks { app, posted } => {
-                let known = self.posted.get_mut(app).filter(|known| **known < *posted && *posted < self.revision);
+                let known = self
+                    .posted
+                    .get_mut(app)
+                    .filter(|known| **known < *posted && *posted < self.revision);
                 let is_news = known.map(|known| *known = *posted).is_some();
                 if let Some(outbox) = self.outboxes.get_mut(app).filter(|_| is_news) {
                     outbox.forget(*posted);
@@ -159,16 +172,27 @@ impl Directory {
             _ if !app.is_within_limits() => return Err(AppRefused::Invalid),
             Some(known) if known.is_same(app) => return Ok(false),
             Some(_) if app.version == 0 => return Err(AppRefused::IdTaken),
-            known if known.map_or(0, |known| known.version) != app.version => return Err(AppRefused::Changed),
+            known if known.map_or(0, |known| known.version) != app.version => {
+                return Err(AppRefused::Changed);
+            }
             None if self.apps.len() >= APPS_MAX => return Err(AppRefused::TooMany),
             _ => {}
         }
-        if self.apps.with_key(&app.key).is_some_and(|other| other.id != app.id) {
+        if self
+            .apps
+            .with_key(&app.key)
+            .is_some_and(|other| other.id != app.id)
+        {
             return Err(AppRefused::KeyTaken);
         }
         self.is_before_apps = false;
-        self.posted.entry(Arc::clone(&app.id)).or_insert(self.revision - 1);
-        self.apps.change(AppChange::Put(Arc::new(App { version: self.revision, ..app.clone() })));
+        self.posted
+            .entry(Arc::clone(&app.id))
+            .or_insert(self.revision - 1);
+        self.apps.change(AppChange::Put(Arc::new(App {
+            version: self.revision,
+            ..app.clone()
+        })));
         Ok(true)
     }
 
@@ -185,7 +209,13 @@ impl Directory {
             self.keys.remove(&key.name);
         }
         for (number, known) in self.webhooks.clone() {
-            if known.webhook.user.iter().chain(&known.webhook.prefix).any(is_of_app) {
+            if known
+                .webhook
+                .user
+                .iter()
+                .chain(&known.webhook.prefix)
+                .any(is_of_app)
+            {
                 self.remove_webhook(number);
             }
         }
@@ -199,29 +229,55 @@ impl Directory {
         let topics = self.members.of_session(epoch, app, OP_TOPICS_MAX);
         for topic in &topics {
             self.move_topic(topic, epoch, Movement::Expiry);
-            events.push(Event::TopicLeft { topic: Arc::clone(topic), epoch, gateway: Arc::default() });
+            events.push(Event::TopicLeft {
+                topic: Arc::clone(topic),
+                epoch,
+                gateway: Arc::default(),
+            });
         }
         !topics.is_empty()
     }
 
     /// Adds a topic or membership to a session, or removes it. Returns whether that is a change.
-    pub(super) fn move_topic(&mut self, topic: &Arc<str>, epoch: Epoch, movement: Movement) -> bool {
+    pub(super) fn move_topic(
+        &mut self,
+        topic: &Arc<str>,
+        epoch: Epoch,
+        movement: Movement,
+    ) -> bool {
         let member = Membership::of(topic);
-        let (app, channel) = member.map_or_else(|| scope::split(topic), |member| (Some(member.app), member.channel));
-        let app = app.and_then(|id| self.apps.get(id)).filter(|app| !app.webhooks.is_empty()).cloned();
+        let (app, channel) = member.map_or_else(
+            || scope::split(topic),
+            |member| (Some(member.app), member.channel),
+        );
+        let app = app
+            .and_then(|id| self.apps.get(id))
+            .filter(|app| !app.webhooks.is_empty())
+            .cloned();
         let is_occupied = |state: &Self| match &member {
             Some(member) => state.members.contains(member),
             None => state.topics.sessions(topic).next().is_some(),
         };
         let before = app.map(|app| (app, is_occupied(self)));
-        let pairs = if member.is_some() { &mut self.members.0 } else { &mut self.topics };
+        let pairs = if member.is_some() {
+            &mut self.members.0
+        } else {
+            &mut self.topics
+        };
         let is_change = match movement {
             Movement::Arrival => pairs.insert(topic, epoch),
             Movement::Departure | Movement::Expiry => pairs.remove(topic, epoch),
         };
-        if let Some((app, _)) = before.filter(|(_, was_occupied)| *was_occupied != is_occupied(self)) {
+        if let Some((app, _)) =
+            before.filter(|(_, was_occupied)| *was_occupied != is_occupied(self))
+        {
             let (app, user) = (Arc::clone(&app.id), member.map(|member| member.user.into()));
-            self.channel_changes.push(ChannelChange { app, channel: channel.into(), user, movement });
+            self.channel_changes.push(ChannelChange {
+                app,
+                channel: channel.into(),
+                user,
+                movement,
+            });
         }
         is_change
     }
@@ -230,33 +286,58 @@ impl Directory {
     /// than format 10.
     pub fn needs_form_10(&self, register: &Register) -> bool {
         let app = || scope::app_of(&register.user).and_then(|id| self.apps.get(id));
-        self.form() < FORM_10 && takes_over(register) && app().is_some_and(|app| app.settings.connections_max > 0)
+        self.form() < FORM_10
+            && takes_over(register)
+            && app().is_some_and(|app| app.settings.connections_max > 0)
     }
 
     /// Checks that the app of a new connection exists and has room. An open socket keeps its place.
     /// A takeover from a live connection adds none.
-    pub(super) fn check_quota(&self, register: &Register, rivals: &[Rival]) -> Result<(), OpRefused> {
-        let Some(id) = scope::split(&register.user).0 else { return Ok(()) };
-        let max = self.apps.get(id).ok_or(OpRefused::Invalid(Invalid::User))?.settings.connections_max;
+    pub(super) fn check_quota(
+        &self,
+        register: &Register,
+        rivals: &[Rival],
+    ) -> Result<(), OpRefused> {
+        let Some(id) = scope::split(&register.user).0 else {
+            return Ok(());
+        };
+        let max = self
+            .apps
+            .get(id)
+            .ok_or(OpRefused::Invalid(Invalid::User))?
+            .settings
+            .connections_max;
         // Clients of a drained gateway connect elsewhere before they leave.
         let is_counted = |epoch| self.sessions.contains_key(&epoch) && !self.is_drained(epoch);
-        let is_replaced = |rival: &Rival| rival.standing == RivalState::Live && is_counted(rival.id.epoch);
+        let is_replaced =
+            |rival: &Rival| rival.standing == RivalState::Live && is_counted(rival.id.epoch);
         let has_place = register.since.is_some()
             || self.form() >= FORM_10 && takes_over(register) && rivals.iter().any(is_replaced);
-        let is_full = max > 0 && !has_place && self.app_counts.connections(id, is_counted) >= max.into();
-        if is_full { Err(OpRefused::ConnectionLimit { max }) } else { Ok(()) }
+        let is_full =
+            max > 0 && !has_place && self.app_counts.connections(id, is_counted) >= max.into();
+        if is_full {
+            Err(OpRefused::ConnectionLimit { max })
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks that all apps could have been stored, and that their counts are right.
     pub(super) fn check_apps(&self) -> Result<(), String> {
         let is_wrong = |app: &&Arc<App>| {
-            !app.is_within_limits() || self.apps.with_key(&app.key) != Some(*app) || !self.has_had_apps()
+            !app.is_within_limits()
+                || self.apps.with_key(&app.key) != Some(*app)
+                || !self.has_had_apps()
         };
         if let Some(app) = self.apps.iter().find(is_wrong) {
             return Err(format!("the app {} is invalid: {app:?}", app.id));
         }
         if self.app_counts != self.count_apps() {
-            return Err(format!("apps have {:?}, counted as {:?}", self.count_apps(), self.app_counts));
+            return Err(format!(
+                "apps have {:?}, counted as {:?}",
+                self.count_apps(),
+                self.app_counts
+            ));
         }
         self.check_outboxes()?;
         self.members.0.check()

@@ -61,7 +61,9 @@ pub fn add_changes(
 ) {
     for (n, change) in (0..).zip(changes) {
         let outbox = outboxes.entry(Arc::clone(&change.app)).or_default();
-        outbox.changes.insert(FeedPlace { revision, n }, (at_ms, change));
+        outbox
+            .changes
+            .insert(FeedPlace { revision, n }, (at_ms, change));
         if outbox.changes.len() > CHANGES_MAX {
             outbox.changes = outbox.changes.without_min().1;
             outbox.dropped += 1;
@@ -72,7 +74,11 @@ pub fn add_changes(
 impl AppOutbox {
     /// Forgets the changes up to a revision.
     pub fn forget(&mut self, posted: Revision) {
-        while let Some(&(first, _)) = self.changes.get_min().filter(|(first, _)| first.revision <= posted) {
+        while let Some(&(first, _)) = self
+            .changes
+            .get_min()
+            .filter(|(first, _)| first.revision <= posted)
+        {
             self.changes.remove(&first);
         }
     }
@@ -88,7 +94,10 @@ impl Directory {
     pub(crate) fn store_changes(&mut self, at_ms: u64, changes: &[ChannelChange]) {
         if self.form() >= FORM_8 {
             // The entry may have removed the app.
-            let changes = changes.iter().filter(|change| self.apps.get(&change.app).is_some()).cloned();
+            let changes = changes
+                .iter()
+                .filter(|change| self.apps.get(&change.app).is_some())
+                .cloned();
             add_changes(&mut self.outboxes, self.revision, at_ms, changes);
         }
     }
@@ -96,30 +105,53 @@ impl Directory {
     /// Records a report, unless it goes back. Returns whether it is recorded.
     pub(super) fn report_receiver(
         &mut self,
-        ReceiverReport { app, receiver, current, progress }: &ReceiverReport,
+        ReceiverReport {
+            app,
+            receiver,
+            current,
+            progress,
+        }: &ReceiverReport,
     ) -> bool {
-        if self.apps.get(app).is_none() || current.len() > APP_WEBHOOKS_MAX || !current.contains(receiver) {
+        if self.apps.get(app).is_none()
+            || current.len() > APP_WEBHOOKS_MAX
+            || !current.contains(receiver)
+        {
             return false;
         }
         let receivers = &mut self.outboxes.entry(Arc::clone(app)).or_default().receivers;
-        *receivers = receivers.clone().into_iter().filter(|(key, _)| current.contains(key)).collect();
+        *receivers = receivers
+            .clone()
+            .into_iter()
+            .filter(|(key, _)| current.contains(key))
+            .collect();
         let known = Arc::make_mut(receivers.entry(*receiver).or_default());
-        record_report((&mut known.report, &mut known.letters), &progress.report, &progress.letters)
+        record_report(
+            (&mut known.report, &mut known.letters),
+            &progress.report,
+            &progress.letters,
+        )
     }
 
     pub(super) fn check_outboxes(&self) -> Result<(), String> {
         let is_right = |app: &Arc<str>, outbox: &AppOutbox| {
             self.apps.get(app).is_some()
                 && outbox.changes.len() <= CHANGES_MAX
-                && outbox
-                    .changes
-                    .iter()
-                    .all(|(place, (_, change))| change.app == *app && place.revision <= self.revision)
+                && outbox.changes.iter().all(|(place, (_, change))| {
+                    change.app == *app && place.revision <= self.revision
+                })
                 && outbox.receivers.len() <= APP_WEBHOOKS_MAX
-                && outbox.receivers.values().all(|known| is_within_limits(&known.report, &known.letters))
+                && outbox
+                    .receivers
+                    .values()
+                    .all(|known| is_within_limits(&known.report, &known.letters))
         };
-        let wrong = self.outboxes.iter().find(|(app, outbox)| !is_right(app, outbox));
-        wrong.map_or(Ok(()), |(app, _)| Err(format!("the outbox of the app {app} is invalid")))
+        let wrong = self
+            .outboxes
+            .iter()
+            .find(|(app, outbox)| !is_right(app, outbox));
+        wrong.map_or(Ok(()), |(app, _)| {
+            Err(format!("the outbox of the app {app} is invalid"))
+        })
     }
 }
 
@@ -130,12 +162,25 @@ mod tests {
 
     #[test]
     fn a_full_outbox_counts_what_it_drops() {
-        let change = ChannelChange { app: "a".into(), channel: "c".into(), user: None, movement: Movement::Arrival };
+        let change = ChannelChange {
+            app: "a".into(),
+            channel: "c".into(),
+            user: None,
+            movement: Movement::Arrival,
+        };
         let mut outboxes = AppOutboxes::default();
-        add_changes(&mut outboxes, 1, 0, std::iter::repeat_n(change.clone(), CHANGES_MAX));
+        add_changes(
+            &mut outboxes,
+            1,
+            0,
+            std::iter::repeat_n(change.clone(), CHANGES_MAX),
+        );
         add_changes(&mut outboxes, 2, 0, std::iter::repeat_n(change, 3));
         let mut outbox = outboxes["a"].clone();
-        assert_eq!((outbox.dropped, outbox.changes.get_min().unwrap().0), (3, FeedPlace { revision: 1, n: 3 }));
+        assert_eq!(
+            (outbox.dropped, outbox.changes.get_min().unwrap().0),
+            (3, FeedPlace { revision: 1, n: 3 })
+        );
         outbox.forget(1);
         assert_eq!(outbox.changes.len(), 3);
     }

@@ -14,10 +14,16 @@ impl Directory {
     /// Whether a removed app with this id has left bans, logouts, sessions or live connections.
     pub fn has_remains_of(&self, id: &str) -> bool {
         let prefix = scope::scoped(id, "");
-        let is_of_app = |user: Option<&Arc<str>>| user.is_some_and(|user| user.starts_with(&*prefix));
+        let is_of_app =
+            |user: Option<&Arc<str>>| user.is_some_and(|user| user.starts_with(&*prefix));
         self.apps.get(id).is_none()
             && (is_of_app(self.bans.after(Some(&prefix)).next().map(|(user, _)| user))
-                || is_of_app(self.revocations.after(Some(&prefix)).next().map(|(user, _)| user))
+                || is_of_app(
+                    self.revocations
+                        .after(Some(&prefix))
+                        .next()
+                        .map(|(user, _)| user),
+                )
                 || self.sessions_of_apps().any(|(_, app)| app == id)
                 || self.stats_of(Some(id)).connections > 0)
     }
@@ -25,22 +31,37 @@ impl Directory {
     /// Commands that end the sessions, bans and logouts of removed apps.
     pub fn removal_of_remains(&self) -> impl Iterator<Item = Command> {
         // A client of a removed app is no rival for the next app, so its claim ends at once.
-        let sessions = self.sessions_of_apps().filter(|(_, app)| self.apps.get(app).is_none());
-        let sessions = sessions.map(|(epoch, _)| Command::EndSession { epoch, reason: Reason::Closed, fenced: true });
+        let sessions = self
+            .sessions_of_apps()
+            .filter(|(_, app)| self.apps.get(app).is_none());
+        let sessions = sessions.map(|(epoch, _)| Command::EndSession {
+            epoch,
+            reason: Reason::Closed,
+            fenced: true,
+        });
 
         let bans = self.of_removed_apps(self.bans.by_user());
-        let bans = bans.map(|(user, ban)| Command::Unban { user: Arc::clone(user), made: Some(ban.made) });
+        let bans = bans.map(|(user, ban)| Command::Unban {
+            user: Arc::clone(user),
+            made: Some(ban.made),
+        });
         let logouts = self.of_removed_apps(self.revocations.by_user());
-        sessions.chain(bans).chain(
-            logouts.map(|(user, logout)| Command::ForgetRevocation { user: Arc::clone(user), made: logout.made }),
-        )
+        sessions
+            .chain(bans)
+            .chain(logouts.map(|(user, logout)| Command::ForgetRevocation {
+                user: Arc::clone(user),
+                made: logout.made,
+            }))
     }
 
     /// Sessions on the streams of apps that are live or still have claims, each with its app.
     fn sessions_of_apps(&self) -> impl Iterator<Item = (Epoch, &str)> {
         let with_claims = self.ended_sessions().filter(|ended| ended.claims);
-        let ended = with_claims.filter_map(|ended| Some((ended.epoch, ended.session.attachment.as_ref()?)));
-        self.attachments().chain(ended).filter_map(|(epoch, attachment)| Some((epoch, attachment.app.as_deref()?)))
+        let ended =
+            with_claims.filter_map(|ended| Some((ended.epoch, ended.session.attachment.as_ref()?)));
+        self.attachments()
+            .chain(ended)
+            .filter_map(|(epoch, attachment)| Some((epoch, attachment.app.as_deref()?)))
     }
 
     /// Entries of users whose app does not exist. Takes one step for each other app.
@@ -48,8 +69,15 @@ impl Directory {
         &'a self,
         by_user: &'a OrdMap<Arc<str>, T>,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a T)> {
-        let first_from = |bound: Arc<str>| by_user.range(bound..).next().and_then(|(user, _)| scope::app_of(user));
-        let apps = std::iter::successors(first_from(Arc::default()), move |app| first_from(scope::upper_bound(app)));
+        let first_from = |bound: Arc<str>| {
+            by_user
+                .range(bound..)
+                .next()
+                .and_then(|(user, _)| scope::app_of(user))
+        };
+        let apps = std::iter::successors(first_from(Arc::default()), move |app| {
+            first_from(scope::upper_bound(app))
+        });
         let removed = apps.filter(|app| self.apps.get(app).is_none());
         removed.flat_map(|app| by_user.range(scope::scoped(app, "")..scope::upper_bound(app)))
     }

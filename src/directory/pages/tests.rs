@@ -32,7 +32,18 @@ fn remove(pages: &mut Pages, id: ConnectionId) -> Option<Connection> {
 #[test]
 fn serials_at_the_edges_of_pages_and_of_the_number_range_are_found_in_order() {
     let mut pages = Pages::default();
-    let edges = [0, 1, 63, 64, 127, 128, u64::from(u32::MAX), 1 << 32, u64::MAX - 1, u64::MAX];
+    let edges = [
+        0,
+        1,
+        63,
+        64,
+        127,
+        128,
+        u64::from(u32::MAX),
+        1 << 32,
+        u64::MAX - 1,
+        u64::MAX,
+    ];
     let epochs = [0, 7, 8, 1 << 40, u64::MAX];
     for serial in edges.into_iter().rev() {
         for epoch in epochs {
@@ -54,7 +65,10 @@ fn serials_at_the_edges_of_pages_and_of_the_number_range_are_found_in_order() {
         pages.check().unwrap();
     }
     for epoch in epochs {
-        assert_eq!(serials(&pages, epoch, None), if epoch == 7 { &[][..] } else { &edges[..] });
+        assert_eq!(
+            serials(&pages, epoch, None),
+            if epoch == 7 { &[][..] } else { &edges[..] }
+        );
     }
 }
 
@@ -96,7 +110,13 @@ fn a_page_of_the_longest_records_is_read_as_it_was_written() {
     };
     let mut pages = Pages::default();
     for n in 0..64 {
-        pages.put(ConnectionId { epoch: 1, serial: n as u64 }, &longest(n));
+        pages.put(
+            ConnectionId {
+                epoch: 1,
+                serial: n as u64,
+            },
+            &longest(n),
+        );
     }
     pages.check().unwrap();
     assert_eq!(pages.numbers.len(), 1);
@@ -110,11 +130,15 @@ fn pages_hold_what_an_ordered_map_holds() {
     let mut rng = fastrand::Rng::with_seed(7);
     let (mut pages, mut model) = (Pages::default(), BTreeMap::new());
     for step in 0..20_000_u64 {
-        let id = ConnectionId { epoch: rng.u64(1..4), serial: rng.u64(..300) };
+        let id = ConnectionId {
+            epoch: rng.u64(1..4),
+            serial: rng.u64(..300),
+        };
         if rng.u32(..1000) < if step / 5000 % 2 == 0 { 300 } else { 700 } {
             assert_eq!(remove(&mut pages, id), model.remove(&id));
         } else {
-            let text = |rng: &mut fastrand::Rng| rng.bool().then(|| "t".repeat(rng.usize(..40)).into());
+            let text =
+                |rng: &mut fastrand::Rng| rng.bool().then(|| "t".repeat(rng.usize(..40)).into());
             let connection = Connection {
                 user: "u".repeat(rng.usize(1..20)).into(),
                 device: format!("device-{}", rng.u32(..400)).into(),
@@ -130,13 +154,25 @@ fn pages_hold_what_an_ordered_map_holds() {
         }
         if step % 100 == 0 {
             pages.check().unwrap();
-            let held = pages.iter().map(|(id, packed)| (id, packed.to_connection()));
+            let held = pages
+                .iter()
+                .map(|(id, packed)| (id, packed.to_connection()));
             assert!(held.eq(model.clone()));
-            let after = model.range(ConnectionId { epoch: 2, serial: 100 }..).map(|(id, _)| *id);
+            let after = model
+                .range(
+                    ConnectionId {
+                        epoch: 2,
+                        serial: 100,
+                    }..,
+                )
+                .map(|(id, _)| *id);
             let of_two = after.take_while(|id| id.epoch == 2).map(|id| id.serial);
             assert!(serials(&pages, 2, Some(99)).into_iter().eq(of_two));
         }
         let found = pages.get(id);
-        assert_eq!(found.map(|packed| packed.to_connection()).as_ref(), model.get(&id));
+        assert_eq!(
+            found.map(|packed| packed.to_connection()).as_ref(),
+            model.get(&id)
+        );
     }
 }

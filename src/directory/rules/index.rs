@@ -36,10 +36,17 @@ impl AppRules {
     }
 
     /// Patterns of one kind, the most specific first. Equal ones keep the order of their rules.
-    fn patterns(&self, of_rule: fn(&MessageRule) -> &[Arc<str>]) -> Vec<(Pattern, Arc<MessageRule>)> {
+    fn patterns(
+        &self,
+        of_rule: fn(&MessageRule) -> &[Arc<str>],
+    ) -> Vec<(Pattern, Arc<MessageRule>)> {
         let mut patterns = Vec::new();
         for rule in &self.rules {
-            patterns.extend(of_rule(rule).iter().map(|text| (Pattern::new(text), Arc::clone(rule))));
+            patterns.extend(
+                of_rule(rule)
+                    .iter()
+                    .map(|text| (Pattern::new(text), Arc::clone(rule))),
+            );
         }
         patterns.sort_by_cached_key(|(pattern, _)| pattern.generality());
         patterns
@@ -78,8 +85,16 @@ impl MessageRules {
     /// pattern decides the limits.
     pub fn stream(&self, kind: StreamKind, stored: &str) -> Option<Stream> {
         let (generation, rule) = self.find(kind, stored)?;
-        let key = StreamName { generation, kind, name: scope::bare(stored) }.key();
-        Some(Stream { key, retention: rule.retention })
+        let key = StreamName {
+            generation,
+            kind,
+            name: scope::bare(stored),
+        }
+        .key();
+        Some(Stream {
+            key,
+            retention: rule.retention,
+        })
     }
 
     /// Rule that decides the limits of that stream.
@@ -110,7 +125,9 @@ impl MessageRules {
 
     /// Rules of an app, or with `None` of the default app. `None` if the app never had a rule.
     pub fn of_app(&self, app: Option<&str>) -> Option<&AppRules> {
-        self.by_app.get(app.unwrap_or_default()).map(|parsed| &*parsed.source)
+        self.by_app
+            .get(app.unwrap_or_default())
+            .map(|parsed| &*parsed.source)
     }
 
     /// Rules of all apps that have or had one, ordered by id.
@@ -128,8 +145,18 @@ impl MessageRules {
         let former = match change {
             RuleChange::Put(source) => {
                 self.count += source.rules.len();
-                let (users, topics) = (source.patterns(|rule| &rule.users), source.patterns(|rule| &rule.topics));
-                self.by_app.insert(Arc::clone(&source.app), Arc::new(ParsedRules { source, users, topics }))
+                let (users, topics) = (
+                    source.patterns(|rule| &rule.users),
+                    source.patterns(|rule| &rule.topics),
+                );
+                self.by_app.insert(
+                    Arc::clone(&source.app),
+                    Arc::new(ParsedRules {
+                        source,
+                        users,
+                        topics,
+                    }),
+                )
             }
             RuleChange::Removed(app) => self.by_app.remove(&app),
             RuleChange::Store(store) => {
@@ -147,6 +174,10 @@ impl MessageRules {
             None => RuleChange::Removed(Arc::clone(app)),
         });
         let store = self.store.filter(|_| self.store != former.store);
-        store.map(RuleChange::Store).into_iter().chain(of_apps).collect()
+        store
+            .map(RuleChange::Store)
+            .into_iter()
+            .chain(of_apps)
+            .collect()
     }
 }

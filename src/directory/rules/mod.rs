@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use super::command::FORM_9;
 use super::keys::are_patterns;
-use super::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT, RULES_MAX, RULES_OF_ALL_APPS_MAX, is_name};
+use super::limits::{
+    RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT, RULES_MAX, RULES_OF_ALL_APPS_MAX, is_name,
+};
 use super::scope;
 use super::state::Directory;
 use super::streams::{Retention, StoreChoice};
@@ -35,11 +37,21 @@ pub struct MessageRule {
 impl MessageRule {
     /// Size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
-        self.name.len() + self.users.iter().chain(&self.topics).map(|pattern| pattern.len()).sum::<usize>()
+        self.name.len()
+            + self
+                .users
+                .iter()
+                .chain(&self.topics)
+                .map(|pattern| pattern.len())
+                .sum::<usize>()
     }
 
     fn is_within_limits(&self) -> bool {
-        let Retention { count, age_s, bytes } = &self.retention;
+        let Retention {
+            count,
+            age_s,
+            bytes,
+        } = &self.retention;
         scope::is_valid(&self.name, is_name)
             && are_patterns(&self.topics)
             && are_patterns(&self.users)
@@ -88,10 +100,14 @@ pub enum RuleRefused {
     #[error("the app of the rule does not exist")]
     NoApp,
     /// The maximum number of rules exists.
-    #[error("100 message rules of this app, or 20,000 of all apps, exist already; remove one first")]
+    #[error(
+        "100 message rules of this app, or 20,000 of all apps, exist already; remove one first"
+    )]
     TooMany,
     /// A field is outside its limits.
-    #[error("the name, a pattern, the count, the age or the size of the rule is outside its limits")]
+    #[error(
+        "the name, a pattern, the count, the age or the size of the rule is outside its limits"
+    )]
     Invalid,
 }
 
@@ -104,14 +120,23 @@ impl Directory {
     /// Applies a command, and returns whether it changed anything.
     pub(super) fn change_rules(&mut self, command: &RuleCommand) -> Result<bool, RuleRefused> {
         Ok(match command {
-            RuleCommand::Put { rule, generation, store } => self.put_rule(rule, *generation, *store)?,
+            RuleCommand::Put {
+                rule,
+                generation,
+                store,
+            } => self.put_rule(rule, *generation, *store)?,
             RuleCommand::Remove(name) => self.remove_rule(name),
             RuleCommand::ChooseStore { store, former } => self.choose_store(*store, *former),
             RuleCommand::MoveStore { former, node } => self.move_store(*former, *node),
         })
     }
 
-    fn put_rule(&mut self, rule: &Arc<MessageRule>, generation: u64, store: StoreChoice) -> Result<bool, RuleRefused> {
+    fn put_rule(
+        &mut self,
+        rule: &Arc<MessageRule>,
+        generation: u64,
+        store: StoreChoice,
+    ) -> Result<bool, RuleRefused> {
         if !rule.is_within_limits() {
             return Err(RuleRefused::Invalid);
         }
@@ -122,25 +147,38 @@ impl Directory {
         let mut of_app = match self.rules.of_app(app) {
             Some(_) if rule.is_preset => return Ok(false),
             Some(known) => known.clone(),
-            None => AppRules { app: app.unwrap_or_default().into(), generation, rules: Vec::new() },
+            None => AppRules {
+                app: app.unwrap_or_default().into(),
+                generation,
+                rules: Vec::new(),
+            },
         };
         match of_app.place_of(&rule.name) {
             Ok(place) if of_app.rules[place] == *rule => return Ok(false),
             Ok(place) => of_app.rules[place] = Arc::clone(rule),
-            Err(_) if of_app.rules.len() >= RULES_MAX || self.rules.count() >= RULES_OF_ALL_APPS_MAX => {
+            Err(_)
+                if of_app.rules.len() >= RULES_MAX
+                    || self.rules.count() >= RULES_OF_ALL_APPS_MAX =>
+            {
                 return Err(RuleRefused::TooMany);
             }
             Err(place) => of_app.rules.insert(place, Arc::clone(rule)),
         }
         let rules = Arc::make_mut(&mut self.rules);
         rules.change(RuleChange::Put(Arc::new(of_app)));
-        rules.change(RuleChange::Store(rules.store().unwrap_or(store.after(None))));
+        rules.change(RuleChange::Store(
+            rules.store().unwrap_or(store.after(None)),
+        ));
         Ok(true)
     }
 
     fn remove_rule(&mut self, name: &str) -> bool {
-        let Some(mut of_app) = self.rules.of_app(scope::app_of(name)).cloned() else { return false };
-        let Ok(place) = of_app.place_of(name) else { return false };
+        let Some(mut of_app) = self.rules.of_app(scope::app_of(name)).cloned() else {
+            return false;
+        };
+        let Ok(place) = of_app.place_of(name) else {
+            return false;
+        };
         of_app.rules.remove(place);
         Arc::make_mut(&mut self.rules).change(RuleChange::Put(Arc::new(of_app)));
         true
@@ -157,9 +195,11 @@ impl Directory {
     }
 
     fn move_store(&mut self, former: StoreChoice, node: u64) -> bool {
-        let is_change = self.rules.store() == Some(former) && !former.is_external && former.node != node;
+        let is_change =
+            self.rules.store() == Some(former) && !former.is_external && former.node != node;
         if is_change {
-            Arc::make_mut(&mut self.rules).change(RuleChange::Store(StoreChoice { node, ..former }));
+            Arc::make_mut(&mut self.rules)
+                .change(RuleChange::Store(StoreChoice { node, ..former }));
         }
         is_change
     }
@@ -174,20 +214,32 @@ impl Directory {
     /// Checks that all rules could have been stored.
     pub(super) fn check_rules(&self) -> Result<(), String> {
         let is_valid = |AppRules { app, rules, .. }: &AppRules| {
-            let is_own = |rule: &MessageRule| scope::app_of(&rule.name).unwrap_or_default() == &**app;
+            let is_own =
+                |rule: &MessageRule| scope::app_of(&rule.name).unwrap_or_default() == &**app;
             (app.is_empty() || self.apps.get(app).is_some())
                 && rules.len() <= RULES_MAX
                 && rules.is_sorted_by(|one, next| one.name < next.name)
-                && rules.iter().all(|rule| rule.is_within_limits() && is_own(rule))
+                && rules
+                    .iter()
+                    .all(|rule| rule.is_within_limits() && is_own(rule))
         };
         if let Some(of_app) = self.rules.apps().find(|of_app| !is_valid(of_app)) {
-            return Err(format!("the message rules of an app are invalid: {of_app:?}"));
+            return Err(format!(
+                "the message rules of an app are invalid: {of_app:?}"
+            ));
         }
         let count: usize = self.rules.apps().map(|of_app| of_app.rules.len()).sum();
         match self.rules.store() {
-            _ if count != self.rules.count() => Err(format!("{count} rules are counted as {}", self.rules.count())),
-            None if self.rules.apps().next().is_some() => Err(String::from("there are message rules, and no store")),
-            Some(_) if self.form() < FORM_9 => Err(String::from("the state has a store, and its form does not")),
+            _ if count != self.rules.count() => Err(format!(
+                "{count} rules are counted as {}",
+                self.rules.count()
+            )),
+            None if self.rules.apps().next().is_some() => {
+                Err(String::from("there are message rules, and no store"))
+            }
+            Some(_) if self.form() < FORM_9 => {
+                Err(String::from("the state has a store, and its form does not"))
+            }
             _ => Ok(()),
         }
     }

@@ -20,22 +20,46 @@ fn keys_and_audit_records_survive_in_their_format_and_are_damage_in_an_older_one
         }));
     };
     let record_audit = |state: &mut Directory| {
-        let (key, from, process, action) = (None, "127.0.0.1".into(), "node 1".into(), "key.create".into());
+        let (key, from, process, action) = (
+            None,
+            "127.0.0.1".into(),
+            "node 1".into(),
+            "key.create".into(),
+        );
         let (target, request_id) = ("shop".into(), "r-1".into());
-        let record = AuditRecord { at_ms: 5, key, from, process, action, target, status: 201, request_id };
+        let record = AuditRecord {
+            at_ms: 5,
+            key,
+            from,
+            process,
+            action,
+            target,
+            status: 201,
+            request_id,
+        };
         state.audit.insert((1, 0), Arc::new(record));
     };
     let put_first = |state: &mut Directory| state.first_keys = Arc::from([hash]);
     let fills: [&dyn Fn(&mut Directory); 3] = [&put_key, &record_audit, &put_first];
     let read = |form: u8, fills: &[&dyn Fn(&mut Directory)]| {
-        let mut state = Directory { newest_form: form, ..Directory::new() };
+        let mut state = Directory {
+            newest_form: form,
+            ..Directory::new()
+        };
         state.advance(1);
         fills.iter().for_each(|fill| fill(&mut state));
         let mut bytes = Vec::new();
         state.write_to(&mut bytes).unwrap();
         let read = Directory::read_from(&mut bytes.as_slice()).ok()?;
-        assert_eq!((read.digest(), read.check_invariants()), (state.digest(), Ok(())));
-        Some((read.key(&hash).is_some(), read.audit_before(None).count(), read.was_first_key(&hash)))
+        assert_eq!(
+            (read.digest(), read.check_invariants()),
+            (state.digest(), Ok(()))
+        );
+        Some((
+            read.key(&hash).is_some(),
+            read.audit_before(None).count(),
+            read.was_first_key(&hash),
+        ))
     };
     assert_eq!(read(FORM_5, &fills), Some((true, 1, true)));
     for fill in fills {
@@ -67,13 +91,28 @@ fn texts_beyond_their_limits_are_damage() {
         };
         let mut state = Directory::new();
         state.advance(1);
-        state
-            .ended
-            .insert(1, UnreclaimedSession { session: Arc::new(session), reason: Reason::Died, held: 1, claims: false });
-        state.add(ConnectionId { epoch: 1, serial: 1 }, &connection, hash_of(&connection.user));
+        state.ended.insert(
+            1,
+            UnreclaimedSession {
+                session: Arc::new(session),
+                reason: Reason::Died,
+                held: 1,
+                claims: false,
+            },
+        );
+        state.add(
+            ConnectionId {
+                epoch: 1,
+                serial: 1,
+            },
+            &connection,
+            hash_of(&connection.user),
+        );
         let mut bytes = Vec::new();
         state.write_to(&mut bytes).unwrap();
-        Directory::read_from(&mut bytes.as_slice()).map(|read| read.digest() == state.digest()).ok()
+        Directory::read_from(&mut bytes.as_slice())
+            .map(|read| read.digest() == state.digest())
+            .ok()
     };
     let (name, text) = (NAME_BYTES_MAX, TEXT_BYTES_MAX);
     assert_eq!(read(name, name, text, text), Some(true));

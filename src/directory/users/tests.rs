@@ -53,18 +53,34 @@ impl IndexWithModel {
             };
             let held = held.unwrap();
             let mut runs = BTreeMap::new();
-            ids.iter().for_each(|id| *runs.entry(id.epoch).or_insert(0) += 1);
+            ids.iter()
+                .for_each(|id| *runs.entry(id.epoch).or_insert(0) += 1);
             assert!(held.runs().eq(runs.clone()), "{user}");
             for epoch in runs.into_keys() {
-                let serials: Vec<_> = ids.iter().filter(|id| id.epoch == epoch).map(|id| id.serial).collect();
+                let serials: Vec<_> = ids
+                    .iter()
+                    .filter(|id| id.epoch == epoch)
+                    .map(|id| id.serial)
+                    .collect();
                 assert!(held.serials(epoch).eq(serials.clone()), "{user}");
-                assert!(held.serials(epoch).rev().eq(serials.into_iter().rev()), "{user}");
+                assert!(
+                    held.serials(epoch).rev().eq(serials.into_iter().rev()),
+                    "{user}"
+                );
             }
-            assert!(held.places(&self.pages).map(|(id, _)| id).eq(ids.iter().copied()), "{user}");
+            assert!(
+                held.places(&self.pages)
+                    .map(|(id, _)| id)
+                    .eq(ids.iter().copied()),
+                "{user}"
+            );
             for (id, place) in held.places(&self.pages) {
                 assert_eq!(self.pages.place(id), Some(place));
                 assert!(held.contains(id));
-                assert!(!held.contains(ConnectionId { serial: id.serial + 1_000_000, ..id }));
+                assert!(!held.contains(ConnectionId {
+                    serial: id.serial + 1_000_000,
+                    ..id
+                }));
             }
         }
     }
@@ -78,11 +94,24 @@ impl IndexWithModel {
         for step in 0..4000 {
             let grows = step / 200 % 2 == 0;
             let user = users[rng.usize(..users.len())];
-            let held: Vec<_> = self.model.get(user).into_iter().flatten().copied().collect();
+            let held: Vec<_> = self
+                .model
+                .get(user)
+                .into_iter()
+                .flatten()
+                .copied()
+                .collect();
             most = most.max(held.len());
             if rng.u32(..10) < if grows { 7 } else { 2 } {
                 serial += 1;
-                self.add(hash(user), user, ConnectionId { epoch: rng.u64(1..4), serial });
+                self.add(
+                    hash(user),
+                    user,
+                    ConnectionId {
+                        epoch: rng.u64(1..4),
+                        serial,
+                    },
+                );
             } else if !held.is_empty() {
                 self.take(hash(user), user, held[rng.usize(..held.len())]);
             }
@@ -110,7 +139,9 @@ fn users_with_equal_hashes_are_kept_apart() {
 #[test]
 fn a_frozen_index_does_not_change_and_an_empty_one_holds_little() {
     let names: Vec<String> = (0..5000).map(|n| format!("user-{}", n / 2)).collect();
-    let ids: Vec<ConnectionId> = (0..5000).map(|serial| ConnectionId { epoch: 1, serial }).collect();
+    let ids: Vec<ConnectionId> = (0..5000)
+        .map(|serial| ConnectionId { epoch: 1, serial })
+        .collect();
     let mut both = IndexWithModel::default();
     for (user, id) in names.iter().zip(&ids) {
         both.add(hash_of(user), user, *id);
@@ -121,7 +152,15 @@ fn a_frozen_index_does_not_change_and_an_empty_one_holds_little() {
     }
     both.users.check(&both.pages).unwrap();
     assert_eq!((both.users.len(), both.users.state_bytes()), (0, 0));
-    assert_eq!(both.users.rows.iter().flatten().flat_map(|row| row.iter().flatten()).count(), 0);
+    assert_eq!(
+        both.users
+            .rows
+            .iter()
+            .flatten()
+            .flat_map(|row| row.iter().flatten())
+            .count(),
+        0
+    );
     frozen.users.check(&frozen.pages).unwrap();
     let users: Vec<&str> = names.iter().map(String::as_str).collect();
     frozen.compare(hash_of, &users);
@@ -135,12 +174,20 @@ fn slots_are_in_order_of_the_hashes_and_found_wherever_they_are() {
         for spread in [u64::MAX, 1 << 30, 1] {
             for from in [0, u64::MAX - spread + 1] {
                 let mut shard = Shard::new();
-                let mut slots: Vec<Slot> = (0..count).map(|_| Slot(from.saturating_add(rng.u64(..spread)))).collect();
+                let mut slots: Vec<Slot> = (0..count)
+                    .map(|_| Slot(from.saturating_add(rng.u64(..spread))))
+                    .collect();
                 slots.iter().for_each(|slot| insert_slot(&mut shard, *slot));
                 slots.sort_unstable();
                 assert_eq!(shard, slots);
-                for slot in [Slot(0), Slot(u64::MAX), Slot(1 << 63)].into_iter().chain(slots) {
-                    assert_eq!(first_from(&shard, slot), shard.partition_point(|other| *other < slot));
+                for slot in [Slot(0), Slot(u64::MAX), Slot(1 << 63)]
+                    .into_iter()
+                    .chain(slots)
+                {
+                    assert_eq!(
+                        first_from(&shard, slot),
+                        shard.partition_point(|other| *other < slot)
+                    );
                 }
             }
         }

@@ -38,8 +38,16 @@ pub(crate) struct Authenticator {
 impl Authenticator {
     pub(crate) fn new(settings: &Settings, replica: Arc<Replica>, metrics: GatewayMetrics) -> Self {
         let process = telemetry::process_name("gateway", &settings.id);
-        let tokens = settings.tokens.clone().map(|tokens| Verifier::new(tokens, &process));
-        Self { tokens, admission: Admission::new(&settings.upstream, &settings.id, &metrics), replica, metrics }
+        let tokens = settings
+            .tokens
+            .clone()
+            .map(|tokens| Verifier::new(tokens, &process));
+        Self {
+            tokens,
+            admission: Admission::new(&settings.upstream, &settings.id, &metrics),
+            replica,
+            metrics,
+        }
     }
 
     /// Refreshes the keys that verify tokens, until `end`.
@@ -51,17 +59,28 @@ impl Authenticator {
     }
 
     /// Finds the app that a new client names; `None` for the default app.
-    pub(crate) async fn find_app(&self, named: Option<&str>) -> Result<Option<Arc<App>>, AdmissionError> {
-        if named.is_some_and(|id| is_app_id(id) && self.replica.directory().apps().current().get(id).is_none()) {
-            let unknown = |_| AdmissionError::for_now("app", "the app can't be looked up now; try again");
+    pub(crate) async fn find_app(
+        &self,
+        named: Option<&str>,
+    ) -> Result<Option<Arc<App>>, AdmissionError> {
+        if named.is_some_and(|id| {
+            is_app_id(id) && self.replica.directory().apps().current().get(id).is_none()
+        }) {
+            let unknown =
+                |_| AdmissionError::for_now("app", "the app can't be looked up now; try again");
             self.replica.linearize().await.map_err(unknown)?;
         }
         self.known_app(named)
     }
 
     /// Like [`Self::find_app`], from memory.
-    pub(crate) fn known_app(&self, named: Option<&str>) -> Result<Option<Arc<App>>, AdmissionError> {
-        let Some(id) = named.filter(|id| *id != DEFAULT_APP) else { return Ok(None) };
+    pub(crate) fn known_app(
+        &self,
+        named: Option<&str>,
+    ) -> Result<Option<Arc<App>>, AdmissionError> {
+        let Some(id) = named.filter(|id| *id != DEFAULT_APP) else {
+            return Ok(None);
+        };
         let replica = self.replica.directory().apps();
         let (apps, is_in_use) = (replica.current(), replica.is_in_use());
         match apps.get(id) {
@@ -69,16 +88,21 @@ impl Authenticator {
             Some(_) => Err(AdmissionError::of_app(format!("the app {id} is disabled"))),
             // Before the first app of a cluster, tokens and URLs may use `app` for something else.
             None if !is_in_use => Ok(None),
-            None => Err(AdmissionError::of_app(String::from("the app of this client does not exist"))),
+            None => Err(AdmissionError::of_app(String::from(
+                "the app of this client does not exist",
+            ))),
         }
     }
 
     /// Like [`Self::find_app`], at a gateway without client authentication.
-    pub(crate) async fn find_open_app(&self, named: &str) -> Result<Option<Arc<App>>, AdmissionError> {
+    pub(crate) async fn find_open_app(
+        &self,
+        named: &str,
+    ) -> Result<Option<Arc<App>>, AdmissionError> {
         match self.find_app(Some(named)).await? {
-            Some(app) if !app.settings.clients_without_token => {
-                Err(AdmissionError::of_app(format!("the app {named} admits no clients without a token")))
-            }
+            Some(app) if !app.settings.clients_without_token => Err(AdmissionError::of_app(
+                format!("the app {named} admits no clients without a token"),
+            )),
             app => Ok(app),
         }
     }

@@ -40,10 +40,20 @@ pub(crate) struct ConnectionPermit {
 }
 
 impl ConnectionLimit {
-    pub(super) fn new(taken_max: usize, per_address_max: u32, files: Option<Arc<FileShare>>) -> Arc<Self> {
+    pub(super) fn new(
+        taken_max: usize,
+        per_address_max: u32,
+        files: Option<Arc<FileShare>>,
+    ) -> Arc<Self> {
         let taken = watch::Sender::new(0);
         let refusals = AtomicUsize::new(0);
-        Arc::new(Self { taken_max, files, by_address: AddressLimit::new(per_address_max), taken, refusals })
+        Arc::new(Self {
+            taken_max,
+            files,
+            by_address: AddressLimit::new(per_address_max),
+            taken,
+            refusals,
+        })
     }
 
     /// Number of open sockets, without those of clients over the limit.
@@ -59,7 +69,10 @@ impl ConnectionLimit {
 
     /// Returns the permit for a connection. If the gateway is full, the permit only lets the client
     /// receive its refusal.
-    pub(crate) fn take(self: &Arc<Self>, address: IpAddr) -> Result<ConnectionPermit, ExceededLimit> {
+    pub(crate) fn take(
+        self: &Arc<Self>,
+        address: IpAddr,
+    ) -> Result<ConnectionPermit, ExceededLimit> {
         let mut exceeded = Some(ExceededLimit::Gateway);
         let has_file = self.files.as_deref().is_none_or(FileShare::has_headroom);
         self.taken.send_if_modified(|taken| {
@@ -74,7 +87,10 @@ impl ConnectionLimit {
             Some(ExceededLimit::Gateway) if self.add_refusal() => None,
             Some(exceeded) => return Err(exceeded),
         };
-        Ok(ConnectionPermit { limit: Arc::clone(self), address })
+        Ok(ConnectionPermit {
+            limit: Arc::clone(self),
+            address,
+        })
     }
 
     /// Counts a client over the limit. Returns `false` if there are too many of them.
@@ -120,9 +136,13 @@ mod tests {
         let _second = limit.take(a).unwrap();
         assert_eq!(limit.take(a).unwrap_err(), ExceededLimit::Address);
         let _third = limit.take(b).unwrap();
-        let refusals: Vec<ConnectionPermit> = (0..REFUSALS_MAX).map(|_| limit.take(b).unwrap()).collect();
+        let refusals: Vec<ConnectionPermit> =
+            (0..REFUSALS_MAX).map(|_| limit.take(b).unwrap()).collect();
         assert!(refusals.iter().all(ConnectionPermit::is_over_limit));
-        assert_eq!((limit.take(b).unwrap_err(), limit.taken()), (ExceededLimit::Gateway, 3));
+        assert_eq!(
+            (limit.take(b).unwrap_err(), limit.taken()),
+            (ExceededLimit::Gateway, 3)
+        );
         drop((first, refusals));
         assert_eq!(limit.taken(), 2);
         assert!(!limit.take(a).unwrap().is_over_limit());

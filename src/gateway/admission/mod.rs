@@ -49,7 +49,16 @@ pub(crate) struct Entrance {
 }
 
 impl Entrance {
-    pub(crate) fn new(PeerContext { settings, common, table, lease, replica, .. }: &PeerContext) -> Self {
+    pub(crate) fn new(
+        PeerContext {
+            settings,
+            common,
+            table,
+            lease,
+            replica,
+            ..
+        }: &PeerContext,
+    ) -> Self {
         let clients = &settings.clients;
         Self {
             settings: Arc::clone(settings),
@@ -75,7 +84,9 @@ impl Entrance {
         if self.lease.is_held() {
             return;
         }
-        let Ok(_place) = self.lease_waiters.try_acquire() else { return };
+        let Ok(_place) = self.lease_waiters.try_acquire() else {
+            return;
+        };
         let held = async {
             tokio::select! {
                 () = self.lease.held() => {}
@@ -83,7 +94,9 @@ impl Entrance {
             }
         };
         // The caller checks the lease next, so the result does not matter.
-        let _ = Deadline::after(self.settings.clients.lease_wait).limit(held).await;
+        let _ = Deadline::after(self.settings.clients.lease_wait)
+            .limit(held)
+            .await;
     }
 
     /// Number of clients that wait for the lease.
@@ -102,10 +115,18 @@ impl Entrance {
             let origin = headers
                 .get("origin")
                 .map(|origin| String::from_utf8_lossy(&origin.as_bytes()[..origin.len().min(200)]));
-            tracing::warn!(origin = origin.as_deref(), "a web page is refused, because its origin is not allowed");
+            tracing::warn!(
+                origin = origin.as_deref(),
+                "a web page is refused, because its origin is not allowed"
+            );
         }
         let why = "web pages of this origin may not connect to this gateway";
-        Err(Refusal::new(StatusCode::FORBIDDEN, ErrorCode::Forbidden, why, "origin"))
+        Err(Refusal::new(
+            StatusCode::FORBIDDEN,
+            ErrorCode::Forbidden,
+            why,
+            "origin",
+        ))
     }
 
     /// Like [`Self::check_origin`], for a plain request. A page of another origin can send one with
@@ -115,23 +136,40 @@ impl Entrance {
             return self.check_origin(headers);
         }
         self.metrics.auth_failed("origin");
-        let why = "a page of another origin connects with EventSource or fetch, which name its origin";
-        Err(Refusal::new(StatusCode::FORBIDDEN, ErrorCode::Forbidden, why, "origin"))
+        let why =
+            "a page of another origin connects with EventSource or fetch, which name its origin";
+        Err(Refusal::new(
+            StatusCode::FORBIDDEN,
+            ErrorCode::Forbidden,
+            why,
+            "origin",
+        ))
     }
 
     /// Takes the permit for a socket, unless the gateway accepts no clients or has reached a limit.
-    pub(crate) fn take_permit(&self, headers: &HeaderMap, address: IpAddr) -> Result<ConnectionPermit, Refusal> {
+    pub(crate) fn take_permit(
+        &self,
+        headers: &HeaderMap,
+        address: IpAddr,
+    ) -> Result<ConnectionPermit, Refusal> {
         let others = || self.redirects.urls(&[]);
         let refuse = |why: NotReady| Refusal::unavailable(&why.to_string()).alternatives(others());
         self.readiness.takes_clients().map_err(refuse)?;
-        self.connection_limit.take(address).map_err(|exceeded| match exceeded {
-            ExceededLimit::Gateway => {
-                let why = "the gateway has reached its connection limit; try another one";
-                let full = Refusal::new(StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable, why, "gateway_full");
-                full.temporary().alternatives(others())
-            }
-            ExceededLimit::Address => self.address_full(headers, address),
-        })
+        self.connection_limit
+            .take(address)
+            .map_err(|exceeded| match exceeded {
+                ExceededLimit::Gateway => {
+                    let why = "the gateway has reached its connection limit; try another one";
+                    let full = Refusal::new(
+                        StatusCode::SERVICE_UNAVAILABLE,
+                        ErrorCode::Unavailable,
+                        why,
+                        "gateway_full",
+                    );
+                    full.temporary().alternatives(others())
+                }
+                ExceededLimit::Address => self.address_full(headers, address),
+            })
     }
 
     /// Refusal of a client whose address has reached its connection limit. If several clients
@@ -149,7 +187,13 @@ impl Entrance {
             }
             why = format!("{why}; {unheard}");
         }
-        Refusal::new(StatusCode::TOO_MANY_REQUESTS, ErrorCode::RateLimited, &why, "address_full").temporary()
+        Refusal::new(
+            StatusCode::TOO_MANY_REQUESTS,
+            ErrorCode::RateLimited,
+            &why,
+            "address_full",
+        )
+        .temporary()
     }
 
     /// Refuses new clients from now on, as the plan says.
@@ -173,7 +217,8 @@ impl Entrance {
     /// Closes all open connections.
     pub(crate) fn close_rest(&self, code: CloseCode) {
         let (jitter, urls) = self.redirects.planned();
-        self.table.close_all(|| self.redirects.close_reason(code, jitter, &urls));
+        self.table
+            .close_all(|| self.redirects.close_reason(code, jitter, &urls));
     }
 
     /// Close reason with a random delay for the reconnect and, if there are other gateways, a

@@ -10,13 +10,17 @@ pub(super) fn is_allowed(origins: Option<&[Pattern]>, headers: &HeaderMap) -> bo
     headers.get_all(header::ORIGIN).iter().all(|origin| {
         let origin = origin.to_str().unwrap_or_default().to_ascii_lowercase();
         let with_port = default_port(&origin).map(|port| format!("{origin}:{port}"));
-        origins.iter().any(|pattern| pattern.fits(&origin) || with_port.as_ref().is_some_and(|full| pattern.fits(full)))
+        origins.iter().any(|pattern| {
+            pattern.fits(&origin) || with_port.as_ref().is_some_and(|full| pattern.fits(full))
+        })
     })
 }
 
 /// Whether a browser sends this request for a page of another origin, without naming that origin.
 pub(super) fn is_hidden(headers: &HeaderMap) -> bool {
-    let is_foreign = headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site");
+    let is_foreign = headers
+        .get("sec-fetch-site")
+        .is_some_and(|site| site == "cross-site" || site == "same-site");
     is_foreign && !headers.contains_key(header::ORIGIN)
 }
 
@@ -24,7 +28,10 @@ pub(super) fn is_hidden(headers: &HeaderMap) -> bool {
 /// explicitly.
 fn default_port(origin: &str) -> Option<u16> {
     let (scheme, host) = origin.split_once("://")?;
-    let has_port = host.rsplit(']').next().is_some_and(|rest| rest.contains(':'));
+    let has_port = host
+        .rsplit(']')
+        .next()
+        .is_some_and(|rest| rest.contains(':'));
     match scheme {
         _ if has_port || host.is_empty() => None,
         "https" => Some(443),

@@ -29,7 +29,12 @@ pub(crate) struct Redirects {
 impl Redirects {
     pub(super) fn new(settings: &Arc<Settings>, replica: &Arc<Replica>) -> Self {
         let (settings, replica) = (Arc::clone(settings), Arc::clone(replica));
-        Self { settings, replica, plan: ArcSwapOption::empty(), turn: AtomicUsize::new(0) }
+        Self {
+            settings,
+            replica,
+            plan: ArcSwapOption::empty(),
+            turn: AtomicUsize::new(0),
+        }
     }
 
     /// Redirects clients as the plan says from now on.
@@ -40,39 +45,69 @@ impl Redirects {
     /// Whether another gateway accepts our clients. It needs no URL for that: clients without a
     /// redirect return to their load balancer, or to their own list of gateways.
     pub(crate) fn has_others(&self) -> bool {
-        self.others().iter().any(|session| session.addresses.peer.is_some() || web_socket_url(session).is_some())
+        self.others()
+            .iter()
+            .any(|session| session.addresses.peer.is_some() || web_socket_url(session).is_some())
     }
 
     /// URLs of gateways that accept clients: of those named, or of all others if there are no
     /// names.
     pub(crate) fn urls(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
         let others = self.others();
-        let meant = others.iter().filter(|session| names.is_empty() || names.contains(&session.gateway));
-        meant.filter_map(|session| web_socket_url(session)).cloned().collect()
+        let meant = others
+            .iter()
+            .filter(|session| names.is_empty() || names.contains(&session.gateway));
+        meant
+            .filter_map(|session| web_socket_url(session))
+            .cloned()
+            .collect()
     }
 
     /// Sessions of the other gateways that are not draining.
     fn others(&self) -> Vec<Arc<Session>> {
         let drains = self.replica.drains();
-        let sessions = self.replica.sessions().value.into_iter().map(|(_, session, _)| session);
-        sessions.filter(|other| *other.gateway != *self.settings.id && !drains.contains_key(&other.gateway)).collect()
+        let sessions = self
+            .replica
+            .sessions()
+            .value
+            .into_iter()
+            .map(|(_, session, _)| session);
+        sessions
+            .filter(|other| {
+                *other.gateway != *self.settings.id && !drains.contains_key(&other.gateway)
+            })
+            .collect()
     }
 
     /// Close reason with a random delay below `jitter` and one of the `urls` to reconnect to, in
     /// turn.
-    pub(crate) fn close_reason(&self, code: CloseCode, jitter: Duration, urls: &[Arc<str>]) -> CloseReason {
+    pub(crate) fn close_reason(
+        &self,
+        code: CloseCode,
+        jitter: Duration,
+        urls: &[Arc<str>],
+    ) -> CloseReason {
         let jitter = millis(jitter);
-        let turn = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(urls.len());
-        let close_reason = CloseReason::from(code).after(Duration::from_millis(random::below(jitter)));
+        let turn = self
+            .turn
+            .fetch_add(1, Ordering::Relaxed)
+            .checked_rem(urls.len());
+        let close_reason =
+            CloseReason::from(code).after(Duration::from_millis(random::below(jitter)));
         close_reason.to(turn.map(|turn| Arc::clone(&urls[turn])))
     }
 
     /// Returns the maximum delay of reconnects, and the URLs of other gateways.
     pub(super) fn planned(&self) -> (Duration, Vec<Arc<str>>) {
         let plan = self.plan.load();
-        let jitter = plan.as_ref().map(|plan| Duration::from_millis(plan.jitter_ms));
+        let jitter = plan
+            .as_ref()
+            .map(|plan| Duration::from_millis(plan.jitter_ms));
         let urls = self.urls(plan.as_ref().map_or(&[], |plan| &plan.redirect_to));
-        (jitter.unwrap_or(self.settings.clients.reconnect_jitter), urls)
+        (
+            jitter.unwrap_or(self.settings.clients.reconnect_jitter),
+            urls,
+        )
     }
 }
 

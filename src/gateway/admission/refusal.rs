@@ -31,7 +31,12 @@ pub(crate) struct Refusal {
 }
 
 impl Refusal {
-    pub(crate) fn new(status: StatusCode, code: ErrorCode, message: &str, result: &'static str) -> Self {
+    pub(crate) fn new(
+        status: StatusCode,
+        code: ErrorCode,
+        message: &str,
+        result: &'static str,
+    ) -> Self {
         Self {
             status,
             code,
@@ -45,7 +50,13 @@ impl Refusal {
 
     /// Refusal by a gateway that accepts no clients at present.
     pub(crate) fn unavailable(why: &str) -> Self {
-        Self::new(StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable, why, "unavailable").temporary()
+        Self::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            ErrorCode::Unavailable,
+            why,
+            "unavailable",
+        )
+        .temporary()
     }
 
     /// Marks the refusal as temporary, so that the client tries again later. It needs a new
@@ -67,7 +78,10 @@ impl Refusal {
 
     /// Adds a field beside `error`.
     pub(crate) fn with(self, name: &'static str, number: u64) -> Self {
-        Self { number: Some((name, number)), ..self }
+        Self {
+            number: Some((name, number)),
+            ..self
+        }
     }
 
     /// Whether the status is 503, after which a proxy can try another gateway.
@@ -88,15 +102,37 @@ impl Refusal {
     }
 
     pub(crate) fn response(self) -> Response<Body> {
-        let Self { status, code, message, temporary, alternatives, number, .. } = self;
-        let error = ErrorDetail { code, message, temporary, applied: None, leader: None, owner: None };
-        let urls = (!alternatives.is_empty()).then(|| ("gateways".to_owned(), serde_json::json!(alternatives)));
+        let Self {
+            status,
+            code,
+            message,
+            temporary,
+            alternatives,
+            number,
+            ..
+        } = self;
+        let error = ErrorDetail {
+            code,
+            message,
+            temporary,
+            applied: None,
+            leader: None,
+            owner: None,
+        };
+        let urls = (!alternatives.is_empty())
+            .then(|| ("gateways".to_owned(), serde_json::json!(alternatives)));
         let number = number.map(|(name, number)| (name.to_owned(), number.into()));
-        let body = serde_json::to_vec(&ErrorBody { error, more: urls.into_iter().chain(number).collect() });
+        let body = serde_json::to_vec(&ErrorBody {
+            error,
+            more: urls.into_iter().chain(number).collect(),
+        });
         let mut response = Response::new(Body::from(body.expect("an error has a JSON form")));
         *response.status_mut() = status;
         let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers.insert(
+            header::CONTENT_TYPE,
+            HeaderValue::from_static("application/json"),
+        );
         if temporary {
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_S));
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -106,7 +142,10 @@ impl Refusal {
         }
         if status == StatusCode::UPGRADE_REQUIRED {
             headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-            headers.insert(header::SEC_WEBSOCKET_VERSION, HeaderValue::from_static("13"));
+            headers.insert(
+                header::SEC_WEBSOCKET_VERSION,
+                HeaderValue::from_static("13"),
+            );
         }
         response
     }

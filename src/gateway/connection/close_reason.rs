@@ -47,7 +47,12 @@ pub(crate) enum Obstacle {
 
 impl From<CloseCode> for CloseReason {
     fn from(code: CloseCode) -> Self {
-        Self { code, after: Duration::ZERO, details: None, is_goodbye_sent: false }
+        Self {
+            code,
+            after: Duration::ZERO,
+            details: None,
+            is_goodbye_sent: false,
+        }
     }
 }
 
@@ -55,46 +60,94 @@ impl CloseReason {
     /// Reason for a connection that the directory asks to close: another one takes its place, or a
     /// service disconnects the client.
     pub(crate) fn released(release: &Release) -> Self {
-        let number = if ASKED_CODES.contains(&release.code) { release.code } else { CloseCode::Kicked.code() };
-        let code = if number == CloseCode::Superseded.code() { CloseCode::Superseded } else { CloseCode::Kicked };
-        let details = CloseDetails { code: number, reason: release.reason.clone(), ..CloseDetails::default() };
-        Self { details: Some(Arc::new(details)), ..code.into() }
+        let number = if ASKED_CODES.contains(&release.code) {
+            release.code
+        } else {
+            CloseCode::Kicked.code()
+        };
+        let code = if number == CloseCode::Superseded.code() {
+            CloseCode::Superseded
+        } else {
+            CloseCode::Kicked
+        };
+        let details = CloseDetails {
+            code: number,
+            reason: release.reason.clone(),
+            ..CloseDetails::default()
+        };
+        Self {
+            details: Some(Arc::new(details)),
+            ..code.into()
+        }
     }
 
     /// Reason for a newcomer, if the policy keeps the connection that owns the place. The newcomer
     /// does not learn whose it is. `owner` is set if that connection may be a dead one.
     pub(crate) fn refused(owner: Option<ConnectionId>) -> Self {
         let code = CloseCode::Superseded;
-        let message = Some("another connection holds the place, and the policy keeps the older connection".into());
+        let message = Some(
+            "another connection holds the place, and the policy keeps the older connection".into(),
+        );
         let obstacle = owner.map(Obstacle::Owner);
-        let details = CloseDetails { code: code.code(), message, obstacle, ..CloseDetails::default() };
-        Self { details: Some(Arc::new(details)), ..code.into() }
+        let details = CloseDetails {
+            code: code.code(),
+            message,
+            obstacle,
+            ..CloseDetails::default()
+        };
+        Self {
+            details: Some(Arc::new(details)),
+            ..code.into()
+        }
     }
 
     /// Reason for a client that was told to leave, and whose own new connection has taken the place
     /// elsewhere. The client sees `drain`, because after `superseded` it would stay away.
     pub(super) fn overtaken() -> Self {
         let drain = CloseCode::Drain;
-        let details =
-            CloseDetails { code: drain.code(), reason: Some(drain.reason().into()), ..CloseDetails::default() };
-        Self { details: Some(Arc::new(details)), ..CloseCode::Superseded.into() }
+        let details = CloseDetails {
+            code: drain.code(),
+            reason: Some(drain.reason().into()),
+            ..CloseDetails::default()
+        };
+        Self {
+            details: Some(Arc::new(details)),
+            ..CloseCode::Superseded.into()
+        }
     }
 
     /// Reason for a connection whose client has resumed with another one.
     pub(crate) fn resumed() -> Self {
         let code = CloseCode::Superseded;
         let message = Some("the client has resumed on another connection".into());
-        let details = CloseDetails { code: code.code(), message, ..CloseDetails::default() };
-        Self { details: Some(Arc::new(details)), ..code.into() }
+        let details = CloseDetails {
+            code: code.code(),
+            message,
+            ..CloseDetails::default()
+        };
+        Self {
+            details: Some(Arc::new(details)),
+            ..code.into()
+        }
     }
 
     /// Reason for a client above a connection limit: that of its `user`, `device` or `app`.
     pub(crate) fn crowded(of: &str, max: u32) -> Self {
         let code = CloseCode::ConnectionLimit;
-        let why = format!("the {of} has reached the limit of {max} connections; reconnect when one of them is closed");
+        let why = format!(
+            "the {of} has reached the limit of {max} connections; reconnect when one of them is closed"
+        );
         let (message, obstacle) = (Some(why.into()), Some(Obstacle::Limit(max)));
-        let details = CloseDetails { code: code.code(), message, obstacle, ..CloseDetails::default() };
-        Self { details: Some(Arc::new(details)), ..code.into() }
+        let details = CloseDetails {
+            code: code.code(),
+            message,
+            obstacle,
+            ..CloseDetails::default()
+        };
+        Self {
+            details: Some(Arc::new(details)),
+            ..code.into()
+        }
     }
 
     /// Cause of a refused registration, if dead connections may be behind it.
@@ -113,14 +166,20 @@ impl CloseReason {
 
     /// Reason for a client that has not sent its `connect` frame in time.
     pub(crate) fn unintroduced(limits: &ClientLimits) -> Self {
-        let why = format!("no connect frame arrived within {} s", limits.connect_timeout.as_secs_f32());
+        let why = format!(
+            "no connect frame arrived within {} s",
+            limits.connect_timeout.as_secs_f32()
+        );
         Self::because(CloseCode::ConnectTimeout, why)
     }
 
     /// Reason for a client that gave no sign of life.
     pub(crate) fn silent(silence_ms: u64) -> Self {
         let seconds = silence_ms as f64 / 1000.0;
-        Self::because(CloseCode::NoPong, format!("the client gave no sign of life for {seconds} s"))
+        Self::because(
+            CloseCode::NoPong,
+            format!("the client gave no sign of life for {seconds} s"),
+        )
     }
 
     /// Reason for a client that reads too slowly.
@@ -143,13 +202,23 @@ impl CloseReason {
         if redirect.is_none() {
             return self;
         }
-        let details = CloseDetails { code: self.code.code(), redirect, ..CloseDetails::default() };
-        Self { details: Some(Arc::new(details)), ..self }
+        let details = CloseDetails {
+            code: self.code.code(),
+            redirect,
+            ..CloseDetails::default()
+        };
+        Self {
+            details: Some(Arc::new(details)),
+            ..self
+        }
     }
 
     /// Marks the goodbye as sent.
     pub(crate) fn with_goodbye_sent(self) -> Self {
-        Self { is_goodbye_sent: true, ..self }
+        Self {
+            is_goodbye_sent: true,
+            ..self
+        }
     }
 
     /// Whether the goodbye was sent, so that only the close frame is left.
@@ -159,13 +228,22 @@ impl CloseReason {
 
     /// URL at which the client should reconnect.
     pub(crate) fn redirect(&self) -> Option<&Arc<str>> {
-        self.details.as_ref().and_then(|details| details.redirect.as_ref())
+        self.details
+            .as_ref()
+            .and_then(|details| details.redirect.as_ref())
     }
 
     /// Reason with a sentence for people.
     pub(crate) fn because(code: CloseCode, why: String) -> Self {
-        let details = CloseDetails { code: code.code(), message: Some(why.into()), ..CloseDetails::default() };
-        Self { details: Some(Arc::new(details)), ..code.into() }
+        let details = CloseDetails {
+            code: code.code(),
+            message: Some(why.into()),
+            ..CloseDetails::default()
+        };
+        Self {
+            details: Some(Arc::new(details)),
+            ..code.into()
+        }
     }
 
     /// Adds the time after which the client should reconnect.
@@ -175,12 +253,17 @@ impl CloseReason {
 
     /// Code in `goodbye` and in the close frame.
     pub(crate) fn number(&self) -> u16 {
-        self.details.as_ref().map_or(self.code.code(), |details| details.code)
+        self.details
+            .as_ref()
+            .map_or(self.code.code(), |details| details.code)
     }
 
     /// Reason in `goodbye`: the word of the code, or the text of a service.
     pub(crate) fn reason(&self) -> &str {
-        self.details.as_ref().and_then(|details| details.reason.as_deref()).unwrap_or(self.code.reason())
+        self.details
+            .as_ref()
+            .and_then(|details| details.reason.as_deref())
+            .unwrap_or(self.code.reason())
     }
 
     /// Part of the reason that fits into a close frame.
@@ -191,7 +274,9 @@ impl CloseReason {
 
     /// Sentence for people, if the reason needs one.
     pub(crate) fn message(&self) -> Option<&str> {
-        self.details.as_ref().and_then(|details| details.message.as_deref())
+        self.details
+            .as_ref()
+            .and_then(|details| details.message.as_deref())
     }
 
     /// Whether nothing but the goodbye may be written or passed on any more, because the place
@@ -212,15 +297,22 @@ mod tests {
 
     #[test]
     fn a_release_has_the_requested_code_if_services_may_use_it() {
-        let release =
-            |code, reason: Option<&str>| CloseReason::released(&Release { code, reason: reason.map(Arc::from) });
+        let release = |code, reason: Option<&str>| {
+            CloseReason::released(&Release {
+                code,
+                reason: reason.map(Arc::from),
+            })
+        };
         let superseded = release(4004, None);
         assert_eq!(
             (superseded.code, superseded.number(), superseded.reason()),
             (CloseCode::Superseded, 4004, "superseded")
         );
         let moved = release(4500, Some("moved"));
-        assert_eq!((moved.code, moved.number(), moved.reason()), (CloseCode::Kicked, 4500, "moved"));
+        assert_eq!(
+            (moved.code, moved.number(), moved.reason()),
+            (CloseCode::Kicked, 4500, "moved")
+        );
         assert_eq!(release(1000, None).number(), 4003);
         let long = release(4003, Some(&"é".repeat(100)));
         assert_eq!((long.reason().len(), long.close_text().len()), (200, 122));

@@ -9,9 +9,14 @@ use switchboard_wire::peer::{TopicDecision, TopicDecisions};
 const ALL_TOPICS_KNOWN: &str = "";
 
 /// Form of decisions for the next gateway of a client.
-pub(super) fn for_next_gateway(mut decisions: TopicDecisions, has_unknown_topics: bool) -> TopicDecisions {
+pub(super) fn for_next_gateway(
+    mut decisions: TopicDecisions,
+    has_unknown_topics: bool,
+) -> TopicDecisions {
     decisions.remove(ALL_TOPICS_KNOWN);
-    decisions.extend((!has_unknown_topics).then(|| (ALL_TOPICS_KNOWN.into(), TopicDecision::Authorized)));
+    decisions.extend(
+        (!has_unknown_topics).then(|| (ALL_TOPICS_KNOWN.into(), TopicDecision::Authorized)),
+    );
     decisions
 }
 
@@ -37,15 +42,23 @@ impl Decisions {
     /// of a service makes room.
     pub(super) fn set(&mut self, topic: &Arc<str>, decision: Option<TopicDecision>, max: usize) {
         let Some(decision) = decision else {
-            if self.0.as_mut().is_some_and(|all| all.remove(topic).is_some() && all.is_empty()) {
+            if self
+                .0
+                .as_mut()
+                .is_some_and(|all| all.remove(topic).is_some() && all.is_empty())
+            {
                 self.0 = None;
             }
             return;
         };
         let all = self.0.get_or_insert_default();
         if all.len() >= max && !all.contains_key(topic) {
-            let spare = all.iter().find(|(_, decision)| **decision != TopicDecision::Subscribed);
-            let Some(spare) = spare.map(|(topic, _)| Arc::clone(topic)) else { return };
+            let spare = all
+                .iter()
+                .find(|(_, decision)| **decision != TopicDecision::Subscribed);
+            let Some(spare) = spare.map(|(topic, _)| Arc::clone(topic)) else {
+                return;
+            };
             all.remove(&spare);
         }
         all.insert(Arc::clone(topic), decision);
@@ -61,11 +74,29 @@ mod tests {
         let mut decisions = Decisions::default();
         decisions.set(&"a".into(), Some(TopicDecision::Subscribed), 4);
         for n in 0..300 {
-            decisions.set(&format!("b{n}").into(), Some(TopicDecision::Unsubscribed), 4);
+            decisions.set(
+                &format!("b{n}").into(),
+                Some(TopicDecision::Unsubscribed),
+                4,
+            );
         }
-        let latest = (decisions.of("a"), decisions.of("b299"), decisions.all().len());
-        assert_eq!(latest, (Some(TopicDecision::Subscribed), Some(TopicDecision::Unsubscribed), 4));
-        decisions.all().keys().for_each(|topic| decisions.set(topic, None, 4));
+        let latest = (
+            decisions.of("a"),
+            decisions.of("b299"),
+            decisions.all().len(),
+        );
+        assert_eq!(
+            latest,
+            (
+                Some(TopicDecision::Subscribed),
+                Some(TopicDecision::Unsubscribed),
+                4
+            )
+        );
+        decisions
+            .all()
+            .keys()
+            .for_each(|topic| decisions.set(topic, None, 4));
         assert!(decisions.0.is_none());
     }
 }

@@ -16,7 +16,9 @@ use tokio::time::Instant;
 use super::acknowledgement::Acknowledgement;
 use super::close_reason::CloseReason;
 use super::heartbeat::{ClientHeartbeat, HeartbeatTiming, Liveness};
-use super::outbox::{BufferLimits, Burst, ConnectionGrant, GrantNotice, InFlightPushes, Outbox, OutgoingPush};
+use super::outbox::{
+    BufferLimits, Burst, ConnectionGrant, GrantNotice, InFlightPushes, Outbox, OutgoingPush,
+};
 use crate::connection::permissions::ClientPermissions;
 use crate::connection::reply::{Notice, PresenceFrame, Reply};
 use crate::lease::Lease;
@@ -128,9 +130,15 @@ impl ConnectionContext {
         let clients = &settings.clients;
         Self {
             started: Instant::now(),
-            outbox_limits: BufferLimits { messages: clients.outbox_messages_max, bytes: clients.outbox_bytes_max },
+            outbox_limits: BufferLimits {
+                messages: clients.outbox_messages_max,
+                bytes: clients.outbox_bytes_max,
+            },
             request_bytes: RequestBytes::default(),
-            replay_limits: BufferLimits { messages: clients.resume_messages_max, bytes: clients.resume_bytes_max },
+            replay_limits: BufferLimits {
+                messages: clients.resume_messages_max,
+                bytes: clients.resume_bytes_max,
+            },
             replay_bytes_max: i64::try_from(clients.resume_bytes_in_all_max).unwrap_or(i64::MAX),
             resume_window_ms: millis(clients.resume_window),
             replay_bytes: Arc::default(),
@@ -161,7 +169,12 @@ impl ConnectionContext {
     /// Maximum bytes that wait for a client of this user, of which this many are needed now.
     pub(crate) fn outbox_bytes_max(&self, user: &str, needed: usize) -> usize {
         let usual = self.outbox_limits.bytes;
-        let of_app = self.request_bytes.0.get().filter(|_| needed > usual / 2).and_then(|of_user| of_user(user));
+        let of_app = self
+            .request_bytes
+            .0
+            .get()
+            .filter(|_| needed > usual / 2)
+            .and_then(|of_user| of_user(user));
         usual.max(of_app.unwrap_or(0))
     }
 
@@ -252,7 +265,8 @@ impl Handle {
 
     /// Pings the client at this interval, if that is shorter than the one of the gateway.
     pub(crate) fn with_heartbeat(mut self, interval_ms: Option<u64>) -> Self {
-        self.heartbeat.shorten(interval_ms, self.opened_ms.get(), self.context.heartbeat);
+        self.heartbeat
+            .shorten(interval_ms, self.opened_ms.get(), self.context.heartbeat);
         self
     }
 
@@ -263,7 +277,10 @@ impl Handle {
 
     /// Applies this policy instead of that of the gateway.
     pub(crate) fn with_policy(self, policy: Policy) -> Self {
-        Self { policy: Some(policy), ..self }
+        Self {
+            policy: Some(policy),
+            ..self
+        }
     }
 
     /// Creates the handle for a further name of the client.
@@ -272,7 +289,9 @@ impl Handle {
         Self {
             owner: Some(Arc::clone(self)),
             trace: self.trace.clone(),
-            ..alias.speaking(self.kind, Liveness::Unchecked).with_policy(policy)
+            ..alias
+                .speaking(self.kind, Liveness::Unchecked)
+                .with_policy(policy)
         }
     }
 
@@ -288,7 +307,9 @@ impl Handle {
     /// Creates a fresh handle for the same client, to register it once more.
     pub(crate) fn for_retry(&self, now_ms: u64) -> Self {
         let fresh = Self::new(self.client.clone(), Arc::clone(&self.context), now_ms);
-        let fresh = fresh.with_heartbeat(Some(self.heartbeat_ms())).taking_calls(self.takes_calls());
+        let fresh = fresh
+            .with_heartbeat(Some(self.heartbeat_ms()))
+            .taking_calls(self.takes_calls());
         fresh.inherit_streams(self);
         Self {
             permissions: self.permissions.clone(),
@@ -382,8 +403,12 @@ impl Handle {
     }
 
     fn serves(&self, outbox: &Outbox) -> bool {
-        !outbox.close_reason().is_some_and(CloseReason::stops_at_once)
-            && outbox.grant().is_none_or(|grant| self.has_lease_of(grant.epoch))
+        !outbox
+            .close_reason()
+            .is_some_and(CloseReason::stops_at_once)
+            && outbox
+                .grant()
+                .is_none_or(|grant| self.has_lease_of(grant.epoch))
     }
 
     /// Whether a connection of this session is served, as far as the lease is concerned.
@@ -392,7 +417,8 @@ impl Handle {
     }
 
     fn is_exclusive(&self) -> bool {
-        self.policy.map_or(self.context.exclusive, |policy| policy.claim().is_some())
+        self.policy
+            .map_or(self.context.exclusive, |policy| policy.claim().is_some())
     }
 
     /// Registration request, with this policy unless the token names one. For a connection that a
@@ -405,7 +431,10 @@ impl Handle {
             user: Arc::clone(&self.client.user),
             device: Arc::clone(&self.client.device),
             policy: self.policy(policy),
-            since: self.grant().map(|grant| grant.granted).or(is_open_socket.then_some(Revision::MAX)),
+            since: self
+                .grant()
+                .map(|grant| grant.granted)
+                .or(is_open_socket.then_some(Revision::MAX)),
             connected_at_ms: self.client.connected_at_ms,
             remote: self.client.remote.clone(),
             meta: self.client.meta.clone(),
@@ -448,7 +477,11 @@ impl Handle {
         let is_meant = self.belongs_to(epoch);
         if is_meant {
             let is_own_successor = self.is_drained() && release.code == CODE_SUPERSEDED;
-            self.close(if is_own_successor { CloseReason::overtaken() } else { CloseReason::released(release) });
+            self.close(if is_own_successor {
+                CloseReason::overtaken()
+            } else {
+                CloseReason::released(release)
+            });
         }
         is_meant
     }
@@ -480,8 +513,15 @@ impl Handle {
     /// Lets `queue` add messages for the connection of this session; they are written together.
     pub(crate) fn queue(&self, epoch: Epoch, queue: impl FnOnce(&mut OutboxWriter<'_>)) {
         let is_news = self.change(|outbox| {
-            let fenced = outbox.belongs_to(epoch) && !outbox.is_ending() && !self.has_lease_of(epoch);
-            queue(&mut OutboxWriter::new(outbox, epoch, fenced, &self.context, &self.client.user));
+            let fenced =
+                outbox.belongs_to(epoch) && !outbox.is_ending() && !self.has_lease_of(epoch);
+            queue(&mut OutboxWriter::new(
+                outbox,
+                epoch,
+                fenced,
+                &self.context,
+                &self.client.user,
+            ));
             !outbox.is_stalled()
         });
         if is_news {
@@ -504,8 +544,15 @@ impl Handle {
     }
 
     /// Queues the change that has led to a `state` of a topic's presence, or else that state.
-    pub(crate) fn show_presence(&self, topic: &Arc<str>, change: Option<&Arc<str>>, state: &Arc<PresenceFrame>) {
-        self.change(|outbox| outbox.show_presence(topic, (change, state), self.context.outbox_limits));
+    pub(crate) fn show_presence(
+        &self,
+        topic: &Arc<str>,
+        change: Option<&Arc<str>>,
+        state: &Arc<PresenceFrame>,
+    ) {
+        self.change(|outbox| {
+            outbox.show_presence(topic, (change, state), self.context.outbox_limits)
+        });
         self.wake();
     }
 
@@ -539,12 +586,21 @@ impl Handle {
     /// Takes what is due to be written. While the client may not be served, that is at most a close
     /// reason. `encode` adds a push to the frames, and returns `false` if the client does not want
     /// it.
-    pub(crate) fn take(&self, framing: Framing, encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool) -> Burst {
+    pub(crate) fn take(
+        &self,
+        framing: Framing,
+        encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool,
+    ) -> Burst {
         let (burst, has_more) = self.change(|outbox| {
             if !outbox.is_ending() && !self.serves(outbox) {
                 return (Burst::new(framing), false);
             }
-            let burst = outbox.take_as(self.context.burst_bytes, self.sent_limits(), framing, encode);
+            let burst = outbox.take_as(
+                self.context.burst_bytes,
+                self.sent_limits(),
+                framing,
+                encode,
+            );
             (burst, outbox.has_more())
         });
         if has_more {
@@ -594,14 +650,19 @@ impl Handle {
         }
         let difference = outbox.bytes() as i64 - bytes as i64;
         if difference != 0 {
-            self.context.outbox_bytes.fetch_add(difference, Ordering::Relaxed);
+            self.context
+                .outbox_bytes
+                .fetch_add(difference, Ordering::Relaxed);
         }
-        self.context.add_replay_bytes(outbox.replay_bytes() as i64 - replay_bytes as i64);
+        self.context
+            .add_replay_bytes(outbox.replay_bytes() as i64 - replay_bytes as i64);
         result
     }
 
     fn outbox(&self) -> MutexGuard<'_, Outbox> {
-        self.outbox.lock().expect("no code panics while holding this lock")
+        self.outbox
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 

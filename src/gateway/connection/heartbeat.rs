@@ -48,11 +48,16 @@ pub(crate) enum Liveness {
 
 impl Liveness {
     pub(crate) fn expected(silence: Duration, answer: Duration) -> Self {
-        Self::Expected { silence_ms: millis(silence), answer_ms: millis(answer) }
+        Self::Expected {
+            silence_ms: millis(silence),
+            answer_ms: millis(answer),
+        }
     }
 
     pub(crate) fn one_way(lifetime: Duration) -> Self {
-        Self::OneWay { lifetime_ms: millis(lifetime) }
+        Self::OneWay {
+            lifetime_ms: millis(lifetime),
+        }
     }
 }
 
@@ -71,7 +76,10 @@ pub(crate) struct Pings {
 
 impl Pings {
     /// Control ping alone.
-    pub(super) const CONTROL: Self = Self { frame: false, control: true };
+    pub(super) const CONTROL: Self = Self {
+        frame: false,
+        control: true,
+    };
 
     pub(crate) fn is_any(self) -> bool {
         self.frame || self.control
@@ -106,7 +114,12 @@ impl ClientHeartbeat {
     }
 
     /// Applies the interval that a new client asks for, unless the `usual` one is as short.
-    pub(super) fn shorten(&mut self, interval_ms: Option<u64>, now_ms: u64, usual: HeartbeatTiming) {
+    pub(super) fn shorten(
+        &mut self,
+        interval_ms: Option<u64>,
+        now_ms: u64,
+        usual: HeartbeatTiming,
+    ) {
         let asked = interval_ms.map(|asked| asked.max(INTERVAL_MS_MIN));
         if let Some(asked) = asked.filter(|asked| *asked < usual.heartbeat_ms) {
             self.interval_ms = u16::try_from(asked).unwrap_or(u16::MAX);
@@ -118,9 +131,10 @@ impl ClientHeartbeat {
     pub(super) fn timing(&self, usual: HeartbeatTiming) -> HeartbeatTiming {
         match u64::from(self.interval_ms) {
             0 => usual,
-            heartbeat_ms => {
-                HeartbeatTiming { heartbeat_ms, silence_ms: heartbeat_ms + usual.silence_ms - usual.heartbeat_ms }
-            }
+            heartbeat_ms => HeartbeatTiming {
+                heartbeat_ms,
+                silence_ms: heartbeat_ms + usual.silence_ms - usual.heartbeat_ms,
+            },
         }
     }
 
@@ -136,10 +150,15 @@ impl ClientHeartbeat {
 
     /// Time at which the client counts as gone, unless it gives a sign of life before.
     pub(super) fn over_ms(&self, timing: HeartbeatTiming) -> u64 {
-        let (heard_ms, asked_ms) = (self.heard_ms.load(Ordering::Relaxed), self.control_ms.load(Ordering::Relaxed));
+        let (heard_ms, asked_ms) = (
+            self.heard_ms.load(Ordering::Relaxed),
+            self.control_ms.load(Ordering::Relaxed),
+        );
         match self.liveness {
             Liveness::Pinged | Liveness::Posting => heard_ms + timing.silence_ms,
-            Liveness::Expected { answer_ms, .. } if asked_ms > heard_ms => asked_ms + u64::from(answer_ms),
+            Liveness::Expected { answer_ms, .. } if asked_ms > heard_ms => {
+                asked_ms + u64::from(answer_ms)
+            }
             Liveness::Expected { .. } | Liveness::OneWay { .. } | Liveness::Unchecked => u64::MAX,
         }
     }
@@ -148,7 +167,10 @@ impl ClientHeartbeat {
     pub(super) fn silence_ms(&self, timing: HeartbeatTiming) -> u64 {
         match self.liveness {
             Liveness::Expected { silence_ms, .. } => silence_ms.into(),
-            Liveness::Pinged | Liveness::Posting | Liveness::OneWay { .. } | Liveness::Unchecked => timing.silence_ms,
+            Liveness::Pinged
+            | Liveness::Posting
+            | Liveness::OneWay { .. }
+            | Liveness::Unchecked => timing.silence_ms,
         }
     }
 
@@ -165,8 +187,13 @@ impl ClientHeartbeat {
         let mut ping_ms = self.ping_ms.load(Ordering::Relaxed);
         let frame = now_ms >= ping_ms;
         let mut is_asked = self.control_ms.load(Ordering::Relaxed) > heard_ms;
-        let answers = if frame && has_pongs { self.answers.swap(false, Ordering::Relaxed) } else { true };
-        let control = !is_asked && (silent_ms >= patience_ms || !answers && silent_ms >= timing.heartbeat_ms / 2);
+        let answers = if frame && has_pongs {
+            self.answers.swap(false, Ordering::Relaxed)
+        } else {
+            true
+        };
+        let control = !is_asked
+            && (silent_ms >= patience_ms || !answers && silent_ms >= timing.heartbeat_ms / 2);
         if frame {
             ping_ms = now_ms + timing.heartbeat_ms;
             self.ping_ms.store(ping_ms, Ordering::Relaxed);
@@ -175,7 +202,11 @@ impl ClientHeartbeat {
             self.control_ms.store(now_ms, Ordering::Relaxed);
             is_asked = true;
         }
-        let control_ms = if is_asked { u64::MAX } else { heard_ms.saturating_add(patience_ms) };
+        let control_ms = if is_asked {
+            u64::MAX
+        } else {
+            heard_ms.saturating_add(patience_ms)
+        };
         (Pings { frame, control }, ping_ms.min(control_ms))
     }
 }
@@ -184,7 +215,10 @@ impl ClientHeartbeat {
 mod tests {
     use super::*;
 
-    const TIMING: HeartbeatTiming = HeartbeatTiming { heartbeat_ms: 25_000, silence_ms: 35_000 };
+    const TIMING: HeartbeatTiming = HeartbeatTiming {
+        heartbeat_ms: 25_000,
+        silence_ms: 35_000,
+    };
 
     /// Times in seconds and kinds of the pings in a client's first 110 s. `answer` plays the
     /// client.
@@ -209,7 +243,15 @@ mod tests {
                 heartbeat.heard(at_ms);
             }
         });
-        assert_eq!(listens, [(25, true, true), (50, true, true), (75, true, true), (100, true, true)]);
+        assert_eq!(
+            listens,
+            [
+                (25, true, true),
+                (50, true, true),
+                (75, true, true),
+                (100, true, true)
+            ]
+        );
     }
 
     #[test]
@@ -220,7 +262,15 @@ mod tests {
                 heartbeat.ponged();
             }
         });
-        assert_eq!(answers, [(25, true, true), (50, true, false), (75, true, false), (100, true, false)]);
+        assert_eq!(
+            answers,
+            [
+                (25, true, true),
+                (50, true, false),
+                (75, true, false),
+                (100, true, false)
+            ]
+        );
     }
 
     #[test]
@@ -231,14 +281,26 @@ mod tests {
                 heartbeat.ponged();
             }
         });
-        assert_eq!(stops, [(25, true, true), (50, true, false), (52, false, true)]);
+        assert_eq!(
+            stops,
+            [(25, true, true), (50, true, false), (52, false, true)]
+        );
     }
 
     #[test]
     fn a_client_heard_recently_gets_no_control_ping_until_it_is_silent() {
         let heartbeat = ClientHeartbeat::new(0, TIMING);
         heartbeat.heard(20_000);
-        assert_eq!(heartbeat.beat(25_000, TIMING), (Pings { frame: true, control: false }, 47_500));
+        assert_eq!(
+            heartbeat.beat(25_000, TIMING),
+            (
+                Pings {
+                    frame: true,
+                    control: false
+                },
+                47_500
+            )
+        );
         assert_eq!(heartbeat.beat(47_500, TIMING), (Pings::CONTROL, 50_000));
     }
 }

@@ -87,12 +87,25 @@ pub(crate) enum Origin {
 impl Push {
     /// Message whose sender does not wait for a result, for any session.
     fn without_ticket(tail: Arc<PushTail>) -> Self {
-        Self { tail, publication: None, epoch: 0, ticket: None, origin: Origin::Live }
+        Self {
+            tail,
+            publication: None,
+            epoch: 0,
+            ticket: None,
+            origin: Origin::Live,
+        }
     }
 
     /// Message from the store.
     pub(crate) fn stored(tail: Arc<PushTail>, is_meant: bool) -> Self {
-        Self { origin: if is_meant { Origin::Store } else { Origin::ForOthers }, ..Self::without_ticket(tail) }
+        Self {
+            origin: if is_meant {
+                Origin::Store
+            } else {
+                Origin::ForOthers
+            },
+            ..Self::without_ticket(tail)
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -125,7 +138,10 @@ struct QueueSize {
 
 impl QueueSize {
     fn plus(self, push: &Push) -> Self {
-        Self { messages: self.messages + 1, bytes: self.bytes + push.bytes() }
+        Self {
+            messages: self.messages + 1,
+            bytes: self.bytes + push.bytes(),
+        }
     }
 
     fn remove(&mut self, push: &Push) {
@@ -236,7 +252,9 @@ impl Outbox {
 
     /// Session under which pushes reach the connection now.
     pub(super) fn current_epoch(&self) -> Option<Epoch> {
-        self.registration.current_epoch().filter(|_| !self.is_ending())
+        self.registration
+            .current_epoch()
+            .filter(|_| !self.is_ending())
     }
 
     /// Bytes that wait. Replies count from the grant on, because a connection without one may be
@@ -248,7 +266,9 @@ impl Outbox {
     /// Whether more can be written now. A push that waits for its grant does not count: the
     /// socket's task would run in a loop and delay that grant.
     pub(super) fn has_more(&self) -> bool {
-        self.grant().is_some() && !self.resumption.is_in_progress() && (self.has_due_push() || self.replies.is_some())
+        self.grant().is_some()
+            && !self.resumption.is_in_progress()
+            && (self.has_due_push() || self.replies.is_some())
     }
 
     pub(super) fn is_resuming(&self) -> bool {
@@ -256,7 +276,9 @@ impl Outbox {
     }
 
     fn has_due_push(&self) -> bool {
-        self.pushes.front().is_some_and(|next| !self.registration.awaits_grant_of(next.epoch))
+        self.pushes
+            .front()
+            .is_some_and(|next| !self.registration.awaits_grant_of(next.epoch))
     }
 
     /// Reason for which the gateway closes the connection.
@@ -333,16 +355,27 @@ impl Outbox {
             return EnqueueOutcome::Gone;
         }
         if tail.is_volatile() {
-            let push = Push { publication: publication.cloned(), epoch, ..Push::without_ticket(Arc::clone(tail)) };
+            let push = Push {
+                publication: publication.cloned(),
+                epoch,
+                ..Push::without_ticket(Arc::clone(tail))
+            };
             return self.push_volatile(push, limits);
         }
-        let Some(ticket) = self.unless_repeated(tail, ticket) else { return EnqueueOutcome::Queued };
+        let Some(ticket) = self.unless_repeated(tail, ticket) else {
+            return EnqueueOutcome::Queued;
+        };
         if !self.is_due(tail) {
             settle(ticket, TargetStatus::Queued);
             return EnqueueOutcome::Elsewhere;
         }
-        let push =
-            Push { tail: Arc::clone(tail), publication: publication.cloned(), epoch, ticket, origin: Origin::Live };
+        let push = Push {
+            tail: Arc::clone(tail),
+            publication: publication.cloned(),
+            epoch,
+            ticket,
+            origin: Origin::Live,
+        };
         let (mut queued, backlog) = (self.queued.plus(&push), self.resumption.backlog());
         queued.subtract(backlog.messages, backlog.bytes);
         // A single message fits whatever its size: the size of its body was checked on entry.
@@ -357,8 +390,12 @@ impl Outbox {
     /// Adds a volatile message, unless it would wait. Such messages get a quarter of the `limits`,
     /// so that they make no client a slow one.
     fn push_volatile(&mut self, push: Push, limits: BufferLimits) -> EnqueueOutcome {
-        let quarter = BufferLimits { messages: limits.messages / 4, bytes: limits.bytes / 4 };
-        let is_behind = self.is_stalled() || (self.queued.messages > 0 && self.queued.plus(&push).exceeds(quarter));
+        let quarter = BufferLimits {
+            messages: limits.messages / 4,
+            bytes: limits.bytes / 4,
+        };
+        let is_behind = self.is_stalled()
+            || (self.queued.messages > 0 && self.queued.plus(&push).exceeds(quarter));
         if is_behind || self.is_resuming() {
             return EnqueueOutcome::Dropped;
         }
@@ -387,7 +424,9 @@ impl Outbox {
         if pings.frame {
             // Copies that were on their way during the resume have arrived by now.
             self.resumption.take_replayed();
-            self.cursors.iter_mut().for_each(|cursors| cursors.check_all(Need::Routine));
+            self.cursors
+                .iter_mut()
+                .for_each(|cursors| cursors.check_all(Need::Routine));
         }
     }
 
@@ -411,7 +450,11 @@ impl Outbox {
         }
         let is_drained = self.drain.as_ref().is_some_and(|drain| drain.is_sent());
         let repeats = is_drained && reason.number() == CloseCode::Drain.code();
-        self.phase = Phase::Closing(Box::new(if repeats { reason.with_goodbye_sent() } else { reason }));
+        self.phase = Phase::Closing(Box::new(if repeats {
+            reason.with_goodbye_sent()
+        } else {
+            reason
+        }));
         self.registration.stop_waiting();
         self.drop_unsent();
     }
@@ -426,12 +469,23 @@ impl Outbox {
         encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool,
     ) -> Burst {
         if let Some(reason) = self.close_reason() {
-            return Burst { close_reason: Some(reason.clone()), ..Burst::new(framing) };
+            return Burst {
+                close_reason: Some(reason.clone()),
+                ..Burst::new(framing)
+            };
         }
-        let mut burst = Burst { grant_notice: self.registration.take_notice(), ..Burst::new(framing) };
-        if burst.grant_notice.is_some_and(|notice| !notice.is_welcome()) {
+        let mut burst = Burst {
+            grant_notice: self.registration.take_notice(),
+            ..Burst::new(framing)
+        };
+        if burst
+            .grant_notice
+            .is_some_and(|notice| !notice.is_welcome())
+        {
             self.rebound_seq = self.last_seq + 1;
-            self.cursors.iter_mut().for_each(|cursors| cursors.check_all(Need::Fresh));
+            self.cursors
+                .iter_mut()
+                .for_each(|cursors| cursors.check_all(Need::Fresh));
         }
         let Some(grant) = self.grant().filter(|_| !self.resumption.is_in_progress()) else {
             burst.pings = std::mem::take(&mut self.pings);
@@ -441,7 +495,9 @@ impl Outbox {
         burst.replies = self.take_replies(bytes_max);
         // The task of the socket writes the replies only when every push finds their topics, and
         // asks the store after that.
-        self.cursors.iter_mut().for_each(|cursors| cursors.join_confirmed());
+        self.cursors
+            .iter_mut()
+            .for_each(|cursors| cursors.join_confirmed());
         for reply in &burst.replies {
             self.note_size(0, reply.bytes());
         }
@@ -463,14 +519,22 @@ impl Outbox {
         limits: BufferLimits,
         mut encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool,
     ) {
-        burst.frames.reserve(self.queued.bytes.min(bytes_max + MESSAGE_OVERHEAD));
-        if self.pushes.front().is_some_and(|push| push.ticket.is_some()) {
+        burst
+            .frames
+            .reserve(self.queued.bytes.min(bytes_max + MESSAGE_OVERHEAD));
+        if self
+            .pushes
+            .front()
+            .is_some_and(|push| push.ticket.is_some())
+        {
             burst.sent.tickets = SPARE_TICKETS.take();
             burst.sent.tickets.reserve(self.pushes.len());
         }
         let mut unnumbered_bytes = 0;
         while burst.sent.bytes + unnumbered_bytes < bytes_max && self.has_due_push() {
-            let Some(push) = self.pushes.pop_front() else { break };
+            let Some(push) = self.pushes.pop_front() else {
+                break;
+            };
             let is_call = push.origin == Origin::Call;
             if is_call || push.tail.is_volatile() {
                 unnumbered_bytes += push.bytes();
@@ -479,26 +543,54 @@ impl Outbox {
                     self.note_call_sent(&push);
                 }
                 self.note_size(0, push.tail.bytes());
-                let (seq, tail, publication) = (self.last_seq, &*push.tail, push.publication.as_deref());
-                encode(&mut burst.frames, OutgoingPush { seq, granted, tail, publication, is_call });
+                let (seq, tail, publication) =
+                    (self.last_seq, &*push.tail, push.publication.as_deref());
+                encode(
+                    &mut burst.frames,
+                    OutgoingPush {
+                        seq,
+                        granted,
+                        tail,
+                        publication,
+                        is_call,
+                    },
+                );
                 continue;
             }
-            let Some(push) = self.in_order(push) else { continue };
+            let Some(push) = self.in_order(push) else {
+                continue;
+            };
             self.last_seq += 1;
             self.note_size(self.last_seq, push.tail.bytes());
             let (tail, publication) = (&*push.tail, push.publication.as_deref());
             let is_wanted = encode(
                 &mut burst.frames,
-                OutgoingPush { seq: self.last_seq, granted, tail, publication, is_call: false },
+                OutgoingPush {
+                    seq: self.last_seq,
+                    granted,
+                    tail,
+                    publication,
+                    is_call: false,
+                },
             );
             burst.sent.messages += 1;
             burst.sent.bytes += push.bytes();
             if !is_wanted {
                 // The client is no target of the broadcast.
-                settle(push.ticket, if push.tail.is_shared() { TargetStatus::Gone } else { TargetStatus::Refused });
+                settle(
+                    push.ticket,
+                    if push.tail.is_shared() {
+                        TargetStatus::Gone
+                    } else {
+                        TargetStatus::Refused
+                    },
+                );
                 continue;
             }
-            burst.sent.tickets.extend(push.ticket.map(|(ticket, ack)| (self.last_seq, ticket, ack)));
+            burst.sent.tickets.extend(
+                push.ticket
+                    .map(|(ticket, ack)| (self.last_seq, ticket, ack)),
+            );
             if limits.messages > 0
                 && let Some(buffer) = self.replay.buffer_or_new()
             {
@@ -543,7 +635,9 @@ impl Outbox {
     pub(super) fn unsent(&mut self, sent: InFlightPushes) {
         self.queued.subtract(sent.messages, sent.bytes);
         if !self.may_resume() {
-            sent.tickets.into_iter().for_each(|(_, ticket, _)| ticket.settle(TargetStatus::Timeout));
+            sent.tickets
+                .into_iter()
+                .for_each(|(_, ticket, _)| ticket.settle(TargetStatus::Timeout));
             return;
         }
         let first = self.last_seq + 1 - sent.messages as u64;
@@ -554,18 +648,27 @@ impl Outbox {
         };
         // The replay buffer has dropped the oldest ones.
         let first = first + (sent.messages - tails.len()) as u64;
-        let awaited =
-            sent.tickets.into_iter().filter_map(|(seq, ticket, _)| (seq < first || ticket.withdraw()).then_some(seq));
+        let awaited = sent
+            .tickets
+            .into_iter()
+            .filter_map(|(seq, ticket, _)| (seq < first || ticket.withdraw()).then_some(seq));
         let awaited: Vec<u64> = awaited.collect();
         let is_awaited = |seq: u64| awaited.contains(&seq);
-        let others: Vec<_> = (first..).zip(tails).filter(|(seq, tail)| tail.is_shared() || !is_awaited(*seq)).collect();
+        let others: Vec<_> = (first..)
+            .zip(tails)
+            .filter(|(seq, tail)| tail.is_shared() || !is_awaited(*seq))
+            .collect();
         for (_, tail) in others.into_iter().rev() {
             self.prepend(Push::without_ticket(tail));
         }
     }
 
     fn await_ack(&mut self, seq: u64, ticket: Ticket, unacked_max: usize) {
-        while self.unacked.front().is_some_and(|(_, oldest)| self.unacked.len() >= unacked_max || oldest.is_over()) {
+        while self
+            .unacked
+            .front()
+            .is_some_and(|(_, oldest)| self.unacked.len() >= unacked_max || oldest.is_over())
+        {
             self.unacked.pop_front();
         }
         self.unacked.push_back((seq, ticket));
@@ -586,7 +689,10 @@ impl Outbox {
     /// Settles the messages that an acknowledgement covers.
     pub(super) fn acked(&mut self, ack: &Acknowledgement) {
         self.received(ack.seq);
-        while self.unacked.front().is_some_and(|(oldest, _)| *oldest <= ack.seq)
+        while self
+            .unacked
+            .front()
+            .is_some_and(|(oldest, _)| *oldest <= ack.seq)
             && let Some((seq, ticket)) = self.unacked.pop_front()
         {
             ticket.conclude(TargetStatus::Acked, ack.reply_to(seq));
@@ -604,7 +710,11 @@ impl Outbox {
         self.drop_stored();
         let queued = &mut self.queued;
         self.pushes.retain_mut(|push| {
-            let stays = !push.ticket.take().is_some_and(|(ticket, _)| ticket.withdraw()) || push.tail.is_shared();
+            let stays = !push
+                .ticket
+                .take()
+                .is_some_and(|(ticket, _)| ticket.withdraw())
+                || push.tail.is_shared();
             let stays = stays && !push.tail.is_volatile();
             if !stays {
                 queued.remove(push);
@@ -619,7 +729,11 @@ pub(crate) fn settle(ticket: Option<(Ticket, Ack)>, status: TargetStatus) {
     if let Some((ticket, ack)) = ticket {
         // The client has the message, but has not acknowledged it.
         let is_unacked = status == TargetStatus::Written && ack == Ack::Client;
-        ticket.settle(if is_unacked { TargetStatus::Timeout } else { status });
+        ticket.settle(if is_unacked {
+            TargetStatus::Timeout
+        } else {
+            status
+        });
     }
 }
 

@@ -35,23 +35,31 @@ impl Clone for ClientPermissions {
     fn clone(&self) -> Self {
         let copy = |of: &AtomicU64| AtomicU64::new(of.load(Ordering::Relaxed));
         let rights = Mutex::new(self.rights().clone());
-        Self { expires_at_ms: copy(&self.expires_at_ms), issued_at_ms: copy(&self.issued_at_ms), rights }
+        Self {
+            expires_at_ms: copy(&self.expires_at_ms),
+            issued_at_ms: copy(&self.issued_at_ms),
+            rights,
+        }
     }
 }
 
 impl ClientPermissions {
     /// Sets the permissions of the first token.
     pub(crate) fn issue(&self, grant: &Grant) {
-        self.expires_at_ms.store(grant.expires_ms.unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.issued_at_ms.store(grant.issued_ms.unwrap_or(0), Ordering::Relaxed);
+        self.expires_at_ms
+            .store(grant.expires_ms.unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.issued_at_ms
+            .store(grant.issued_ms.unwrap_or(0), Ordering::Relaxed);
         *self.rights() = Some(Arc::clone(&grant.rights));
     }
 
     /// Replaces the permissions with those of a newer token. The later expiry stays, because the
     /// client may have sent its tokens in any order.
     pub(crate) fn renew(&self, grant: &Grant) {
-        self.expires_at_ms.fetch_max(grant.expires_ms.unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.issued_at_ms.fetch_max(grant.issued_ms.unwrap_or(0), Ordering::Relaxed);
+        self.expires_at_ms
+            .fetch_max(grant.expires_ms.unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.issued_at_ms
+            .fetch_max(grant.issued_ms.unwrap_or(0), Ordering::Relaxed);
         *self.rights() = Some(Arc::clone(&grant.rights));
     }
 
@@ -71,25 +79,35 @@ impl ClientPermissions {
 
     /// Whether the client may subscribe to a topic.
     pub(crate) fn may_subscribe(&self, topic: &str) -> bool {
-        self.rights().as_ref().is_none_or(|rights| rights.may_subscribe(topic))
+        self.rights()
+            .as_ref()
+            .is_none_or(|rights| rights.may_subscribe(topic))
     }
 
     /// Whether the client may publish to a topic. Without a token nobody has verified its identity.
     pub(crate) fn may_publish(&self, topic: &str) -> bool {
-        self.rights().as_ref().is_some_and(|rights| rights.may_publish(topic))
+        self.rights()
+            .as_ref()
+            .is_some_and(|rights| rights.may_publish(topic))
     }
 
     /// Whether the authorization service wants to decide about further topics.
     pub(crate) fn asks_on_subscribe(&self) -> bool {
-        self.rights().as_ref().is_some_and(|rights| rights.asks_on_subscribe)
+        self.rights()
+            .as_ref()
+            .is_some_and(|rights| rights.asks_on_subscribe)
     }
 
     /// Whether the client may follow the online state of a user.
     pub(crate) fn may_follow(&self, user: &str) -> bool {
-        self.rights().as_ref().is_none_or(|rights| rights.may_follow(user))
+        self.rights()
+            .as_ref()
+            .is_none_or(|rights| rights.may_follow(user))
     }
 
     fn rights(&self) -> MutexGuard<'_, Option<Arc<TokenRights>>> {
-        self.rights.lock().expect("no code panics while holding this lock")
+        self.rights
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }

@@ -19,16 +19,32 @@ pub(crate) struct Publication {
 impl Publication {
     pub(crate) fn new(message: &Message) -> Self {
         // The limits of an outbox count only this payload.
-        Self { message: Message { data: message.data.copied(), ..message.clone() }, encodings: Default::default() }
+        Self {
+            message: Message {
+                data: message.data.copied(),
+                ..message.clone()
+            },
+            encodings: Default::default(),
+        }
     }
 
     /// Encoding for a protocol. Only the first caller runs `encode`.
-    pub(crate) fn encoded(&self, kind: ClientKind, encode: impl FnOnce(&Message) -> Option<Vec<u8>>) -> Option<&[u8]> {
-        self.encodings[kind as usize].get_or_init(|| encode(&self.message).map(Vec::into_boxed_slice)).as_deref()
+    pub(crate) fn encoded(
+        &self,
+        kind: ClientKind,
+        encode: impl FnOnce(&Message) -> Option<Vec<u8>>,
+    ) -> Option<&[u8]> {
+        self.encodings[kind as usize]
+            .get_or_init(|| encode(&self.message).map(Vec::into_boxed_slice))
+            .as_deref()
     }
 }
 
 /// Topic of a message as clients name it.
 pub(crate) fn topic_of(message: &Message) -> Option<&str> {
-    message.topic.as_deref().map(scope::bare).filter(|topic| !topic.is_empty())
+    message
+        .topic
+        .as_deref()
+        .map(scope::bare)
+        .filter(|topic| !topic.is_empty())
 }

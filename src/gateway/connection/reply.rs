@@ -21,41 +21,69 @@ pub(crate) struct SubscriptionError {
 
 impl SubscriptionError {
     pub(crate) fn new(code: &'static str, why: impl Into<String>) -> Self {
-        Self { code, why: why.into(), temporary: false }
+        Self {
+            code,
+            why: why.into(),
+            temporary: false,
+        }
     }
 
     pub(crate) fn for_now(code: &'static str, why: &str) -> Self {
-        Self { temporary: true, ..Self::new(code, why) }
+        Self {
+            temporary: true,
+            ..Self::new(code, why)
+        }
     }
 
     /// The connection would exceed its limit of subscriptions.
     pub(crate) fn too_many(handle: &Handle) -> Self {
-        Self::new("limit", format!("a connection has at most {} subscriptions", handle.exceeds_subscriptions()))
+        Self::new(
+            "limit",
+            format!(
+                "a connection has at most {} subscriptions",
+                handle.exceeds_subscriptions()
+            ),
+        )
     }
 
     /// The request needs a connection id, and the directory has granted none yet.
     pub(crate) fn too_early() -> Self {
-        Self::for_now("too_early", "the connection is not registered yet; wait for its welcome")
+        Self::for_now(
+            "too_early",
+            "the connection is not registered yet; wait for its welcome",
+        )
     }
 
     /// Too many subscriptions wait for the directory.
     pub(crate) fn overloaded() -> Self {
-        Self::for_now("overloaded", "too many subscriptions are under way on this gateway; try again")
+        Self::for_now(
+            "overloaded",
+            "too many subscriptions are under way on this gateway; try again",
+        )
     }
 
     /// The directory did not decide in time.
     pub(crate) fn no_leader() -> Self {
-        Self::for_now("unavailable", "the directory did not confirm the subscription in time; try again")
+        Self::for_now(
+            "unavailable",
+            "the directory did not confirm the subscription in time; try again",
+        )
     }
 
     /// The app of the client has its share of the topics with presence.
     pub(crate) fn too_much_presence() -> Self {
-        Self::for_now("limit", "this gateway has reached its limit of topics with presence; subscribe without presence")
+        Self::for_now(
+            "limit",
+            "this gateway has reached its limit of topics with presence; subscribe without presence",
+        )
     }
 
     /// The gateway has reached the limit of topics that the directory accepts from one gateway.
     pub(crate) fn too_many_topics() -> Self {
-        Self::for_now("limit", "this gateway has reached its limit of topics; try another one")
+        Self::for_now(
+            "limit",
+            "this gateway has reached its limit of topics; try another one",
+        )
     }
 
     /// Returns the error code, the message, and whether a later attempt may succeed.
@@ -100,7 +128,10 @@ pub(crate) struct PresenceFrame {
 
 impl PresenceFrame {
     pub(crate) fn new(bytes: usize, encode: impl FnOnce() -> String + Send + 'static) -> Arc<Self> {
-        Arc::new(Self { bytes, text: LazyLock::new(Box::new(encode)) })
+        Arc::new(Self {
+            bytes,
+            text: LazyLock::new(Box::new(encode)),
+        })
     }
 
     pub(crate) fn text(&self) -> &str {
@@ -134,12 +165,17 @@ impl Reply {
     /// Approximate size in our protocol, in bytes. Answers are short and count as 0.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Subscribed(..) | Self::Refusal(..) | Self::Notice(Notice::Channel(_) | Notice::Topics(_)) => 0,
+            Self::Subscribed(..)
+            | Self::Refusal(..)
+            | Self::Notice(Notice::Channel(_) | Notice::Topics(_)) => 0,
             Self::Notice(Notice::Frame(text)) => text.len(),
             Self::Notice(Notice::Presence(frame)) => frame.bytes,
-            Self::Notice(Notice::Users(users)) => {
-                users.online.iter().chain(&users.offline).map(|user| user.len() + 3).sum()
-            }
+            Self::Notice(Notice::Users(users)) => users
+                .online
+                .iter()
+                .chain(&users.offline)
+                .map(|user| user.len() + 3)
+                .sum(),
         }
     }
 
@@ -150,9 +186,13 @@ impl Reply {
             Self::Subscribed(id, _, topics) => of_id(id) + bytes_of(topics),
             Self::Refusal(id, error) => of_id(id) + error.why.len(),
             Self::Notice(Notice::Frame(_) | Notice::Presence(_)) => self.bytes(),
-            Self::Notice(Notice::Users(users)) => bytes_of(&users.online) + bytes_of(&users.offline),
+            Self::Notice(Notice::Users(users)) => {
+                bytes_of(&users.online) + bytes_of(&users.offline)
+            }
             Self::Notice(Notice::Topics(changes)) => bytes_of(&changes.topics),
-            Self::Notice(Notice::Channel(notice)) => notice.channel.len() + bytes_of(&notice.frames),
+            Self::Notice(Notice::Channel(notice)) => {
+                notice.channel.len() + bytes_of(&notice.frames)
+            }
         };
         size_of::<Self>() + contents
     }
@@ -167,12 +207,19 @@ impl Reply {
 
     /// Topics whose subscriptions the reply confirms.
     pub(crate) fn topics(&self) -> &[Arc<str>] {
-        if let Self::Subscribed(.., topics) = self { topics } else { &[] }
+        if let Self::Subscribed(.., topics) = self {
+            topics
+        } else {
+            &[]
+        }
     }
 }
 
 fn bytes_of(texts: &[impl AsRef<str>]) -> usize {
-    texts.iter().map(|text| text.as_ref().len() + TEXT_OVERHEAD).sum()
+    texts
+        .iter()
+        .map(|text| text.as_ref().len() + TEXT_OVERHEAD)
+        .sum()
 }
 
 /// Builds the frame of an answer. A successful request without an `id` gets none.
@@ -182,9 +229,20 @@ pub(crate) fn answer_frame(
 ) -> Option<ServerFrame> {
     let re = re.map(|id| Box::new(RawValueEq(id)));
     match result {
-        Ok(revision) => re.map(|re| ServerFrame::Ok { re, revision, data: None }),
-        Err(SubscriptionError { code, why, temporary }) => {
-            Some(ServerFrame::Error { re, code: code.to_owned(), message: why, temporary })
-        }
+        Ok(revision) => re.map(|re| ServerFrame::Ok {
+            re,
+            revision,
+            data: None,
+        }),
+        Err(SubscriptionError {
+            code,
+            why,
+            temporary,
+        }) => Some(ServerFrame::Error {
+            re,
+            code: code.to_owned(),
+            message: why,
+            temporary,
+        }),
     }
 }

@@ -29,7 +29,10 @@ impl TimerWheel {
     /// Creates a wheel that turns by one slot every `tick_ms`.
     pub(crate) fn new(tick_ms: u64) -> Self {
         let slots = (0..SLOTS).map(|_| Vec::new()).collect();
-        Self { tick_ms: tick_ms.max(1), state: Mutex::new(State { slots, done: 0 }) }
+        Self {
+            tick_ms: tick_ms.max(1),
+            state: Mutex::new(State { slots, done: 0 }),
+        }
     }
 
     /// Interval at which `turn` has to be called.
@@ -68,12 +71,16 @@ impl TimerWheel {
 
     fn place(&self, handle: Arc<Handle>, due_ms: u64) {
         let mut state = self.state();
-        let tick = due_ms.div_ceil(self.tick_ms).clamp(state.done + 1, state.done + SLOTS - 1);
+        let tick = due_ms
+            .div_ceil(self.tick_ms)
+            .clamp(state.done + 1, state.done + SLOTS - 1);
         state.slots[slot_of(tick)].push(handle);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no code panics while holding this lock")
+        self.state
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 

@@ -22,18 +22,40 @@ struct AwaitedCall<'a> {
 
 /// Writes a call to its client, and waits for the answer. A connection without a grant here may
 /// take up to `reach` to appear.
-pub(crate) async fn carry_out(table: &ConnectionTable, replica: &Replica, reach: Duration, call: Call) -> CallOutcome {
-    let (deadline, Call { to, resolved, message, trace, .. }) = (Deadline::after(call.answer_within()), call);
-    let is_granted = |handle: Arc<Handle>| handle.grant().is_some_and(|grant| grant.epoch == to.epoch);
+pub(crate) async fn carry_out(
+    table: &ConnectionTable,
+    replica: &Replica,
+    reach: Duration,
+    call: Call,
+) -> CallOutcome {
+    let (
+        deadline,
+        Call {
+            to,
+            resolved,
+            message,
+            trace,
+            ..
+        },
+    ) = (Deadline::after(call.answer_within()), call);
+    let is_granted =
+        |handle: Arc<Handle>| handle.grant().is_some_and(|grant| grant.epoch == to.epoch);
     if replica.revision() < resolved && !table.get(to.serial).is_some_and(is_granted) {
         let _ = replica.reach(resolved, reach.min(deadline.left())).await;
     }
     let (id, tail) = (message.id.clone(), PushTail::of_call(&message));
     // The payload is not kept for the minutes that the answer may take.
     drop(message);
-    let outcome = match table.get(to.serial).ok_or(Obstacle::Gone).and_then(|of| Ok((of.call(to.epoch, tail)?, of))) {
+    let outcome = match table
+        .get(to.serial)
+        .ok_or(Obstacle::Gone)
+        .and_then(|of| Ok((of.call(to.epoch, tail)?, of)))
+    {
         Ok((mut outcome, handle)) => {
-            let mut awaited = AwaitedCall { handle: Some(handle), id: &id };
+            let mut awaited = AwaitedCall {
+                handle: Some(handle),
+                id: &id,
+            };
             let outcome = match deadline.limit(&mut outcome).await {
                 Ok(outcome) => outcome.ok(),
                 Err(_) => {
@@ -52,7 +74,10 @@ pub(crate) async fn carry_out(table: &ConnectionTable, replica: &Replica, reach:
 
 impl AwaitedCall<'_> {
     fn cancel(&mut self, reason: &str) {
-        self.handle.take().into_iter().for_each(|handle| handle.cancel_call(self.id, reason));
+        self.handle
+            .take()
+            .into_iter()
+            .for_each(|handle| handle.cancel_call(self.id, reason));
     }
 }
 

@@ -20,7 +20,8 @@ use switchboard_runtime::own_wakes;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::{
-    BroadcastFilter, BroadcastTotals, DeliveryFailure, DeliveryResult, Message, RESULTS_MAX, Receipt,
+    BroadcastFilter, BroadcastTotals, DeliveryFailure, DeliveryResult, Message, RESULTS_MAX,
+    Receipt,
 };
 use switchboard_wire::peer::{ReplyError, TargetStatus};
 use tokio::time::{MissedTickBehavior, interval};
@@ -83,17 +84,36 @@ pub(crate) struct ListedTopics(Vec<(Arc<str>, (Subscribers, Subscribers))>);
 
 impl ListedTopics {
     /// Takes the clients of earlier topics out of the audience of this one.
-    pub(crate) fn apply(&mut self, sockets: &Sockets, topic: Option<&Arc<str>>, audience: &mut Audience) {
+    pub(crate) fn apply(
+        &mut self,
+        sockets: &Sockets,
+        topic: Option<&Arc<str>>,
+        audience: &mut Audience,
+    ) {
         if audience.filter.except_topics.is_empty() {
             self.0.clear();
         }
         for earlier in &audience.filter.except_topics {
             // A long list may have come in several frames.
-            let known = self.0.iter().find(|(listed, _)| listed == earlier).map(|(_, clients)| clients.clone());
-            let (connected, detached) = known.unwrap_or_else(|| sockets.table.subscriptions().of_and_detached(earlier));
-            audience.served.extend([connected, detached].into_iter().filter(|clients| clients.len() > 0));
+            let known = self
+                .0
+                .iter()
+                .find(|(listed, _)| listed == earlier)
+                .map(|(_, clients)| clients.clone());
+            let (connected, detached) =
+                known.unwrap_or_else(|| sockets.table.subscriptions().of_and_detached(earlier));
+            audience.served.extend(
+                [connected, detached]
+                    .into_iter()
+                    .filter(|clients| clients.len() > 0),
+            );
         }
-        self.0.extend(topic.map(|topic| (Arc::clone(topic), (audience.serials.clone(), audience.detached.clone()))));
+        self.0.extend(topic.map(|topic| {
+            (
+                Arc::clone(topic),
+                (audience.serials.clone(), audience.detached.clone()),
+            )
+        }));
     }
 }
 
@@ -127,27 +147,52 @@ impl YieldCounter {
 }
 
 impl Audience {
-    pub(crate) fn new(sockets: &Sockets, message: &Message, filter: Arc<BroadcastFilter>, resolved: Revision) -> Self {
+    pub(crate) fn new(
+        sockets: &Sockets,
+        message: &Message,
+        filter: Arc<BroadcastFilter>,
+        resolved: Revision,
+    ) -> Self {
         // The topic without a name stands for all clients of its app.
         let (app, name) = scope::split(message.topic.as_deref().unwrap_or_default());
         let (serials, detached) = match message.topic.as_ref().filter(|_| !name.is_empty()) {
             Some(topic) => sockets.table.subscriptions().of_and_detached(topic),
             // In this order, a client that leaves meanwhile is in one of the two lists.
-            None => (sockets.table.serials(app).into(), sockets.table.detached().serials(app).into()),
+            None => (
+                sockets.table.serials(app).into(),
+                sockets.table.detached().serials(app).into(),
+            ),
         };
         // Also in this order: a client that moves meanwhile is in one of the lists.
-        let mut elsewhere = sockets.table.late_broadcasts().passed_by(message.topic.as_ref(), resolved);
+        let mut elsewhere = sockets
+            .table
+            .late_broadcasts()
+            .passed_by(message.topic.as_ref(), resolved);
         elsewhere.retain(|serial| !serials.contains(*serial) && !detached.contains(*serial));
-        Self { serials, detached, elsewhere: elsewhere.into(), filter, resolved, served: Vec::new() }
+        Self {
+            serials,
+            detached,
+            elsewhere: elsewhere.into(),
+            filter,
+            resolved,
+            served: Vec::new(),
+        }
     }
 
     /// Encodes a message for this number of targets.
     fn entry(&self, sockets: &Sockets, message: Arc<Message>, targets: usize) -> OutgoingMessage {
         let tail = match &self.filter.id_of_list {
-            Some(id) => PushTail::of(&Message { id: id.clone(), ..Message::clone(&message) }),
+            Some(id) => PushTail::of(&Message {
+                id: id.clone(),
+                ..Message::clone(&message)
+            }),
             None => PushTail::of(&message),
         };
-        let entry = OutgoingMessage::new(tail.shared(self.resolved), message, PendingResults::new(targets));
+        let entry = OutgoingMessage::new(
+            tail.shared(self.resolved),
+            message,
+            PendingResults::new(targets),
+        );
         sockets.common.charge(&entry.tail);
         entry
     }
@@ -177,12 +222,20 @@ impl Audience {
             self.pass_by(sockets, *serial, entries);
         }
         let mut turn = YieldCounter::default();
-        for serial in self.detached.from(0).filter(|serial| !self.serials.contains(*serial)) {
+        for serial in self
+            .detached
+            .from(0)
+            .filter(|serial| !self.serials.contains(*serial))
+        {
             match find(sockets, serial) {
-                Some(ClientLocation::Away(handle)) if self.means_device(&handle) && !self.excepts(sockets, serial) => {
+                Some(ClientLocation::Away(handle))
+                    if self.means_device(&handle) && !self.excepts(sockets, serial) =>
+                {
                     self.miss(sockets, &handle, entries, queued);
                 }
-                Some(ClientLocation::Moved(to)) => self.follow(sockets, (serial, to), entries, queued),
+                Some(ClientLocation::Moved(to)) => {
+                    self.follow(sockets, (serial, to), entries, queued)
+                }
                 _ => {}
             }
             turn.next().await;
@@ -191,7 +244,13 @@ impl Audience {
 
     /// Keeps messages for a client that does not get them now, because it is detached or about to
     /// be. If the client is back already, it gets them there.
-    fn miss(&self, sockets: &Sockets, handle: &Handle, entries: &[OutgoingMessage], queued: &mut [u64]) {
+    fn miss(
+        &self,
+        sockets: &Sockets,
+        handle: &Handle,
+        entries: &[OutgoingMessage],
+        queued: &mut [u64],
+    ) {
         for (at, OutgoingMessage { message, tail, .. }) in entries.iter().enumerate() {
             if message.is_volatile {
                 sockets.common.metrics.volatile_dropped();
@@ -206,8 +265,15 @@ impl Audience {
             };
             if is_noted {
                 queued[at] += u64::from(may_wait);
-            } else if let Some(ClientLocation::Moved(to)) = sockets.table.detached().find(handle.serial()) {
-                return self.follow(sockets, (handle.serial(), to), &entries[at..], &mut queued[at..]);
+            } else if let Some(ClientLocation::Moved(to)) =
+                sockets.table.detached().find(handle.serial())
+            {
+                return self.follow(
+                    sockets,
+                    (handle.serial(), to),
+                    &entries[at..],
+                    &mut queued[at..],
+                );
             }
         }
     }
@@ -215,8 +281,14 @@ impl Audience {
     /// Records that a moved client may miss these messages, if the sender did not know of the move.
     /// Returns `false` if the client has not moved to another gateway.
     fn pass_by(&self, sockets: &Sockets, serial: Serial, entries: &[OutgoingMessage]) -> bool {
-        let ids = entries.iter().filter(|entry| !entry.message.is_volatile).map(|entry| &*entry.message.id);
-        sockets.table.late_broadcasts().missed(serial, self.resolved, &self.filter, ids)
+        let ids = entries
+            .iter()
+            .filter(|entry| !entry.message.is_volatile)
+            .map(|entry| &*entry.message.id);
+        sockets
+            .table
+            .late_broadcasts()
+            .missed(serial, self.resolved, &self.filter, ids)
     }
 
     /// Gives messages to a client that has resumed with another connection, perhaps several times
@@ -232,8 +304,12 @@ impl Audience {
             if self.pass_by(sockets, from, entries) {
                 return;
             }
-            let is_excepted = self.filter.except.contains(&ConnectionId { epoch: to.epoch, serial: from });
-            if is_excepted || self.serials.contains(to.serial) || self.detached.contains(to.serial) {
+            let is_excepted = self.filter.except.contains(&ConnectionId {
+                epoch: to.epoch,
+                serial: from,
+            });
+            if is_excepted || self.serials.contains(to.serial) || self.detached.contains(to.serial)
+            {
                 return;
             }
             match find(sockets, to.serial) {
@@ -243,8 +319,17 @@ impl Audience {
             }
         };
         // Nobody waits for these results.
-        let again = |entry: &OutgoingMessage| OutgoingMessage { answers: PendingResults::new(1), ..entry.clone() };
-        let (_, taken) = self.enter_one(sockets, &handle, 0, &entries.iter().map(again).collect::<Vec<_>>(), queued);
+        let again = |entry: &OutgoingMessage| OutgoingMessage {
+            answers: PendingResults::new(1),
+            ..entry.clone()
+        };
+        let (_, taken) = self.enter_one(
+            sockets,
+            &handle,
+            0,
+            &entries.iter().map(again).collect::<Vec<_>>(),
+            queued,
+        );
         queued[..taken].iter_mut().for_each(|queued| *queued += 1);
     }
 
@@ -259,7 +344,10 @@ impl Audience {
         entries: &[OutgoingMessage],
         queued: &mut [u64],
     ) -> (Option<ConnectionId>, usize) {
-        let target = handle.current_epoch().map(|epoch| ConnectionId { epoch, serial: handle.serial() });
+        let target = handle.current_epoch().map(|epoch| ConnectionId {
+            epoch,
+            serial: handle.serial(),
+        });
         let taken = match target {
             Some(target) => sockets.enter(handle, target, position, entries),
             None => {
@@ -280,20 +368,32 @@ impl Audience {
     }
 
     fn excepts(&self, sockets: &Sockets, serial: Serial) -> bool {
-        self.filter.except.iter().any(|id| sockets.table.names(*id, serial))
+        self.filter
+            .except
+            .iter()
+            .any(|id| sockets.table.names(*id, serial))
             || self.served.iter().any(|clients| clients.contains(serial))
     }
 }
 
 /// Location of the client whose connection is here, or was here a moment ago.
 fn find(sockets: &Sockets, serial: Serial) -> Option<ClientLocation> {
-    sockets.table.get(serial).map(ClientLocation::Away).or_else(|| sockets.table.detached().find(serial))
+    sockets
+        .table
+        .get(serial)
+        .map(ClientLocation::Away)
+        .or_else(|| sockets.table.detached().find(serial))
 }
 
 /// Puts messages into the outboxes of all targets. A connection gets all messages at once, and
 /// writes them in one piece.
-pub(crate) async fn enter(sockets: &Sockets, messages: Vec<Arc<Message>>, audience: Audience) -> Vec<PendingBroadcast> {
-    let (mut meant, mut moved, mut excepted, mut turn) = (Vec::new(), Vec::new(), 0, YieldCounter::default());
+pub(crate) async fn enter(
+    sockets: &Sockets,
+    messages: Vec<Arc<Message>>,
+    audience: Audience,
+) -> Vec<PendingBroadcast> {
+    let (mut meant, mut moved, mut excepted, mut turn) =
+        (Vec::new(), Vec::new(), 0, YieldCounter::default());
     for serial in audience.serials.from(0) {
         match find(sockets, serial) {
             Some(ClientLocation::Away(handle)) if audience.means_device(&handle) => {
@@ -307,17 +407,31 @@ pub(crate) async fn enter(sockets: &Sockets, messages: Vec<Arc<Message>>, audien
         }
         turn.next().await;
     }
-    let entries: Vec<_> = messages.into_iter().map(|message| audience.entry(sockets, message, meant.len())).collect();
+    let entries: Vec<_> = messages
+        .into_iter()
+        .map(|message| audience.entry(sockets, message, meant.len()))
+        .collect();
     let mut queued = vec![0; entries.len()];
     audience.keep(sockets, &entries, &mut queued).await;
-    moved.into_iter().for_each(|back| audience.follow(sockets, back, &entries, &mut queued));
+    moved
+        .into_iter()
+        .for_each(|back| audience.follow(sockets, back, &entries, &mut queued));
     let mut ids = Vec::with_capacity(meant.len());
     for (position, handle) in meant.into_iter().enumerate() {
-        ids.push(audience.enter_one(sockets, &handle, position, &entries, &mut queued).0);
+        ids.push(
+            audience
+                .enter_one(sockets, &handle, position, &entries, &mut queued)
+                .0,
+        );
         turn.next().await;
     }
     let ids: Arc<[_]> = ids.into();
-    let many = |(OutgoingMessage { message, answers, .. }, queued)| PendingBroadcast {
+    let many = |(
+        OutgoingMessage {
+            message, answers, ..
+        },
+        queued,
+    )| PendingBroadcast {
         answers,
         ids: Arc::clone(&ids),
         message,
@@ -328,17 +442,36 @@ pub(crate) async fn enter(sockets: &Sockets, messages: Vec<Arc<Message>>, audien
 }
 
 /// Waits until all results are known, or until the deadline.
-pub(crate) async fn result(sockets: &Sockets, broadcast: PendingBroadcast, deadline: Deadline) -> DeliveryResult {
-    let PendingBroadcast { answers, ids, message, excepted, queued } = broadcast;
+pub(crate) async fn result(
+    sockets: &Sockets,
+    broadcast: PendingBroadcast,
+    deadline: Deadline,
+) -> DeliveryResult {
+    let PendingBroadcast {
+        answers,
+        ids,
+        message,
+        excepted,
+        queued,
+    } = broadcast;
     if !answers.is_complete_by(deadline).await {
         answers.expire(0..ids.len());
     }
-    let (mut totals, replies) = (BroadcastTotals { excepted, queued, ..BroadcastTotals::default() }, answers.replies());
+    let (mut totals, replies) = (
+        BroadcastTotals {
+            excepted,
+            queued,
+            ..BroadcastTotals::default()
+        },
+        answers.replies(),
+    );
     // Connections that have failed, that lack their reply, and all others.
     let mut listed: [Vec<Receipt>; 3] = Default::default();
     let (mut written, mut turn) = (0, YieldCounter::default());
     for (target, id) in ids.iter().enumerate() {
-        let (Some(id), status) = (*id, answers.status(target)) else { continue };
+        let (Some(id), status) = (*id, answers.status(target)) else {
+            continue;
+        };
         match status {
             TargetStatus::Written => written += 1,
             _ => sockets.settled(&message, id, status),
@@ -347,7 +480,11 @@ pub(crate) async fn result(sockets: &Sockets, broadcast: PendingBroadcast, deadl
             turn.next().await;
         }
         // The answer to a broadcast has no place for replies.
-        let error = || replies.get(&target).map(|reply| reply.clone().err().unwrap_or(ReplyError::Dropped));
+        let error = || {
+            replies
+                .get(&target)
+                .map(|reply| reply.clone().err().unwrap_or(ReplyError::Dropped))
+        };
         let (count, list, error) = match status {
             // The connection has ended meanwhile, so it was no target.
             TargetStatus::Gone => continue,
@@ -363,17 +500,32 @@ pub(crate) async fn result(sockets: &Sockets, broadcast: PendingBroadcast, deadl
         *count += 1;
         totals.reply_errors += u64::from(error.is_some());
         if listed[list].len() < RESULTS_MAX {
-            let id = ConnectionId { serial: sockets.table.listed(id.serial), ..id };
-            listed[list].push(Receipt { reply: error.map(Err), ..Receipt::new(id, status) });
+            let id = ConnectionId {
+                serial: sockets.table.listed(id.serial),
+                ..id
+            };
+            listed[list].push(Receipt {
+                reply: error.map(Err),
+                ..Receipt::new(id, status)
+            });
         }
     }
-    sockets.common.metrics.targets(TargetStatus::Written, written);
-    DeliveryResult { receipts: listed.into_iter().flatten().take(RESULTS_MAX).collect(), ..totals.into() }
+    sockets
+        .common
+        .metrics
+        .targets(TargetStatus::Written, written);
+    DeliveryResult {
+        receipts: listed.into_iter().flatten().take(RESULTS_MAX).collect(),
+        ..totals.into()
+    }
 }
 
 impl RateLimitedBroadcasts {
     pub(crate) fn new(most: usize) -> Self {
-        Self { places: Shares::new(most), tasks: TaskSet::new("broadcasts with a limited rate") }
+        Self {
+            places: Shares::new(most),
+            tasks: TaskSet::new("broadcasts with a limited rate"),
+        }
     }
 
     /// Begins to write a broadcast at a limited rate. Returns `Busy` if too many of them are under
@@ -385,25 +537,43 @@ impl RateLimitedBroadcasts {
         audience: Audience,
     ) -> DeliveryResult {
         let app = message.topic.as_deref().and_then(scope::app_of);
-        let Some(place) = self.places.try_take(app, 1) else { return DeliveryFailure::Busy.into() };
+        let Some(place) = self.places.try_take(app, 1) else {
+            return DeliveryFailure::Busy.into();
+        };
         let (delivered, excepted) = audience.count(sockets).await;
         let entry = audience.entry(sockets, message, 0);
         let mut queued = [0];
-        audience.keep(sockets, std::slice::from_ref(&entry), &mut queued).await;
+        audience
+            .keep(sockets, std::slice::from_ref(&entry), &mut queued)
+            .await;
         if delivered > 0 {
-            self.tasks.run(write_paced(Arc::clone(sockets), entry, audience, place));
+            self.tasks
+                .run(write_paced(Arc::clone(sockets), entry, audience, place));
         }
-        BroadcastTotals { delivered, excepted, queued: queued[0], ..BroadcastTotals::default() }.into()
+        BroadcastTotals {
+            delivered,
+            excepted,
+            queued: queued[0],
+            ..BroadcastTotals::default()
+        }
+        .into()
     }
 }
 
 /// Puts a message into the outboxes of its targets, `rate_per_s` of them per second.
-async fn write_paced(sockets: Arc<Sockets>, mut entry: OutgoingMessage, audience: Audience, _place: SharePermit) {
+async fn write_paced(
+    sockets: Arc<Sockets>,
+    mut entry: OutgoingMessage,
+    audience: Audience,
+    _place: SharePermit,
+) {
     let rate = u64::from(audience.filter.rate_per_s.max(1));
     // A slice has at least one connection. Below 50 connections per second the interval is longer.
     let slice = (rate * SLICE_INTERVAL.as_millis() as u64 / 1000).max(1);
-    let mut ticks =
-        interval(Duration::from_secs(1) * u32::try_from(slice).unwrap_or(u32::MAX) / audience.filter.rate_per_s.max(1));
+    let mut ticks = interval(
+        Duration::from_secs(1) * u32::try_from(slice).unwrap_or(u32::MAX)
+            / audience.filter.rate_per_s.max(1),
+    );
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut from, mut turn) = (0, YieldCounter::default());
     loop {
@@ -420,7 +590,9 @@ async fn write_paced(sockets: Arc<Sockets>, mut entry: OutgoingMessage, audience
                 {
                     audience.enter_one(&sockets, &handle, 0, entries, &mut [0]);
                 }
-                Some(ClientLocation::Moved(to)) => audience.follow(&sockets, (serial, to), entries, &mut [0]),
+                Some(ClientLocation::Moved(to)) => {
+                    audience.follow(&sockets, (serial, to), entries, &mut [0])
+                }
                 _ => {}
             }
             turn.next().await;

@@ -19,8 +19,8 @@ use switchboard_runtime::random::Hashing;
 use switchboard_wire::call::{Call, CallOutcome};
 use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::{
-    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, DetachedRecipients, Message,
-    MessageId, Receipt, Recipients,
+    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult,
+    DetachedRecipients, Message, MessageId, Receipt, Recipients,
 };
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::{Ack, TargetStatus};
@@ -84,7 +84,11 @@ enum PendingDelivery {
 impl PendingBatch {
     /// Splits off the first deliveries.
     pub(super) fn take_first(&mut self, count: usize) -> Self {
-        Self { named: Arc::clone(&self.named), deliveries: self.deliveries.drain(..count).collect(), ..*self }
+        Self {
+            named: Arc::clone(&self.named),
+            deliveries: self.deliveries.drain(..count).collect(),
+            ..*self
+        }
     }
 }
 
@@ -145,78 +149,144 @@ impl Deliveries {
         carrier: Arc<Carrier>,
     ) -> Self {
         let paced = RateLimitedBroadcasts::new(limits.paced_max);
-        let sockets = Arc::new(Sockets { table, limits, common });
-        Self { sockets, lease, replica, paced, carrier }
+        let sockets = Arc::new(Sockets {
+            table,
+            limits,
+            common,
+        });
+        Self {
+            sockets,
+            lease,
+            replica,
+            paced,
+            carrier,
+        }
     }
 
     /// Puts messages into the outboxes, in this order.
     pub(super) async fn enter(&self, deliveries: &[Delivery]) -> PendingBatch {
-        let named = PendingResults::new(deliveries.iter().map(|delivery| named(delivery).len()).sum());
-        let (mut pending, mut position, revision) =
-            (Batch::with_capacity(deliveries.len()), 0, self.replica.revision());
-        let (mut bytes, mut turn, mut early) = (EnteredBytes::default(), YieldCounter::default(), None);
+        let named = PendingResults::new(
+            deliveries
+                .iter()
+                .map(|delivery| named(delivery).len())
+                .sum(),
+        );
+        let (mut pending, mut position, revision) = (
+            Batch::with_capacity(deliveries.len()),
+            0,
+            self.replica.revision(),
+        );
+        let (mut bytes, mut turn, mut early) =
+            (EnteredBytes::default(), YieldCounter::default(), None);
         let mut listed = ListedTopics::default();
         while let [delivery, later @ ..] = &deliveries[pending.len()..] {
             bytes.yield_if_due().await;
             bytes.add(delivery);
-            let (Delivery { message, to, resolved, .. }, first) = (delivery, position);
+            let (
+                Delivery {
+                    message,
+                    to,
+                    resolved,
+                    ..
+                },
+                first,
+            ) = (delivery, position);
             position += self::named(delivery).len();
             match to {
                 _ if self.sockets.is_key_reused(delivery) => {
                     named.expire(first..position);
-                    pending.push(PendingDelivery::Known(Box::new(DeliveryFailure::KeyReused.into())));
+                    pending.push(PendingDelivery::Known(Box::new(
+                        DeliveryFailure::KeyReused.into(),
+                    )));
                 }
                 Recipients::Connections(targets) => {
-                    let entry = OutgoingMessage::new(PushTail::of(message), Arc::clone(message), Arc::clone(&named));
+                    let entry = OutgoingMessage::new(
+                        PushTail::of(message),
+                        Arc::clone(message),
+                        Arc::clone(&named),
+                    );
                     for (position, target) in (first..).zip(targets) {
                         turn.next().await;
-                        self.sockets.enter_named(&entry, (*target, position), (*resolved, revision), &mut early);
+                        self.sockets.enter_named(
+                            &entry,
+                            (*target, position),
+                            (*resolved, revision),
+                            &mut early,
+                        );
                     }
                     pending.push(PendingDelivery::Named(first));
                 }
                 Recipients::Detached(to) => {
-                    pending.push(PendingDelivery::Known(Box::new(self.sockets.keep(message, to))));
+                    pending.push(PendingDelivery::Known(Box::new(
+                        self.sockets.keep(message, to),
+                    )));
                 }
                 Recipients::Broadcast(_) if self.is_of_former_app(delivery) => {
-                    pending.push(PendingDelivery::Known(Box::new(BroadcastTotals::default().into())));
+                    pending.push(PendingDelivery::Known(Box::new(
+                        BroadcastTotals::default().into(),
+                    )));
                 }
                 Recipients::Broadcast(filter) => {
                     let is_for_the_same = |next: &&Delivery| {
-                        let is_next =
-                            next.to == *to && next.message.topic == message.topic && next.resolved == *resolved;
+                        let is_next = next.to == *to
+                            && next.message.topic == message.topic
+                            && next.resolved == *resolved;
                         let joins = is_next && !bytes.is_due() && !self.sockets.is_key_reused(next);
                         joins.then(|| bytes.add(next)).is_some()
                     };
-                    let run = [delivery].into_iter().chain(later.iter().take_while(is_for_the_same));
+                    let run = [delivery]
+                        .into_iter()
+                        .chain(later.iter().take_while(is_for_the_same));
                     let messages = run.map(|delivery| Arc::clone(&delivery.message)).collect();
-                    pending.extend(Box::pin(self.enter_many(messages, (filter, &mut listed), *resolved)).await);
+                    pending.extend(
+                        Box::pin(self.enter_many(messages, (filter, &mut listed), *resolved)).await,
+                    );
                 }
             }
         }
         if let Some(early) = early {
             Box::pin(self.enter_early(*early)).await;
         }
-        PendingBatch { named, deliveries: pending, entered: Instant::now() }
+        PendingBatch {
+            named,
+            deliveries: pending,
+            entered: Instant::now(),
+        }
     }
 
     /// Whether a broadcast comes from a process that still knows a removed app by the id of the
     /// present one. Only a broadcast finds its receivers by a name.
     fn is_of_former_app(&self, delivery: &Delivery) -> bool {
         let app = delivery.message.topic.as_deref().and_then(scope::app_of);
-        app.is_some_and(|id| self.replica.directory().apps().began_after(id, delivery.resolved))
+        app.is_some_and(|id| {
+            self.replica
+                .directory()
+                .apps()
+                .began_after(id, delivery.resolved)
+        })
     }
 
     /// Waits for the revision of the sender. If the replica is late, the table may know the
     /// connections nevertheless: it has each from the request for its registration on.
-    async fn enter_early(&self, EarlyMessages { messages, resolved, .. }: EarlyMessages) {
-        let timeout_ms = messages.iter().map(|(entry, ..)| entry.message.timeout_ms).max().unwrap_or_default();
+    async fn enter_early(
+        &self,
+        EarlyMessages {
+            messages, resolved, ..
+        }: EarlyMessages,
+    ) {
+        let timeout_ms = messages
+            .iter()
+            .map(|(entry, ..)| entry.message.timeout_ms)
+            .max()
+            .unwrap_or_default();
         let within = Duration::from_millis(timeout_ms.into()).min(self.sockets.limits.reach);
         let _ = self.replica.reach(resolved, within).await;
         let mut bytes = EnteredBytes::default();
         for (entry, target, position) in messages {
             bytes.yield_if_due().await;
             bytes.0 += entry.tail.bytes() + MESSAGE_OVERHEAD;
-            self.sockets.enter_named(&entry, (target, position), (0, 0), &mut None);
+            self.sockets
+                .enter_named(&entry, (target, position), (0, 0), &mut None);
         }
     }
 
@@ -230,15 +300,23 @@ impl Deliveries {
         let known = |result: DeliveryResult| PendingDelivery::Known(Box::new(result));
         let late_broadcasts = self.sockets.table.late_broadcasts();
         // Volatile messages would displace the broadcasts that moved clients ask about.
-        let note = |message: &Arc<Message>| message.is_volatile || late_broadcasts.note(message, resolved);
+        let note =
+            |message: &Arc<Message>| message.is_volatile || late_broadcasts.note(message, resolved);
         let is_new: Vec<bool> = messages.iter().map(note).collect();
         let mut audience = Audience::new(&self.sockets, &messages[0], Arc::clone(filter), resolved);
         listed.apply(&self.sockets, messages[0].topic.as_ref(), &mut audience);
-        let new = messages.into_iter().zip(&is_new).filter_map(|(message, is_new)| is_new.then_some(message));
+        let new = messages
+            .into_iter()
+            .zip(&is_new)
+            .filter_map(|(message, is_new)| is_new.then_some(message));
         let mut entered = Vec::with_capacity(is_new.len());
         if filter.rate_per_s > 0 {
             for message in new {
-                entered.push(known(self.paced.begin(&self.sockets, message, audience.clone()).await));
+                entered.push(known(
+                    self.paced
+                        .begin(&self.sockets, message, audience.clone())
+                        .await,
+                ));
             }
         } else {
             let pending = fanout::enter(&self.sockets, new.collect(), audience).await;
@@ -252,16 +330,35 @@ impl Deliveries {
     }
 
     /// Waits until every recipient is settled, or until the timeout of its message.
-    pub(super) async fn results(&self, deliveries: &[Delivery], pending: PendingBatch) -> Batch<DeliveryResult> {
-        let PendingBatch { named, deliveries: pending, entered } = pending;
-        let deadline = |timeout_ms: u32| Deadline::since(entered, Duration::from_millis(timeout_ms.into()));
-        let places = || deliveries.iter().zip(&pending).filter_map(|(delivery, pending)| pending.place(delivery));
+    pub(super) async fn results(
+        &self,
+        deliveries: &[Delivery],
+        pending: PendingBatch,
+    ) -> Batch<DeliveryResult> {
+        let PendingBatch {
+            named,
+            deliveries: pending,
+            entered,
+        } = pending;
+        let deadline =
+            |timeout_ms: u32| Deadline::since(entered, Duration::from_millis(timeout_ms.into()));
+        let places = || {
+            deliveries
+                .iter()
+                .zip(&pending)
+                .filter_map(|(delivery, pending)| pending.place(delivery))
+        };
         // Nearly always all messages have the same timeout, and this waits once.
         let mut waited = None;
-        while let Some(timeout_ms) = places().map(|(ms, _)| ms).filter(|ms| Some(*ms) > waited).min()
+        while let Some(timeout_ms) = places()
+            .map(|(ms, _)| ms)
+            .filter(|ms| Some(*ms) > waited)
+            .min()
             && !named.is_complete_by(deadline(timeout_ms)).await
         {
-            places().filter(|(ms, _)| *ms == timeout_ms).for_each(|(_, positions)| named.expire(positions));
+            places()
+                .filter(|(ms, _)| *ms == timeout_ms)
+                .for_each(|(_, positions)| named.expire(positions));
             waited = Some(timeout_ms);
         }
         let (mut results, mut replies) = (Batch::with_capacity(deliveries.len()), named.replies());
@@ -272,13 +369,23 @@ impl Deliveries {
                         let status = named.status(position);
                         self.sockets.settled(&delivery.message, *id, status);
                         // An acknowledgement can arrive right after the timeout.
-                        let reply = replies.remove(&position).filter(|_| status == TargetStatus::Acked);
-                        Receipt { reply, ..Receipt::new(*id, status) }
+                        let reply = replies
+                            .remove(&position)
+                            .filter(|_| status == TargetStatus::Acked);
+                        Receipt {
+                            reply,
+                            ..Receipt::new(*id, status)
+                        }
                     };
                     (first..).zip(delivery.connections()).map(receipt).collect()
                 }
                 PendingDelivery::Broadcast(broadcast) => {
-                    Box::pin(fanout::result(&self.sockets, broadcast, deadline(delivery.message.timeout_ms))).await
+                    Box::pin(fanout::result(
+                        &self.sockets,
+                        broadcast,
+                        deadline(delivery.message.timeout_ms),
+                    ))
+                    .await
                 }
                 PendingDelivery::Known(result) => *result,
             });
@@ -290,14 +397,23 @@ impl Deliveries {
 impl PendingDelivery {
     /// Timeout of a delivery to named connections, and the positions of its results.
     fn place(&self, delivery: &Delivery) -> Option<(u32, std::ops::Range<usize>)> {
-        let Self::Named(first) = *self else { return None };
-        Some((delivery.message.timeout_ms, first..first + delivery.connections().len()))
+        let Self::Named(first) = *self else {
+            return None;
+        };
+        Some((
+            delivery.message.timeout_ms,
+            first..first + delivery.connections().len(),
+        ))
     }
 }
 
 /// Connections that a delivery names, without those of detached clients.
 fn named(delivery: &Delivery) -> &[ConnectionId] {
-    if let Recipients::Connections(connections) = &delivery.to { connections } else { &[] }
+    if let Recipients::Connections(connections) = &delivery.to {
+        connections
+    } else {
+        &[]
+    }
 }
 
 impl Local for Deliveries {
@@ -306,7 +422,12 @@ impl Local for Deliveries {
     }
 
     fn call(&self, call: Call) -> impl Future<Output = CallOutcome> + Send {
-        calls::carry_out(&self.sockets.table, &self.replica, self.sockets.limits.reach, call)
+        calls::carry_out(
+            &self.sockets.table,
+            &self.replica,
+            self.sockets.limits.reach,
+            call,
+        )
     }
 
     fn carrier(&self) -> Option<&Carrier> {
@@ -325,7 +446,12 @@ impl Local for Deliveries {
 
 impl OutgoingMessage {
     pub(super) fn new(tail: PushTail, message: Arc<Message>, answers: Arc<PendingResults>) -> Self {
-        Self { message, tail: Arc::new(tail), publication: OnceLock::new(), answers }
+        Self {
+            message,
+            tail: Arc::new(tail),
+            publication: OnceLock::new(),
+            answers,
+        }
     }
 }
 
@@ -340,8 +466,15 @@ impl Sockets {
         early: &mut Option<Box<EarlyMessages>>,
     ) {
         let handle = self.table.get(target.serial);
-        let is_granted = || handle.as_ref().and_then(|of| of.grant()).is_some_and(|grant| grant.epoch == target.epoch);
-        let follows_one = early.as_ref().is_some_and(|early| early.serials.contains(&target.serial));
+        let is_granted = || {
+            handle
+                .as_ref()
+                .and_then(|of| of.grant())
+                .is_some_and(|grant| grant.epoch == target.epoch)
+        };
+        let follows_one = early
+            .as_ref()
+            .is_some_and(|early| early.serials.contains(&target.serial));
         if follows_one || (revision < resolved && !is_granted()) {
             let early = early.get_or_insert_default();
             early.serials.insert(target.serial);
@@ -367,7 +500,13 @@ impl Sockets {
         let mut taken = 0;
         handle.queue(target.epoch, |queue| {
             queue.reserve(entries.len());
-            for OutgoingMessage { message, tail, publication, answers } in entries {
+            for OutgoingMessage {
+                message,
+                tail,
+                publication,
+                answers,
+            } in entries
+            {
                 let is_keyed = message.is_keyed;
                 let progress = is_keyed.then(Arc::<Progress>::default);
                 if let Some(progress) = &progress
@@ -379,8 +518,14 @@ impl Sockets {
                 }
                 let ticket = |ack| (answers.ticket(position).noting(progress.clone()), ack);
                 let publish = || publication.get_or_init(|| Arc::new(Publication::new(message)));
-                let content = PushContent { tail, publication: handle.kind.can().encode_messages.then(publish) };
-                let status = queue.push(content, (message.ack != Ack::None).then(|| ticket(message.ack)));
+                let content = PushContent {
+                    tail,
+                    publication: handle.kind.can().encode_messages.then(publish),
+                };
+                let status = queue.push(
+                    content,
+                    (message.ack != Ack::None).then(|| ticket(message.ack)),
+                );
                 taken += usize::from(status == TargetStatus::Written);
                 if is_keyed && status != TargetStatus::Written {
                     self.common.keyed.lock().forget(message, target.serial);
@@ -403,16 +548,32 @@ impl Sockets {
     fn keep(&self, message: &Arc<Message>, to: &DetachedRecipients) -> DeliveryResult {
         let tail = Arc::new(PushTail::of(message));
         let keep = |&target: &ConnectionId| {
-            let (queued, gone) = (Receipt::new(target, TargetStatus::Queued), Receipt::new(target, TargetStatus::Gone));
+            let (queued, gone) = (
+                Receipt::new(target, TargetStatus::Queued),
+                Receipt::new(target, TargetStatus::Gone),
+            );
             // An earlier process with the same name has used the same serials for other clients.
             if !self.table.names(target, target.serial) {
                 return gone;
             }
             // In this order, a client whose socket stops meanwhile is found.
-            let closing = self.table.get(target.serial).filter(|handle| handle.is_about_to_detach());
-            let handle = match self.table.detached().find(target.serial).or(closing.map(ClientLocation::Away)) {
+            let closing = self
+                .table
+                .get(target.serial)
+                .filter(|handle| handle.is_about_to_detach());
+            let handle = match self
+                .table
+                .detached()
+                .find(target.serial)
+                .or(closing.map(ClientLocation::Away))
+            {
                 Some(ClientLocation::Away(handle)) => handle,
-                Some(ClientLocation::Moved(to)) => return Receipt { moved_to: Some(to), ..gone },
+                Some(ClientLocation::Moved(to)) => {
+                    return Receipt {
+                        moved_to: Some(to),
+                        ..gone
+                    };
+                }
                 None => return gone,
             };
             let is_meant = handle.belongs_to(target.epoch)
@@ -437,7 +598,10 @@ impl Sockets {
             }
             // The client may have resumed at that very moment.
             match self.table.detached().find(target.serial) {
-                Some(ClientLocation::Moved(to)) => Receipt { moved_to: Some(to), ..gone },
+                Some(ClientLocation::Moved(to)) => Receipt {
+                    moved_to: Some(to),
+                    ..gone
+                },
                 _ => gone,
             }
         };
@@ -461,9 +625,20 @@ impl Sockets {
 
     /// Returns the progress of a message that has come to this connection before; otherwise records
     /// `progress`.
-    fn first(&self, message: &MessageId, handle: &Handle, progress: &Arc<Progress>) -> Option<Arc<Progress>> {
+    fn first(
+        &self,
+        message: &MessageId,
+        handle: &Handle,
+        progress: &Arc<Progress>,
+    ) -> Option<Arc<Progress>> {
         let (app, now) = (scope::app_of(&handle.client.user), Instant::now());
-        self.common.keyed.lock().of(app, now, &self.limits).enter(message, handle.serial(), progress, now, &self.limits)
+        self.common.keyed.lock().of(app, now, &self.limits).enter(
+            message,
+            handle.serial(),
+            progress,
+            now,
+            &self.limits,
+        )
     }
 
     /// Whether a message has a key that came with another body before.
@@ -473,10 +648,22 @@ impl Sockets {
             return false;
         }
         let (digest, mut ids) = (push::key::digest(message), delivery.connections().iter());
-        let handle = ids.find_map(|id| self.table.get(id.serial).or_else(|| self.table.detached().get(id.serial)));
-        let name = handle.as_ref().map(|handle| &handle.client.user).or(message.topic.as_ref());
+        let handle = ids.find_map(|id| {
+            self.table
+                .get(id.serial)
+                .or_else(|| self.table.detached().get(id.serial))
+        });
+        let name = handle
+            .as_ref()
+            .map(|handle| &handle.client.user)
+            .or(message.topic.as_ref());
         let (app, now) = (name.and_then(|name| scope::app_of(name)), Instant::now());
-        !self.common.keyed.lock().of(app, now, &self.limits).claim(&message.id, digest, now, &self.limits)
+        !self.common.keyed.lock().of(app, now, &self.limits).claim(
+            &message.id,
+            digest,
+            now,
+            &self.limits,
+        )
     }
 
     /// Forgets the keyed messages of the apps that are not `kept`.

@@ -29,7 +29,9 @@ pub(super) struct Aliases {
 impl<T> Connection<'_, T> {
     /// All registrations of the client, the first one first.
     pub(super) fn registrations(&self) -> impl Iterator<Item = &Arc<Handle>> {
-        [&self.handle].into_iter().chain(self.aliases.iter().flat_map(|aliases| &aliases.all))
+        [&self.handle]
+            .into_iter()
+            .chain(self.aliases.iter().flat_map(|aliases| &aliases.all))
     }
 
     /// Registrations that stand for the client towards services.
@@ -42,7 +44,8 @@ impl<T> Connection<'_, T> {
 
     /// Reason for which one of the registrations is closing.
     pub(super) fn close_reason(&self) -> Option<CloseReason> {
-        self.registrations().find_map(|registration| registration.close_reason())
+        self.registrations()
+            .find_map(|registration| registration.close_reason())
     }
 
     /// Registers a further name, and waits until every push finds it.
@@ -64,9 +67,14 @@ impl<T> Connection<'_, T> {
         let all = &mut self.aliases.get_or_insert_default().all;
         all.reserve_exact(1);
         all.push(Arc::clone(&alias));
-        let confirmation =
-            Confirmation { revision: notice.revision, users: slice::from_ref(&alias.client.user), topics: &[] };
-        confirmation.until_reachable(driver.replica(), driver.limits().welcome_wait).await;
+        let confirmation = Confirmation {
+            revision: notice.revision,
+            users: slice::from_ref(&alias.client.user),
+            topics: &[],
+        };
+        confirmation
+            .until_reachable(driver.replica(), driver.limits().welcome_wait)
+            .await;
         // The wait has consumed wake-ups.
         self.handle.wake();
         Ok(alias)
@@ -75,16 +83,24 @@ impl<T> Connection<'_, T> {
     /// Lists a client under a further name. The first one replaces its present name, so that the
     /// client still counts once. Its subscriptions stay with the first handle, and lose no message.
     pub(crate) async fn list_as(&mut self, who: ClientInfo, policy: Policy) -> Step<Arc<Handle>> {
-        let (upstream, alias) = (self.driver.upstream.as_ref(), self.add_alias(who, policy).await?);
+        let (upstream, alias) = (
+            self.driver.upstream.as_ref(),
+            self.add_alias(who, policy).await?,
+        );
         if !std::mem::replace(&mut self.aliases.get_or_insert_default().are_listed, true) {
             upstream::disconnected(upstream, &self.handle, Reason::Closed, || NORMAL_CLOSURE);
             let (done, replaced) = oneshot::channel();
-            let succeed =
-                RegistrarCommand::Succeed { former: Arc::clone(&self.handle), alias: Arc::clone(&alias), done };
+            let succeed = RegistrarCommand::Succeed {
+                former: Arc::clone(&self.handle),
+                alias: Arc::clone(&alias),
+                done,
+            };
             // Without a registrar the gateway is ending.
             let _ = self.driver.peers.commands.send(succeed).await;
             // A slower directory lists both names for a while, and pushes reach the client anyway.
-            let _ = Deadline::after(self.driver.limits().commit_wait).limit(replaced).await;
+            let _ = Deadline::after(self.driver.limits().commit_wait)
+                .limit(replaced)
+                .await;
         }
         upstream::announced(upstream, &alias, None);
         Ok(alias)
@@ -92,9 +108,20 @@ impl<T> Connection<'_, T> {
 
     /// Unregisters the listed names after the first that are not `needed`.
     pub(crate) async fn keep_names(&mut self, needed: impl Fn(&str) -> bool) {
-        let Some(aliases) = self.aliases.as_mut().filter(|aliases| aliases.are_listed) else { return };
-        for alias in aliases.all.extract_if(1.., |alias| !needed(&alias.client.user)).collect::<Vec<_>>() {
-            upstream::disconnected(self.driver.upstream.as_ref(), &alias, Reason::Closed, || NORMAL_CLOSURE);
+        let Some(aliases) = self.aliases.as_mut().filter(|aliases| aliases.are_listed) else {
+            return;
+        };
+        for alias in aliases
+            .all
+            .extract_if(1.., |alias| !needed(&alias.client.user))
+            .collect::<Vec<_>>()
+        {
+            upstream::disconnected(
+                self.driver.upstream.as_ref(),
+                &alias,
+                Reason::Closed,
+                || NORMAL_CLOSURE,
+            );
             self.driver.withdraw(alias, Reason::Closed).await;
         }
     }

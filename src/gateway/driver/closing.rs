@@ -60,11 +60,18 @@ pub(crate) fn text_of(message: ClientMessage, limits: &ClientLimits) -> Step<Utf
             let why = "binary messages are not supported; frames are JSON objects in text messages";
             closed(CloseCode::BadProtocol, why.to_owned())
         }
-        ClientMessage::Invalid(FrameError::Protocol) => DisconnectCause::Broken(ProtocolViolation::Protocol),
-        ClientMessage::Invalid(FrameError::Utf8) => DisconnectCause::Broken(ProtocolViolation::Utf8),
+        ClientMessage::Invalid(FrameError::Protocol) => {
+            DisconnectCause::Broken(ProtocolViolation::Protocol)
+        }
+        ClientMessage::Invalid(FrameError::Utf8) => {
+            DisconnectCause::Broken(ProtocolViolation::Utf8)
+        }
         ClientMessage::Invalid(FrameError::TooLarge) => closed(
             CloseCode::FrameTooLarge,
-            format!("a frame of a client has at most {} bytes", limits.frame_bytes_max),
+            format!(
+                "a frame of a client has at most {} bytes",
+                limits.frame_bytes_max
+            ),
         ),
     })
 }
@@ -84,15 +91,23 @@ impl<T: Transport> Connection<'_, T> {
         } else if matches!(end, DisconnectCause::Closed(_) | DisconnectCause::Cut(_)) {
             driver.metrics().turned_away(turned_away(&end));
         }
-        let (registrations, mut forgotten) = (self.registrations().cloned().collect::<Vec<_>>(), Vec::new());
-        registrations.iter().for_each(|registration| driver.finish(registration, may_return(&end)));
+        let (registrations, mut forgotten) = (
+            self.registrations().cloned().collect::<Vec<_>>(),
+            Vec::new(),
+        );
+        registrations
+            .iter()
+            .for_each(|registration| driver.finish(registration, may_return(&end)));
         for registration in registrations {
             forgotten.push(driver.unregister(registration, reason).await);
         }
-        if matches!(&end, DisconnectCause::Closed(close_reason) if close_reason.waits_for_commit()) {
+        if matches!(&end, DisconnectCause::Closed(close_reason) if close_reason.waits_for_commit())
+        {
             // A slower directory delays the close no further: the socket has stopped already, and
             // other gateways rely only on that.
-            let _ = Deadline::after(driver.limits().commit_wait).limit(join_all(forgotten)).await;
+            let _ = Deadline::after(driver.limits().commit_wait)
+                .limit(join_all(forgotten))
+                .await;
         }
         close(driver, self.socket, protocol, &end).await;
     }
@@ -125,7 +140,9 @@ fn refusal(end: &DisconnectCause) -> Option<u16> {
 fn may_return(end: &DisconnectCause) -> ResumePolicy {
     let number = match end {
         DisconnectCause::Gone(None) => return ResumePolicy::Yes,
-        DisconnectCause::Gone(Some(code)) if *code == WILL_RESUME || is_rejection(*code) => return ResumePolicy::Yes,
+        DisconnectCause::Gone(Some(code)) if *code == WILL_RESUME || is_rejection(*code) => {
+            return ResumePolicy::Yes;
+        }
         DisconnectCause::Gone(Some(_)) => return ResumePolicy::WithoutTopics,
         DisconnectCause::Broken(_) => return ResumePolicy::No,
         DisconnectCause::Closed(close_reason) => close_reason.number(),

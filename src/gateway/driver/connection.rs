@@ -46,7 +46,10 @@ enum Turn<W> {
 }
 
 /// Serves one client until its socket is closed.
-#[expect(clippy::manual_async_fn, reason = "the arguments of an `async fn` take up memory twice")]
+#[expect(
+    clippy::manual_async_fn,
+    reason = "the arguments of an `async fn` take up memory twice"
+)]
 pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
     driver: &'a Driver,
     socket: &'a mut T,
@@ -54,7 +57,11 @@ pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
     arrival: Box<Arrival<P::Request>>,
 ) -> impl Future<Output = ()> + Send {
     async move {
-        let Some((_permit, mut connection)) = Box::pin(enter(driver, socket, protocol, arrival)).await else { return };
+        let Some((_permit, mut connection)) =
+            Box::pin(enter(driver, socket, protocol, arrival)).await
+        else {
+            return;
+        };
         driver.metrics().transport_connections(T::NAME, 1);
         let end = loop {
             let turn = connection.next(protocol).await;
@@ -81,11 +88,28 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
     protocol: &mut P,
     arrival: Box<Arrival<P::Request>>,
 ) -> Option<(ConnectionPermit, Connection<'a, T>)> {
-    let (Arrival { permit, remote, deadline, trace, request }, began) = (*arrival, Instant::now());
+    let (
+        Arrival {
+            permit,
+            remote,
+            deadline,
+            trace,
+            request,
+        },
+        began,
+    ) = (*arrival, Instant::now());
     let rate = TokenBucket::new(P::frame_burst(driver.limits()), driver.now_ms());
-    let mut newcomer = Newcomer { driver, socket, rate, deadline, remote };
+    let mut newcomer = Newcomer {
+        driver,
+        socket,
+        rate,
+        deadline,
+        remote,
+    };
     let admitted = match permit.is_over_limit() {
-        true => Err(DisconnectCause::Closed(driver.entrance.close_reason(CloseCode::GatewayFull))),
+        true => Err(DisconnectCause::Closed(
+            driver.entrance.close_reason(CloseCode::GatewayFull),
+        )),
         false => protocol.admit(&mut newcomer, request).await,
     };
     let Newcomer { socket, rate, .. } = newcomer;
@@ -97,7 +121,16 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
     match admitted.and_then(register) {
         Ok(handle) => Some((
             permit,
-            Connection { driver, socket, handle, aliases: None, is_announced: false, has_retried: false, began, rate },
+            Connection {
+                driver,
+                socket,
+                handle,
+                aliases: None,
+                is_announced: false,
+                has_retried: false,
+                began,
+                rate,
+            },
         )),
         Err(end) => {
             driver.metrics().turned_away(closing::turned_away(&end));
@@ -128,13 +161,20 @@ impl<T: Transport> Connection<'_, T> {
 
     async fn receive<P: Protocol<T>>(&mut self, protocol: &mut P, event: SocketEvent) -> Step {
         let answered = {
-            let message = message_in(event, &mut self.rate, P::frame_burst(self.driver.limits()), self.driver)?;
+            let message = message_in(
+                event,
+                &mut self.rate,
+                P::frame_burst(self.driver.limits()),
+                self.driver,
+            )?;
             match message {
                 _ if !P::INPUT_IS_LIFE => {}
                 Some(_) => self.handle.heard(self.driver.now_ms()),
                 None => self.handle.responded(self.driver.now_ms()),
             }
-            let Some(message) = message else { return Ok(()) };
+            let Some(message) = message else {
+                return Ok(());
+            };
             protocol.receive(self, message)
         };
         answered.await
@@ -144,7 +184,8 @@ impl<T: Transport> Connection<'_, T> {
     /// with the code of a close frame that the client has sent while the gateway was writing.
     async fn enter_again(&mut self, end: DisconnectCause) -> Step {
         // Other protocols keep state that belongs to the first registration.
-        let may_repeat = self.handle.kind.can().register_again || !self.is_announced && self.aliases.is_none();
+        let may_repeat =
+            self.handle.kind.can().register_again || !self.is_announced && self.aliases.is_none();
         if let Some(refusal) = user_limit::refusal(&end).filter(|_| may_repeat) {
             if std::mem::replace(&mut self.has_retried, true) {
                 return Err(user_limit::turn_away(self.driver, &self.handle, refusal));
@@ -157,6 +198,8 @@ impl<T: Transport> Connection<'_, T> {
             DisconnectCause::Cut(_) => Duration::ZERO,
             _ => return Err(end),
         };
-        Err(transport::unread_close(self.socket, within).await.map_or(end, |code| DisconnectCause::Gone(Some(code))))
+        Err(transport::unread_close(self.socket, within)
+            .await
+            .map_or(end, |code| DisconnectCause::Gone(Some(code))))
     }
 }

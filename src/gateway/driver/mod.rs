@@ -69,10 +69,21 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn new(peers: Arc<PeerContext>) -> Self {
         let tasks = Arc::new(TaskSet::new("client sockets"));
-        let tick =
-            (peers.settings.clients.heartbeat / 100).clamp(Duration::from_millis(10), Duration::from_millis(250));
-        let upstream = Upstream::new(&peers.settings, &peers.common.metrics, &peers.replica, &tasks);
-        Self { entrance: Entrance::new(&peers), wheel: TimerWheel::new(clock::millis(tick)), upstream, tasks, peers }
+        let tick = (peers.settings.clients.heartbeat / 100)
+            .clamp(Duration::from_millis(10), Duration::from_millis(250));
+        let upstream = Upstream::new(
+            &peers.settings,
+            &peers.common.metrics,
+            &peers.replica,
+            &tasks,
+        );
+        Self {
+            entrance: Entrance::new(&peers),
+            wheel: TimerWheel::new(clock::millis(tick)),
+            upstream,
+            tasks,
+            peers,
+        }
     }
 
     pub(crate) fn limits(&self) -> &ClientLimits {
@@ -98,8 +109,12 @@ impl Driver {
 
     /// Trace context of a handshake, if this gateway has a service to pass it on to.
     pub(crate) fn trace_of(&self, headers: &HeaderMap) -> Option<Arc<Trace>> {
-        let has_service = self.upstream.is_some() || self.peers.settings.upstream.connect_url.is_some();
-        has_service.then(|| trace::of_headers(headers)).flatten().map(Arc::new)
+        let has_service =
+            self.upstream.is_some() || self.peers.settings.upstream.connect_url.is_some();
+        has_service
+            .then(|| trace::of_headers(headers))
+            .flatten()
+            .map(Arc::new)
     }
 
     /// Creates the handle of an identified client.
@@ -118,7 +133,10 @@ impl Driver {
             true => RegistrarCommand::Register(Arc::clone(handle)),
             false => RegistrarCommand::RegisterWith(Arc::clone(handle), topics),
         };
-        self.peers.commands.try_send(command).map_err(|_| DisconnectCause::Closed(CloseCode::Overloaded.into()))?;
+        self.peers
+            .commands
+            .try_send(command)
+            .map_err(|_| DisconnectCause::Closed(CloseCode::Overloaded.into()))?;
         self.wheel.add(Arc::clone(handle), self.now_ms());
         Ok(())
     }
@@ -134,8 +152,10 @@ impl Driver {
         let window_ms = self.peers.common.resume_window_ms();
         let now_ms = self.now_ms();
         let until_ms = now_ms + window_ms;
-        let stays =
-            may_return != ResumePolicy::No && handle.kind.can().resume && window_ms > 0 && handle.grant().is_some();
+        let stays = may_return != ResumePolicy::No
+            && handle.kind.can().resume
+            && window_ms > 0
+            && handle.grant().is_some();
         if !stays {
             handle.stop(None);
             return;
@@ -157,9 +177,17 @@ impl Driver {
     async fn unregister(&self, handle: Arc<Handle>, reason: Reason) -> oneshot::Receiver<()> {
         let (done, forgotten) = oneshot::channel();
         // A client that was told to leave does not close the connection on its own initiative.
-        let reason = if handle.is_drained() && reason == Reason::Closed { Reason::Drained } else { reason };
+        let reason = if handle.is_drained() && reason == Reason::Closed {
+            Reason::Drained
+        } else {
+            reason
+        };
         // Without a registrar the session has ended, and with it the connection.
-        let _ = self.peers.commands.send(RegistrarCommand::Unregister(handle, reason, done)).await;
+        let _ = self
+            .peers
+            .commands
+            .send(RegistrarCommand::Unregister(handle, reason, done))
+            .await;
         forgotten
     }
 
@@ -172,8 +200,14 @@ impl Driver {
         // Other protocols and `EventSource` know no `goodbye`: the close itself tells the client to
         // reconnect. The least delay lets the socket take what is queued.
         let moves_first = handle.kind.can().move_before_close && !handle.is_one_way();
-        let grace = if moves_first { self.limits().drain_grace } else { Duration::from_millis(1) };
-        let move_ms = self.now_ms().saturating_add(clock::millis(close_reason.after));
+        let grace = if moves_first {
+            self.limits().drain_grace
+        } else {
+            Duration::from_millis(1)
+        };
+        let move_ms = self
+            .now_ms()
+            .saturating_add(clock::millis(close_reason.after));
         if handle.grant().is_none() {
             handle.close(close_reason);
             return;
@@ -182,8 +216,13 @@ impl Driver {
             return;
         }
         // This comes first, so that the gateway notices a client that reconnects immediately.
-        self.table().draining.told(handle, Instant::now() + close_reason.after);
-        if handle.drain(close_reason, move_ms..move_ms.saturating_add(clock::millis(grace))) {
+        self.table()
+            .draining
+            .told(handle, Instant::now() + close_reason.after);
+        if handle.drain(
+            close_reason,
+            move_ms..move_ms.saturating_add(clock::millis(grace)),
+        ) {
             self.metrics().sent_away();
             // A second entry in the timer wheel, which closes the client when its grace is over.
             self.wheel.add(Arc::clone(handle), self.now_ms());

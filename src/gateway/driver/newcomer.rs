@@ -45,7 +45,8 @@ impl<T: Transport> Newcomer<'_, T> {
                 event = self.deadline.limit(self.socket.receive()) => event.map_err(|_| CloseReason::unintroduced(limits)),
             };
             let event = event.map_err(DisconnectCause::Closed)?;
-            if let Some(message) = message_in(event, &mut self.rate, limits.messages_burst, driver)? {
+            if let Some(message) = message_in(event, &mut self.rate, limits.messages_burst, driver)?
+            {
                 return Ok(message);
             }
         }
@@ -55,7 +56,8 @@ impl<T: Transport> Newcomer<'_, T> {
     pub(crate) async fn send(&mut self, text: &str) -> Step {
         let mut frames = T::frames();
         frames.text(text);
-        let written = transport::write_within(self.socket, frames, self.driver.limits().write_stall).await;
+        let written =
+            transport::write_within(self.socket, frames, self.driver.limits().write_stall).await;
         written.map_err(|_| DisconnectCause::Gone(None))
     }
 }
@@ -69,9 +71,9 @@ pub(super) fn message_in(
 ) -> Step<Option<ClientMessage>> {
     match event {
         SocketEvent::Closed(code) => Err(DisconnectCause::Gone(code)),
-        _ if !rate.take(driver.limits().messages_per_second, burst, driver.now_ms()) => {
-            Err(DisconnectCause::Closed(CloseReason::too_fast(driver.limits())))
-        }
+        _ if !rate.take(driver.limits().messages_per_second, burst, driver.now_ms()) => Err(
+            DisconnectCause::Closed(CloseReason::too_fast(driver.limits())),
+        ),
         SocketEvent::Life => Ok(None),
         SocketEvent::Message(message) => Ok(Some(message)),
     }

@@ -75,7 +75,11 @@ pub(crate) trait Protocol<T: Transport>: Send + Sized {
     }
 
     /// Tells the client a result of that work.
-    fn complete(&mut self, _: &mut Connection<'_, T>, _: Self::Work) -> impl Future<Output = Step> + Send {
+    fn complete(
+        &mut self,
+        _: &mut Connection<'_, T>,
+        _: Self::Work,
+    ) -> impl Future<Output = Step> + Send {
         ready(Ok(()))
     }
 

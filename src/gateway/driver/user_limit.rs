@@ -42,7 +42,9 @@ enum Room {
 
 /// Refusal and its cause, if dead connections may be behind this end.
 pub(super) fn refusal(end: &DisconnectCause) -> Option<(CloseReason, Obstacle)> {
-    let DisconnectCause::Closed(close_reason) = end else { return None };
+    let DisconnectCause::Closed(close_reason) = end else {
+        return None;
+    };
     Some((close_reason.clone(), close_reason.obstacle()?))
 }
 
@@ -66,12 +68,19 @@ pub(super) async fn enter_again(
     match (room, refusal.1) {
         (Room::Made, _) => {}
         (Room::Unknown, Obstacle::Owner(_)) => {
-            let why = "a connection that may be dead holds the place; reconnect when it has timed out";
-            return Err(later(driver, CloseReason::because(CloseCode::ConnectionLimit, why.to_owned())));
+            let why =
+                "a connection that may be dead holds the place; reconnect when it has timed out";
+            return Err(later(
+                driver,
+                CloseReason::because(CloseCode::ConnectionLimit, why.to_owned()),
+            ));
         }
         _ => return Err(turn_away(driver, refused, refusal)),
     }
-    let topics = driver.table().subscriptions().of_connection(refused.serial());
+    let topics = driver
+        .table()
+        .subscriptions()
+        .of_connection(refused.serial());
     let handle = Arc::new(refused.for_retry(driver.now_ms()));
     if refused.is_resuming() {
         handle.await_resumption();
@@ -83,13 +92,27 @@ pub(super) async fn enter_again(
 
 /// End of a refused client. The directory reports only the value of a limit, and checks the limit
 /// of the app first.
-pub(super) fn turn_away(driver: &Driver, refused: &Handle, refusal: (CloseReason, Obstacle)) -> DisconnectCause {
-    let (_, Obstacle::Limit(max)) = refusal else { return DisconnectCause::Closed(refusal.0) };
-    let apps = driver.replica().directory().apps().follow().borrow().clone();
+pub(super) fn turn_away(
+    driver: &Driver,
+    refused: &Handle,
+    refusal: (CloseReason, Obstacle),
+) -> DisconnectCause {
+    let (_, Obstacle::Limit(max)) = refusal else {
+        return DisconnectCause::Closed(refusal.0);
+    };
+    let apps = driver
+        .replica()
+        .directory()
+        .apps()
+        .follow()
+        .borrow()
+        .clone();
     let app = scope::app_of(&refused.client.user).and_then(|id| apps.get(id));
     let of = match refused.policy(driver.peers.settings.policy) {
         _ if app.is_some_and(|app| app.settings.connections_max == max) => "app",
-        Policy::Multi { per: Per::Device, .. } => "device",
+        Policy::Multi {
+            per: Per::Device, ..
+        } => "device",
         _ => "user",
     };
     later(driver, CloseReason::crowded(of, max))
@@ -100,17 +123,29 @@ fn later(driver: &Driver, close_reason: CloseReason) -> DisconnectCause {
     let limits = driver.limits();
     let jitter_ms = millis(limits.reconnect_jitter);
     let jitter = Duration::from_millis(random::below(jitter_ms.max(1)));
-    DisconnectCause::Closed(close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER + jitter))
+    DisconnectCause::Closed(
+        close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER + jitter),
+    )
 }
 
 /// Has the gateway of a connection ping its client.
 async fn probe_owner(driver: &Driver, owner: ConnectionId) -> Room {
     let (peers, ask) = (&driver.peers, GatewayAsk::Probe(owner));
-    let answer = match driver.replica().sessions().value.into_iter().find(|(epoch, ..)| *epoch == owner.epoch) {
-        _ if driver.peers.lease.epoch() == Some(owner.epoch) => Some(queries::answer(peers, ask).await),
+    let answer = match driver
+        .replica()
+        .sessions()
+        .value
+        .into_iter()
+        .find(|(epoch, ..)| *epoch == owner.epoch)
+    {
+        _ if driver.peers.lease.epoch() == Some(owner.epoch) => {
+            Some(queries::answer(peers, ask).await)
+        }
         // A custom gateway answers for its connections with its lease.
         Some((_, session, _)) if session.addresses.peer.is_none() => return Room::Taken,
-        Some((epoch, session, _)) => queries::ask(peers, epoch, &session, ask, 2 * queries::PROBE_WITHIN).await,
+        Some((epoch, session, _)) => {
+            queries::ask(peers, epoch, &session, ask, 2 * queries::PROBE_WITHIN).await
+        }
         None => None,
     };
     match answer {
@@ -122,13 +157,22 @@ async fn probe_owner(driver: &Driver, owner: ConnectionId) -> Room {
 
 /// Pings the clients of a user at this gateway.
 async fn make_room(driver: &Driver, user: &str) -> Room {
-    let Some(epoch) = driver.peers.lease.epoch() else { return Room::Unknown };
-    let Ok(found) = driver.replica().user(user).await else { return Room::Unknown };
+    let Some(epoch) = driver.peers.lease.epoch() else {
+        return Room::Unknown;
+    };
+    let Ok(found) = driver.replica().user(user).await else {
+        return Room::Unknown;
+    };
     let deadline = Deadline::after(driver.limits().pong_timeout);
-    let here = found.value.iter().map(|found| found.id).filter(|id| id.epoch == epoch);
+    let here = found
+        .value
+        .iter()
+        .map(|found| found.id)
+        .filter(|id| id.epoch == epoch);
     let handles = here.filter_map(|id| Some((id, driver.table().get(id.serial)?)));
-    let mut probes: FuturesUnordered<_> =
-        handles.map(|(id, handle)| async move { is_gone(&handle, deadline).await.then_some(id) }).collect();
+    let mut probes: FuturesUnordered<_> = handles
+        .map(|(id, handle)| async move { is_gone(&handle, deadline).await.then_some(id) })
+        .collect();
     let mut gone = None;
     while let Some(probed) = probes.next().await {
         gone = gone.or(probed);
@@ -155,5 +199,13 @@ async fn is_gone(handle: &Handle, deadline: Deadline) -> bool {
 }
 
 async fn once_forgotten(driver: &Driver, id: ConnectionId) -> Room {
-    if driver.replica().is_forgotten(id, Deadline::after(FORGET_WITHIN)).await { Room::Made } else { Room::Unknown }
+    if driver
+        .replica()
+        .is_forgotten(id, Deadline::after(FORGET_WITHIN))
+        .await
+    {
+        Room::Made
+    } else {
+        Room::Unknown
+    }
 }

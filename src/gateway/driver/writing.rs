@@ -22,11 +22,16 @@ use crate::upstream;
 /// any read or write, so a process that was stalled does nothing that it may no longer do. The
 /// handle is woken when the client may be served again; callers wait for that at the same time.
 /// Without a serial the gateway could not enter the subscriptions that the client asks for.
-pub(super) fn served<F: Future>(handle: &Handle, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
-    poll_fn(move |context| match handle.serial() > 0 && handle.may_serve() {
-        true => work.as_mut().poll(context),
-        false => Poll::Pending,
-    })
+pub(super) fn served<F: Future>(
+    handle: &Handle,
+    mut work: Pin<&mut F>,
+) -> impl Future<Output = F::Output> {
+    poll_fn(
+        move |context| match handle.serial() > 0 && handle.may_serve() {
+            true => work.as_mut().poll(context),
+            false => Poll::Pending,
+        },
+    )
 }
 
 impl<T: Transport> Connection<'_, T> {
@@ -36,14 +41,23 @@ impl<T: Transport> Connection<'_, T> {
         let mut position = 0;
         loop {
             let composed = {
-                let Some(of) = self.registrations().nth(position) else { return Ok(()) };
-                let mut burst = of.take(T::FRAMING, |frames, push| protocol.add_push(of, push, frames));
+                let Some(of) = self.registrations().nth(position) else {
+                    return Ok(());
+                };
+                let mut burst = of.take(T::FRAMING, |frames, push| {
+                    protocol.add_push(of, push, frames)
+                });
                 if let Some(close_reason) = burst.close_reason {
                     return Err(DisconnectCause::Closed(close_reason));
                 }
                 match burst.confirms() {
-                    Some(revision) => Either::Left(Box::pin(self.confirm(protocol, position, revision, burst))),
-                    None => Either::Right(ready((self.compose(protocol, &mut burst, T::frames()), burst.sent))),
+                    Some(revision) => {
+                        Either::Left(Box::pin(self.confirm(protocol, position, revision, burst)))
+                    }
+                    None => Either::Right(ready((
+                        self.compose(protocol, &mut burst, T::frames()),
+                        burst.sent,
+                    ))),
                 }
             };
             let (frames, sent) = composed.await;
@@ -58,7 +72,9 @@ impl<T: Transport> Connection<'_, T> {
     }
 
     fn registration(&self, position: usize) -> &Arc<Handle> {
-        self.registrations().nth(position).expect("no name is given up during a write")
+        self.registrations()
+            .nth(position)
+            .expect("no name is given up during a write")
     }
 
     fn settle(&self, position: usize, sent: InFlightPushes, written: &Step) {
@@ -72,7 +88,12 @@ impl<T: Transport> Connection<'_, T> {
     }
 
     /// Appends a burst to frames that are already there.
-    fn compose<P: Protocol<T>>(&self, protocol: &mut P, burst: &mut Burst, mut frames: Frames) -> Step<Frames> {
+    fn compose<P: Protocol<T>>(
+        &self,
+        protocol: &mut P,
+        burst: &mut Burst,
+        mut frames: Frames,
+    ) -> Step<Frames> {
         // A replica that lagged at the welcome may have learned of a revocation since then.
         if burst.pings.is_any() {
             self.driver.check_token(&self.handle)?;
@@ -82,16 +103,32 @@ impl<T: Transport> Connection<'_, T> {
 
     /// Waits until every push finds the grant and the subscriptions that a burst confirms. A
     /// replica that lags delays the client by `welcome_wait` at most.
-    fn until_reachable(&self, of: &Handle, revision: Revision, burst: &Burst) -> impl Future<Output = ()> + Send {
+    fn until_reachable(
+        &self,
+        of: &Handle,
+        revision: Revision,
+        burst: &Burst,
+    ) -> impl Future<Output = ()> + Send {
         let (driver, mut users) = (self.driver, Vec::new());
-        let mut topics: Vec<_> = burst.replies.iter().flat_map(Reply::topics).cloned().collect();
+        let mut topics: Vec<_> = burst
+            .replies
+            .iter()
+            .flat_map(Reply::topics)
+            .cloned()
+            .collect();
         if burst.grant_notice.is_some() {
             users.push(Arc::clone(&of.client.user));
             topics.extend(driver.table().subscriptions().of_connection(of.serial()));
         }
         async move {
-            let confirmation = Confirmation { revision, users: &users, topics: &topics };
-            confirmation.until_reachable(driver.replica(), driver.limits().welcome_wait).await;
+            let confirmation = Confirmation {
+                revision,
+                users: &users,
+                topics: &topics,
+            };
+            confirmation
+                .until_reachable(driver.replica(), driver.limits().welcome_wait)
+                .await;
         }
     }
 
@@ -113,7 +150,10 @@ impl<T: Transport> Connection<'_, T> {
             // A replica that has reached this revision knows all tokens that were revoked before.
             // For later revocations the gateway finds the connection by its user.
             driver.check_token(&self.handle)?;
-            if let Some(notice) = burst.grant_notice.filter(|_| self.listed().iter().any(|own| Arc::ptr_eq(own, &of))) {
+            if let Some(notice) = burst
+                .grant_notice
+                .filter(|_| self.listed().iter().any(|own| Arc::ptr_eq(own, &of)))
+            {
                 driver.table().subscriptions().renamed(self.handle.serial());
                 upstream::announced(driver.upstream.as_ref(), &of, notice.former);
                 self.is_announced = true;
@@ -128,7 +168,10 @@ impl<T: Transport> Connection<'_, T> {
     }
 
     /// Writes frames, in nearly all cases without waiting.
-    #[expect(clippy::manual_async_fn, reason = "the arguments of an `async fn` take up memory twice")]
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "the arguments of an `async fn` take up memory twice"
+    )]
     pub(crate) fn write(&mut self, mut frames: Frames) -> impl Future<Output = Step> + Send {
         async move {
             let at_once = poll_fn(|context| {
@@ -154,7 +197,12 @@ impl<T: Transport> Connection<'_, T> {
         handle.stalled();
         let ended = {
             let progress = || handle.responded(driver.now_ms());
-            let writing = pin!(write_steadily(self.socket, frames, limits.write_stall, progress));
+            let writing = pin!(write_steadily(
+                self.socket,
+                frames,
+                limits.write_stall,
+                progress
+            ));
             let mut writing = served(handle, writing);
             loop {
                 tokio::select! {
@@ -165,7 +213,10 @@ impl<T: Transport> Connection<'_, T> {
                     }
                     () = handle.woken() => {}
                 }
-                let Some(close_reason) = registrations.iter().find_map(|of| of.close_reason()) else { continue };
+                let Some(close_reason) = registrations.iter().find_map(|of| of.close_reason())
+                else {
+                    continue;
+                };
                 if close_reason.stops_at_once() {
                     break close_reason;
                 }
@@ -176,6 +227,10 @@ impl<T: Transport> Connection<'_, T> {
                     .map_err(|_| DisconnectCause::Gone(None));
             }
         };
-        Err(if self.socket.is_torn() { DisconnectCause::Cut(ended.code) } else { DisconnectCause::Closed(ended) })
+        Err(if self.socket.is_torn() {
+            DisconnectCause::Cut(ended.code)
+        } else {
+            DisconnectCause::Closed(ended)
+        })
     }
 }

@@ -61,12 +61,29 @@ impl PeerContext {
         links: QueryLinks,
         peer_address: Arc<str>,
     ) -> Self {
-        let carrier = Arc::new(Carrier::new(settings.id.as_str().into(), peer_address, table.draining.follow()));
+        let carrier = Arc::new(Carrier::new(
+            settings.id.as_str().into(),
+            peer_address,
+            table.draining.follow(),
+        ));
         let common = Arc::new(ConnectionContext::new(&settings, &lease, metrics));
-        let presence = Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), &links));
+        let presence = Arc::new(Presence::new(
+            Arc::clone(&table),
+            Arc::clone(&replica),
+            Arc::clone(&lease),
+            &links,
+        ));
         let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
-        let (process, directory) = (telemetry::process_name("gateway", &settings.id), replica.directory().clone());
-        let user = StoreUser { process, view: Arc::clone(&replica) as _, directory, node: None };
+        let (process, directory) = (
+            telemetry::process_name("gateway", &settings.id),
+            replica.directory().clone(),
+        );
+        let user = StoreUser {
+            process,
+            view: Arc::clone(&replica) as _,
+            directory,
+            node: None,
+        };
         let store = Arc::new(SelectedStore::new(&settings.message_store, user));
         let streams = Arc::new(Streams::new(
             Arc::clone(&replica),

@@ -39,9 +39,19 @@ impl Lane {
         if LinkRequest::are_ordered(version) {
             return Some(Self::Whole);
         }
-        let topic = &batch.deliveries.first().filter(|_| batch.stream.is_none())?.message.topic;
-        let is_for_it = |delivery: &Delivery| delivery.is_broadcast() && delivery.message.topic == *topic;
-        batch.deliveries.iter().all(is_for_it).then(|| Self::Topic(topic.clone()))
+        let topic = &batch
+            .deliveries
+            .first()
+            .filter(|_| batch.stream.is_none())?
+            .message
+            .topic;
+        let is_for_it =
+            |delivery: &Delivery| delivery.is_broadcast() && delivery.message.topic == *topic;
+        batch
+            .deliveries
+            .iter()
+            .all(is_for_it)
+            .then(|| Self::Topic(topic.clone()))
     }
 }
 
@@ -55,8 +65,13 @@ enum Progress {
 
 impl Progress {
     fn begin(deliveries: &Deliveries, batch: &DeliveryBatch) -> Self {
-        let Some(id) = batch.stream else { return Self::Read };
-        let entered = deliveries.carrier.stream(id).map(|to| to.enter(&batch.deliveries, batch.trace.as_deref()));
+        let Some(id) = batch.stream else {
+            return Self::Read;
+        };
+        let entered = deliveries
+            .carrier
+            .stream(id)
+            .map(|to| to.enter(&batch.deliveries, batch.trace.as_deref()));
         Self::InStream(entered.unwrap_or_default())
     }
 }
@@ -142,8 +157,16 @@ async fn finish(
         Progress::InOutboxes(pending) => deliveries.results(&batch.deliveries, pending).await,
         Progress::InStream(entered) => entered.results(&batch.deliveries).await,
     };
-    hops::handled(batch.trace.as_ref(), Some(from), &batch.deliveries, &results);
-    (places(&batch), framed::encode(&LinkAnswer::new(version, &batch, results)))
+    hops::handled(
+        batch.trace.as_ref(),
+        Some(from),
+        &batch.deliveries,
+        &results,
+    );
+    (
+        places(&batch),
+        framed::encode(&LinkAnswer::new(version, &batch, results)),
+    )
 }
 
 /// Places that a frame takes among the open ones.
@@ -155,13 +178,22 @@ fn places(batch: &DeliveryBatch) -> usize {
 }
 
 /// Puts the frames of a lane into the outboxes. Neighbouring broadcasts enter as one batch.
-async fn enter_in_order(deliveries: &Deliveries, batches: Vec<DeliveryBatch>) -> Vec<(DeliveryBatch, PendingBatch)> {
+async fn enter_in_order(
+    deliveries: &Deliveries,
+    batches: Vec<DeliveryBatch>,
+) -> Vec<(DeliveryBatch, PendingBatch)> {
     let is_broadcast = |batch: &DeliveryBatch| batch.deliveries.iter().all(Delivery::is_broadcast);
     let (mut pending, mut bytes) = (Vec::with_capacity(batches.len()), EnteredBytes::default());
     for run in batches.chunk_by(|one, next| is_broadcast(one) && is_broadcast(next)) {
-        let all: Vec<_> = run.iter().flat_map(|batch| batch.deliveries.iter().cloned()).collect();
+        let all: Vec<_> = run
+            .iter()
+            .flat_map(|batch| batch.deliveries.iter().cloned())
+            .collect();
         let mut entered = deliveries.enter(&all).await;
-        pending.extend(run.iter().map(|batch| entered.take_first(batch.deliveries.len())));
+        pending.extend(
+            run.iter()
+                .map(|batch| entered.take_first(batch.deliveries.len())),
+        );
         all.iter().for_each(|delivery| bytes.add(delivery));
         bytes.yield_if_due().await;
     }

@@ -73,16 +73,32 @@ async fn serve(
 ) -> io::Result<()> {
     let limits = &context.settings.peers;
     let refused = |why: &str| Err(io::Error::new(io::ErrorKind::InvalidInput, why));
-    let greeted = greet(stream, me, None).await.inspect_err(|error| context.common.metrics.peer_refused(error))?;
+    let greeted = greet(stream, me, None)
+        .await
+        .inspect_err(|error| context.common.metrics.peer_refused(error))?;
     drop(permit);
     match greeted {
         IncomingLink::Http(_) => refused("a gateway serves HTTP on its other listeners"),
         IncomingLink::Raft(_) => refused("a gateway takes no part in replication"),
-        IncomingLink::Peer { hello, reader, writer, version, .. } => match hello.purpose {
+        IncomingLink::Peer {
+            hello,
+            reader,
+            writer,
+            version,
+            ..
+        } => match hello.purpose {
             Purpose::Link => {
-                link::serve((reader, writer), (&hello.from, version), deliveries, limits.deliveries_max).await
+                link::serve(
+                    (reader, writer),
+                    (&hello.from, version),
+                    deliveries,
+                    limits.deliveries_max,
+                )
+                .await
             }
-            Purpose::Ask => queries::serve((reader, writer), version, context, limits.questions_max).await,
+            Purpose::Ask => {
+                queries::serve((reader, writer), version, context, limits.questions_max).await
+            }
             // The caller only wanted the answer to its hello.
             Purpose::Identify => Ok(()),
             Purpose::Control | Purpose::Leases | Purpose::Watch(_) | Purpose::Relay { .. } => {

@@ -83,7 +83,11 @@ pub(crate) async fn serve(
                     (id, answer)
                 }
             };
-            if answers.send(framed::encode(&QueryAnswer::new(version, id, answer))).await.is_err() {
+            if answers
+                .send(framed::encode(&QueryAnswer::new(version, id, answer)))
+                .await
+                .is_err()
+            {
                 return Ok(());
             }
         }
@@ -100,10 +104,20 @@ fn is_lasting(ask: &GatewayAsk) -> bool {
 }
 
 async fn carry_out(context: &PeerContext, ask: GatewayAsk) -> GatewayAnswer {
-    let GatewayAsk::Call(call) = ask else { return Box::pin(answer(context, ask)).await };
+    let GatewayAsk::Call(call) = ask else {
+        return Box::pin(answer(context, ask)).await;
+    };
     GatewayAnswer::Called(match call.attachment {
         Some(_) => Box::pin(context.carrier.call(call)).await,
-        None => calls::carry_out(&context.table, &context.replica, context.settings.peers.reach, call).await,
+        None => {
+            calls::carry_out(
+                &context.table,
+                &context.replica,
+                context.settings.peers.reach,
+                call,
+            )
+            .await
+        }
     })
 }
 
@@ -117,12 +131,16 @@ pub(crate) async fn ask(
     within: Duration,
 ) -> Option<GatewayAnswer> {
     if context.lease.epoch() == Some(epoch) {
-        return Deadline::after(within).limit(answer(context, ask)).await.ok();
+        return Deadline::after(within)
+            .limit(answer(context, ask))
+            .await
+            .ok();
     }
     context.links.ask_session(epoch, session, ask, within).await
 }
 
 /// Answers a query.
+#[expect(clippy::too_many_lines, reason = "one arm for each variant")]
 pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAnswer {
     let subscriptions = context.table.subscriptions();
     match ask {
@@ -132,57 +150,105 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             counts.retain(|(topic, _)| scope::has_prefix(topic, &prefix));
             GatewayAnswer::Most(most(counts, limit))
         }
-        GatewayAsk::Counts(topics) => {
-            GatewayAnswer::Counts(topics.iter().map(|topic| subscriptions.count(topic) as u64).collect())
-        }
-        GatewayAsk::Members { topic, after, limit } => {
+        GatewayAsk::Counts(topics) => GatewayAnswer::Counts(
+            topics
+                .iter()
+                .map(|topic| subscriptions.count(topic) as u64)
+                .collect(),
+        ),
+        GatewayAsk::Members {
+            topic,
+            after,
+            limit,
+        } => {
             let limit = MEMBERS_MAX.min(limit as usize);
             let (members, more) = subscribers::list(&context.table, &topic, after, limit);
             GatewayAnswer::Members { members, more }
         }
-        GatewayAsk::Subscribe { connections, topics, begins, timeout_ms } => {
+        GatewayAsk::Subscribe {
+            connections,
+            topics,
+            begins,
+            timeout_ms,
+        } => {
             let deadline = Deadline::after(Duration::from_millis(timeout_ms.into()));
-            let each = connections.into_iter().map(|id| service_topics::change(context, id, &topics, begins, deadline));
+            let each = connections
+                .into_iter()
+                .map(|id| service_topics::change(context, id, &topics, begins, deadline));
             GatewayAnswer::Subscribed(join_all(each).await)
         }
-        GatewayAsk::Presence { topic, known, timeout_ms } => {
+        GatewayAsk::Presence {
+            topic,
+            known,
+            timeout_ms,
+        } => {
             let deadline = Deadline::after(Duration::from_millis(timeout_ms.into()));
             let whole = |known| subscribers::changed(&context.table, &topic, known, deadline);
             context.presence.sent_lists.answer(known, whole).await
         }
-        GatewayAsk::Resumable { serial, proof, user, stops } => {
-            GatewayAnswer::Offer(resume::resumable(context, (serial, &proof), &user, stops).await)
-        }
-        GatewayAsk::Resume { serial, proof, user, seq, onward } => {
-            let (missed, state) = resume::hand_over(context, (serial, &proof), &user, seq, onward).await;
+        GatewayAsk::Resumable {
+            serial,
+            proof,
+            user,
+            stops,
+        } => GatewayAnswer::Offer(resume::resumable(context, (serial, &proof), &user, stops).await),
+        GatewayAsk::Resume {
+            serial,
+            proof,
+            user,
+            seq,
+            onward,
+        } => {
+            let (missed, state) =
+                resume::hand_over(context, (serial, &proof), &user, seq, onward).await;
             GatewayAnswer::HandOver(missed, state)
         }
         GatewayAsk::LastEvent { topic, store: None } => {
             GatewayAnswer::LastEvent(context.event_cache.lock().get(&topic))
         }
-        GatewayAsk::LastEvent { topic, store: Some(event) } => {
-            context.event_cache.lock().store(topic, event, context.common.now_ms());
+        GatewayAsk::LastEvent {
+            topic,
+            store: Some(event),
+        } => {
+            context
+                .event_cache
+                .lock()
+                .store(topic, event, context.common.now_ms());
             GatewayAnswer::LastEvent(None)
         }
         GatewayAsk::Carried(id, ask) => Box::pin(ask_process(context, id, *ask)).await,
         GatewayAsk::Missed(_) => GatewayAnswer::Unanswered,
         GatewayAsk::Cache { .. } => unreachable!("the link has translated this form"),
-        GatewayAsk::Call(_) | GatewayAsk::CancelCall(_) => unreachable!("the link takes these itself"),
+        GatewayAsk::Call(_) | GatewayAsk::CancelCall(_) => {
+            unreachable!("the link takes these itself")
+        }
         GatewayAsk::Probe(id) => GatewayAnswer::Probed(match context.table.get(id.serial) {
-            Some(handle) if handle.belongs_to(id.epoch) => handle.responds(Deadline::after(PROBE_WITHIN)).await,
+            Some(handle) if handle.belongs_to(id.epoch) => {
+                handle.responds(Deadline::after(PROBE_WITHIN)).await
+            }
             _ => false,
         }),
-        GatewayAsk::LateBroadcasts { serial, user, known_at, messages } => {
+        GatewayAsk::LateBroadcasts {
+            serial,
+            user,
+            known_at,
+            messages,
+        } => {
             resume::look_into(&context.table, serial, &user, known_at, &messages);
             GatewayAnswer::Noted
         }
-        GatewayAsk::PushStats => GatewayAnswer::PushStats(
-            context.pushes.stats(&*context.replica, &format!("gateway {}", context.settings.id)),
+        GatewayAsk::PushStats => GatewayAnswer::PushStats(context.pushes.stats(
+            &*context.replica,
+            &format!("gateway {}", context.settings.id),
+        )),
+        GatewayAsk::PushOutages => GatewayAnswer::PushOutages(
+            context
+                .pushes
+                .outages(&format!("gateway {}", context.settings.id)),
         ),
-        GatewayAsk::PushOutages => {
-            GatewayAnswer::PushOutages(context.pushes.outages(&format!("gateway {}", context.settings.id)))
+        GatewayAsk::Post(post) => {
+            GatewayAnswer::Posted(context.mailboxes.post(post, &context.settings.clients))
         }
-        GatewayAsk::Post(post) => GatewayAnswer::Posted(context.mailboxes.post(post, &context.settings.clients)),
         GatewayAsk::Detached(ask) => GatewayAnswer::Detached(context.table.answer_detached(&ask)),
         GatewayAsk::TopicsOf(connections) => GatewayAnswer::Most(topics_of(context, &connections)),
     }
@@ -190,17 +256,40 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
 
 /// Passes a query on to a process. Its subscribers go on as changes, like those of this gateway.
 async fn ask_process(context: &PeerContext, id: AttachmentId, ask: GatewayAsk) -> GatewayAnswer {
-    let GatewayAsk::Presence { topic, known, timeout_ms } = ask else { return context.carrier.ask(id, ask).await };
-    let whole = |known| context.carrier.ask(id, GatewayAsk::Presence { topic, known, timeout_ms });
+    let GatewayAsk::Presence {
+        topic,
+        known,
+        timeout_ms,
+    } = ask
+    else {
+        return context.carrier.ask(id, ask).await;
+    };
+    let whole = |known| {
+        context.carrier.ask(
+            id,
+            GatewayAsk::Presence {
+                topic,
+                known,
+                timeout_ms,
+            },
+        )
+    };
     context.presence.sent_lists.answer(known, whole).await
 }
 
 /// Topics of some connections, each with the number of its subscribers among them.
 fn topics_of(context: &PeerContext, connections: &[ConnectionId]) -> Vec<(Arc<str>, u64)> {
-    let is_here = |id: &&ConnectionId| context.table.get(id.serial).is_some_and(|handle| handle.belongs_to(id.epoch));
+    let is_here = |id: &&ConnectionId| {
+        context
+            .table
+            .get(id.serial)
+            .is_some_and(|handle| handle.belongs_to(id.epoch))
+    };
     let mut counts = BTreeMap::new();
-    for topic in
-        connections.iter().filter(is_here).flat_map(|id| context.table.subscriptions().of_connection(id.serial))
+    for topic in connections
+        .iter()
+        .filter(is_here)
+        .flat_map(|id| context.table.subscriptions().of_connection(id.serial))
     {
         *counts.entry(topic).or_default() += 1;
     }
@@ -216,5 +305,8 @@ fn most(counts: Vec<(Arc<str>, u64)>, limit: usize) -> Vec<(Arc<str>, u64)> {
             most.pop();
         }
     }
-    most.into_sorted_vec().into_iter().map(|(Reverse(count), topic)| (topic, count)).collect()
+    most.into_sorted_vec()
+        .into_iter()
+        .map(|(Reverse(count), topic)| (topic, count))
+        .collect()
 }

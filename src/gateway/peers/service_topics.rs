@@ -25,14 +25,25 @@ pub(super) async fn change(
     begins: bool,
     deadline: Deadline,
 ) -> Subscribed {
-    let found = context.table.get(id.serial).or_else(|| context.table.detached().get(id.serial));
-    let Some(handle) = found.filter(|handle| handle.belongs_to(id.epoch)) else { return Subscribed::Gone };
+    let found = context
+        .table
+        .get(id.serial)
+        .or_else(|| context.table.detached().get(id.serial));
+    let Some(handle) = found.filter(|handle| handle.belongs_to(id.epoch)) else {
+        return Subscribed::Gone;
+    };
     let mut changed = topics.to_vec();
-    let decision = if begins { TopicDecision::Subscribed } else { TopicDecision::Unsubscribed };
+    let decision = if begins {
+        TopicDecision::Subscribed
+    } else {
+        TopicDecision::Unsubscribed
+    };
     let is_subscribed = |topic: &Arc<str>| context.table.subscriptions().has(id.serial, topic);
     if !begins {
         changed.retain(|topic| {
-            is_subscribed(topic) || handle.decision(topic).is_some() || handle.spare_position(topic).is_some()
+            is_subscribed(topic)
+                || handle.decision(topic).is_some()
+                || handle.spare_position(topic).is_some()
         });
     }
     let result = match begins {
@@ -44,7 +55,11 @@ pub(super) async fn change(
         Ok(revision) => revision,
         Err(why) => {
             let (code, why, temporary) = why.into_parts();
-            return Subscribed::Refused { code: code.to_owned(), why, temporary };
+            return Subscribed::Refused {
+                code: code.to_owned(),
+                why,
+                temporary,
+            };
         }
     };
     if !begins {
@@ -59,7 +74,10 @@ pub(super) async fn change(
         return Subscribed::Gone;
     }
     if !changed.is_empty() {
-        handle.notice(Notice::Topics(Arc::new(TopicChanges { begins, topics: changed })));
+        handle.notice(Notice::Topics(Arc::new(TopicChanges {
+            begins,
+            topics: changed,
+        })));
     }
     Subscribed::At(revision)
 }
@@ -87,7 +105,9 @@ async fn subscribe(
         // entered.
         context.table.leave_topics(handle.serial());
     }
-    let result = deadline.limit(confirmed(&*context.replica, commit, topics)).await;
+    let result = deadline
+        .limit(confirmed(&*context.replica, commit, topics))
+        .await;
     let refuse = |_: &SubscriptionError| {
         handle.decide(&added, None);
     };
@@ -95,7 +115,9 @@ async fn subscribe(
         // The streams go on since the commit, and only now every push finds them.
         handle.check_streams();
     }
-    result.map_err(|_| SubscriptionError::no_leader())?.inspect_err(refuse)
+    result
+        .map_err(|_| SubscriptionError::no_leader())?
+        .inspect_err(refuse)
 }
 
 /// Begins the streams of topics that are new to a client, if it follows all.
@@ -110,7 +132,9 @@ async fn open_streams(
     }
     let is_new = |name: &str| !context.streams.is_subscribed(handle, name);
     let new = topics.iter().filter(|topic| is_new(scope::bare(topic)));
-    let starts = new.map(|topic| (scope::bare(topic).into(), adapt(handle.usual_start(topic)))).collect();
+    let starts = new
+        .map(|topic| (scope::bare(topic).into(), adapt(handle.usual_start(topic))))
+        .collect();
     let mut openings = context.streams.openings(handle, starts).await;
     // The client may have subscribed itself meanwhile.
     openings.retain(|opening| is_new(&opening.name));
@@ -126,7 +150,10 @@ pub(crate) async fn catch_up(
     latest: TopicDecisions,
 ) -> bool {
     let mut added = Vec::new();
-    for (topic, decision) in latest.into_iter().filter(|(topic, decision)| known.get(topic) != Some(decision)) {
+    for (topic, decision) in latest
+        .into_iter()
+        .filter(|(topic, decision)| known.get(topic) != Some(decision))
+    {
         let (topics, subscriptions) = ([topic], context.table.subscriptions());
         match decision {
             TopicDecision::Subscribed if !subscriptions.has(handle.serial(), &topics[0]) => {
@@ -139,9 +166,16 @@ pub(crate) async fn catch_up(
         handle.decide(&topics, Some(decision));
     }
     let deadline = Deadline::after(context.settings.registrar.register_wait);
-    if !added.is_empty() && subscribe(context, handle, &added, Start::on_return, deadline).await.is_err() {
+    if !added.is_empty()
+        && subscribe(context, handle, &added, Start::on_return, deadline)
+            .await
+            .is_err()
+    {
         handle.record_unknown_topics();
-        tracing::warn!(serial = handle.serial(), "a client that has resumed lacks topics of a service");
+        tracing::warn!(
+            serial = handle.serial(),
+            "a client that has resumed lacks topics of a service"
+        );
     }
     !added.is_empty()
 }

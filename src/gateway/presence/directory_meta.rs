@@ -56,7 +56,13 @@ impl DirectoryMeta {
             if !self.users.contains_key(user) {
                 let (lookups, handle) = stream::abortable(lookups_of(replica, user));
                 self.lookups.push(lookups);
-                self.users.insert(Arc::clone(user), FollowedUser { replacements: None, lookups: handle });
+                self.users.insert(
+                    Arc::clone(user),
+                    FollowedUser {
+                        replacements: None,
+                        lookups: handle,
+                    },
+                );
             }
         }
         while self.next().now_or_never().flatten().is_some() {}
@@ -78,8 +84,15 @@ impl DirectoryMeta {
     /// Subscriber with the metadata that the directory has.
     pub(super) fn apply(&self, subscriber: &Subscriber) -> Subscriber {
         let mut shown = subscriber.clone();
-        let replacements = self.users.get(&shown.member.user).and_then(|user| user.replacements.as_ref());
-        if let Some((_, meta)) = replacements.into_iter().flatten().find(|(id, _)| *id == shown.member.id) {
+        let replacements = self
+            .users
+            .get(&shown.member.user)
+            .and_then(|user| user.replacements.as_ref());
+        if let Some((_, meta)) = replacements
+            .into_iter()
+            .flatten()
+            .find(|(id, _)| *id == shown.member.id)
+        {
             shown.member.meta.clone_from(meta);
         }
         shown
@@ -88,7 +101,11 @@ impl DirectoryMeta {
 
 /// Looks a user up now, and after each change.
 fn lookups_of(replica: &Arc<Replica>, user: &Arc<str>) -> BoxStream<'static, Lookup> {
-    let start = (Arc::clone(replica), replica.waiters().follow(Arc::clone(user)), Trigger::Nothing);
+    let start = (
+        Arc::clone(replica),
+        replica.waiters().follow(Arc::clone(user)),
+        Trigger::Nothing,
+    );
     let lookups = stream::unfold(start, |(replica, mut changes, trigger)| async move {
         match trigger {
             Trigger::Nothing => {}
@@ -97,15 +114,27 @@ fn lookups_of(replica: &Arc<Replica>, user: &Arc<str>) -> BoxStream<'static, Loo
         }
 
         let user = Arc::clone(&changes.name);
-        let found = replica.user(&user).await.ok().map(|at| replacements(&at.value));
-        let trigger = if found.is_some() { Trigger::Change } else { Trigger::Pause };
+        let found = replica
+            .user(&user)
+            .await
+            .ok()
+            .map(|at| replacements(&at.value));
+        let trigger = if found.is_some() {
+            Trigger::Change
+        } else {
+            Trigger::Pause
+        };
         Some(((user, found), (replica, changes, trigger)))
     });
     lookups.boxed()
 }
 
 fn replacements(connections: &[LocatedConnection]) -> Replacements {
-    let replaced = connections.iter().filter(|found| found.connection.meta_version > 1);
+    let replaced = connections
+        .iter()
+        .filter(|found| found.connection.meta_version > 1);
     let is_short = |meta: &Arc<str>| meta.len() <= PRESENCE_META_BYTES_MAX;
-    replaced.map(|found| (found.id, found.connection.meta.clone().filter(is_short))).collect()
+    replaced
+        .map(|found| (found.id, found.connection.meta.clone().filter(is_short)))
+        .collect()
 }

@@ -28,7 +28,10 @@ pub(crate) struct TopicPlace {
 impl TopicPlaces {
     /// Creates places of which one app may hold `share`.
     pub(super) fn new(share: usize) -> Self {
-        Self { shares: Shares::new(share), by_topic: Arc::default() }
+        Self {
+            shares: Shares::new(share),
+            by_topic: Arc::default(),
+        }
     }
 
     /// Place of a topic. `None` if the topic has none, and its app has no room.
@@ -39,7 +42,11 @@ impl TopicPlaces {
         }
 
         let _permit = self.shares.try_take(scope::app_of(topic), 1)?;
-        let place = Arc::new(TopicPlace { topic: Arc::clone(topic), by_topic: Arc::clone(&self.by_topic), _permit });
+        let place = Arc::new(TopicPlace {
+            topic: Arc::clone(topic),
+            by_topic: Arc::clone(&self.by_topic),
+            _permit,
+        });
         by_topic.insert(Arc::clone(topic), Arc::downgrade(&place));
         Some(place)
     }
@@ -49,7 +56,10 @@ impl Drop for TopicPlace {
     fn drop(&mut self) {
         let mut by_topic = self.by_topic.lock();
         // The topic may have a new place by now.
-        if by_topic.get(&self.topic).is_some_and(|place| place.strong_count() == 0) {
+        if by_topic
+            .get(&self.topic)
+            .is_some_and(|place| place.strong_count() == 0)
+        {
             by_topic.remove(&self.topic);
         }
     }

@@ -89,14 +89,23 @@ impl Roster {
 
     /// Takes the presence that the gateways report. Returns the frame for earlier viewers, if
     /// anything has changed for them.
-    pub(super) fn update(&mut self, mut reported: PresenceState, now: Instant, of: (&str, Revision)) -> Option<String> {
+    pub(super) fn update(
+        &mut self,
+        mut reported: PresenceState,
+        now: Instant,
+        of: (&str, Revision),
+    ) -> Option<String> {
         let before = self.told.take();
         let mut departed = std::mem::take(&mut self.departed);
         if let PresenceState::Members(members) = &mut reported {
             // The old gateway may list a connection for a moment after its client has resumed.
             let replaced: BTreeSet<_> = members.values().filter_map(|of| of.replaces).collect();
             members.retain(|id, _| !replaced.contains(id));
-            let listed = before.as_deref().and_then(PresenceState::members).into_iter().flatten();
+            let listed = before
+                .as_deref()
+                .and_then(PresenceState::members)
+                .into_iter()
+                .flatten();
             for (id, subscriber) in listed.filter(|(id, _)| !replaced.contains(id)) {
                 let until = departed.remove(id).unwrap_or(now + GRACE);
                 if !members.contains_key(id) && until > now {
@@ -107,7 +116,9 @@ impl Roster {
         }
         let after = &**self.told.insert(Arc::new(reported));
         let frame = match (before.as_deref().filter(|before| *before != after)?, after) {
-            (PresenceState::Members(before), PresenceState::Members(after)) => Frame::change(before, after),
+            (PresenceState::Members(before), PresenceState::Members(after)) => {
+                Frame::change(before, after)
+            }
             (_, after) => Frame::whole(after),
         };
         Some(frame.encode(of))
@@ -117,52 +128,103 @@ impl Roster {
     pub(super) fn whole(&self, topic: &Arc<str>, revision: Revision) -> Option<Arc<PresenceFrame>> {
         let state = Arc::clone(self.told.as_ref()?);
         let topic = Arc::clone(topic);
-        let bytes = state.members().into_iter().flat_map(BTreeMap::values).map(entry_bytes).sum();
-        Some(PresenceFrame::new(bytes, move || Frame::whole(&state).encode((&topic, revision))))
+        let bytes = state
+            .members()
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .map(entry_bytes)
+            .sum();
+        Some(PresenceFrame::new(bytes, move || {
+            Frame::whole(&state).encode((&topic, revision))
+        }))
     }
 }
 
 impl PresenceState {
     fn members(&self) -> Option<&Subscribers> {
-        if let Self::Members(members) = self { Some(members) } else { None }
+        if let Self::Members(members) = self {
+            Some(members)
+        } else {
+            None
+        }
     }
 }
 
 impl<'a> Frame<'a> {
     fn whole(state: &'a PresenceState) -> Self {
         match state {
-            PresenceState::Members(members) => {
-                Self { state: Some(members.values().map(|of| entry(of, None)).collect()), ..Self::default() }
-            }
-            PresenceState::Count(count) => Self { count: Some(*count), ..Self::default() },
+            PresenceState::Members(members) => Self {
+                state: Some(members.values().map(|of| entry(of, None)).collect()),
+                ..Self::default()
+            },
+            PresenceState::Count(count) => Self {
+                count: Some(*count),
+                ..Self::default()
+            },
         }
     }
 
     /// A subscriber with new data appears in `joins` again.
     fn change(before: &'a Subscribers, after: &'a Subscribers) -> Self {
-        let joins = after.values().filter(|of| before.get(&of.member.id) != Some(of));
-        let joins = joins.map(|of| entry(of, of.replaces.filter(|old| before.contains_key(old)))).collect();
-        let leaves = before.values().filter(|of| !after.contains_key(&of.member.id)).map(|of| entry(of, None));
-        Self { joins: Some(joins), leaves: Some(leaves.collect()), ..Self::default() }
+        let joins = after
+            .values()
+            .filter(|of| before.get(&of.member.id) != Some(of));
+        let joins = joins
+            .map(|of| entry(of, of.replaces.filter(|old| before.contains_key(old))))
+            .collect();
+        let leaves = before
+            .values()
+            .filter(|of| !after.contains_key(&of.member.id))
+            .map(|of| entry(of, None));
+        Self {
+            joins: Some(joins),
+            leaves: Some(leaves.collect()),
+            ..Self::default()
+        }
     }
 
     fn encode(self, (topic, revision): (&'a str, Revision)) -> String {
-        serde_json::to_string(&Self { topic: scope::bare(topic), revision, ..self }).expect("a frame has a JSON form")
+        serde_json::to_string(&Self {
+            topic: scope::bare(topic),
+            revision,
+            ..self
+        })
+        .expect("a frame has a JSON form")
     }
 }
 
 fn entry_bytes(Subscriber { member, status, .. }: &Subscriber) -> usize {
-    let data: usize = [&member.meta, status].into_iter().flatten().map(|text| text.len()).sum();
+    let data: usize = [&member.meta, status]
+        .into_iter()
+        .flatten()
+        .map(|text| text.len())
+        .sum();
     ENTRY_BYTES + member.user.len() + member.device.len() + data
 }
 
 fn entry(subscriber: &Subscriber, replaces: Option<ConnectionId>) -> (String, Entry<'_>) {
-    let Subscriber { member: Member { id, user, device, meta }, status, .. } = subscriber;
+    let Subscriber {
+        member:
+            Member {
+                id,
+                user,
+                device,
+                meta,
+            },
+        status,
+        ..
+    } = subscriber;
     // These texts came from JSON, so the conversion succeeds.
     let [meta, status] = [meta, status].map(|text| serde_json::from_str(text.as_deref()?).ok());
     (
         id.to_string(),
-        Entry { user: scope::bare(user), device, meta, status, replaces: replaces.map(|id| id.to_string()) },
+        Entry {
+            user: scope::bare(user),
+            device,
+            meta,
+            status,
+            replaces: replaces.map(|id| id.to_string()),
+        },
     )
 }
 
@@ -176,14 +238,27 @@ mod tests {
     fn list(serials: &[(u64, u64)]) -> PresenceState {
         let id = |serial| ConnectionId { epoch: 1, serial };
         let subscriber = |&(serial, old): &(u64, u64)| {
-            let member = Member { id: id(serial), user: "a".into(), device: "".into(), meta: None };
-            (id(serial), Subscriber { replaces: (old > 0).then(|| id(old)), ..member.into() })
+            let member = Member {
+                id: id(serial),
+                user: "a".into(),
+                device: "".into(),
+                meta: None,
+            };
+            (
+                id(serial),
+                Subscriber {
+                    replaces: (old > 0).then(|| id(old)),
+                    ..member.into()
+                },
+            )
         };
         PresenceState::Members(serials.iter().map(subscriber).collect())
     }
 
     fn update(roster: &mut Roster, state: PresenceState, now: Instant) -> Option<Value> {
-        roster.update(state, now, ("room", 9)).map(|frame| serde_json::from_str(&frame).unwrap())
+        roster
+            .update(state, now, ("room", 9))
+            .map(|frame| serde_json::from_str(&frame).unwrap())
     }
 
     fn change(joins: &Value, leaves: &Value) -> Value {
@@ -194,22 +269,49 @@ mod tests {
     fn a_subscriber_leaves_after_its_grace_and_not_if_it_is_back_by_then() {
         let (mut roster, start, a) = (Roster::default(), Instant::now(), json!({"user": "a"}));
         assert_eq!(update(&mut roster, list(&[(1, 0), (2, 0)]), start), None);
-        assert_eq!(update(&mut roster, list(&[(3, 0)]), start), Some(change(&json!({"c-1-3": a}), &json!({}))));
+        assert_eq!(
+            update(&mut roster, list(&[(3, 0)]), start),
+            Some(change(&json!({"c-1-3": a}), &json!({})))
+        );
         assert_eq!(roster.next_departure(), Some(start + GRACE));
-        assert_eq!(update(&mut roster, list(&[(2, 0), (3, 0)]), start + GRACE / 2), None);
+        assert_eq!(
+            update(&mut roster, list(&[(2, 0), (3, 0)]), start + GRACE / 2),
+            None
+        );
         let left = update(&mut roster, list(&[(2, 0), (3, 0)]), start + GRACE);
-        assert_eq!((left, roster.next_departure()), (Some(change(&json!({}), &json!({"c-1-1": a}))), None));
+        assert_eq!(
+            (left, roster.next_departure()),
+            (Some(change(&json!({}), &json!({"c-1-1": a}))), None)
+        );
     }
 
     #[test]
     fn a_resume_is_one_frame_whichever_gateway_reports_first() {
-        let replaced = change(&json!({"c-1-2": {"user": "a", "replaces": "c-1-1"}}), &json!({"c-1-1": {"user": "a"}}));
-        for reports in [[list(&[]), list(&[(2, 1)])], [list(&[(1, 0), (2, 1)]), list(&[(2, 1)])]] {
+        let replaced = change(
+            &json!({"c-1-2": {"user": "a", "replaces": "c-1-1"}}),
+            &json!({"c-1-1": {"user": "a"}}),
+        );
+        for reports in [
+            [list(&[]), list(&[(2, 1)])],
+            [list(&[(1, 0), (2, 1)]), list(&[(2, 1)])],
+        ] {
             let (mut roster, now) = (Roster::default(), Instant::now());
             update(&mut roster, list(&[(1, 0)]), now);
-            let frames: Vec<_> = reports.into_iter().filter_map(|state| update(&mut roster, state, now)).collect();
-            assert_eq!((frames, roster.next_departure()), (vec![replaced.clone()], None));
-            assert!(!roster.whole(&"room".into(), 9).unwrap().text().contains("c-1-1"));
+            let frames: Vec<_> = reports
+                .into_iter()
+                .filter_map(|state| update(&mut roster, state, now))
+                .collect();
+            assert_eq!(
+                (frames, roster.next_departure()),
+                (vec![replaced.clone()], None)
+            );
+            assert!(
+                !roster
+                    .whole(&"room".into(), 9)
+                    .unwrap()
+                    .text()
+                    .contains("c-1-1")
+            );
         }
     }
 
@@ -220,9 +322,15 @@ mod tests {
         update(&mut roster, list(&[]), now);
         let count = json!({"type": "presence", "topic": "room", "count": 1001, "revision": 9});
         assert_eq!(
-            (update(&mut roster, PresenceState::Count(1001), now), roster.next_departure()),
+            (
+                update(&mut roster, PresenceState::Count(1001), now),
+                roster.next_departure()
+            ),
             (Some(count), None)
         );
-        assert_eq!(update(&mut roster, list(&[(2, 0)]), now).unwrap()["state"], json!({"c-1-2": {"user": "a"}}));
+        assert_eq!(
+            update(&mut roster, list(&[(2, 0)]), now).unwrap()["state"],
+            json!({"c-1-2": {"user": "a"}})
+        );
     }
 }

@@ -53,24 +53,55 @@ impl SentLists {
 
         let before = known.and_then(|cursor| self.lists.lock().remove(&cursor));
         let mut answer = whole(before.as_ref().map(|list| list.version).or(known)).await;
-        let GatewayAnswer::Subscribers { version, members, left, cursor, .. } = &mut answer else { return answer };
+        let GatewayAnswer::Subscribers {
+            version,
+            members,
+            left,
+            cursor,
+            ..
+        } = &mut answer
+        else {
+            return answer;
+        };
         let Some(members) = members else {
             *cursor = before.map(|list| self.keep(list));
             return answer;
         };
 
-        let hashes: BTreeMap<_, _> = members.iter().map(|of| (of.member.id, self.hash(of))).collect();
+        let hashes: BTreeMap<_, _> = members
+            .iter()
+            .map(|of| (of.member.id, self.hash(of)))
+            .collect();
         if let Some(SentList { hashes: former, .. }) = before {
             members.retain(|of| former.get(&of.member.id) != hashes.get(&of.member.id));
-            *left = Some(former.into_keys().filter(|id| !hashes.contains_key(id)).collect());
+            *left = Some(
+                former
+                    .into_keys()
+                    .filter(|id| !hashes.contains_key(id))
+                    .collect(),
+            );
         }
-        *cursor = Some(self.keep(SentList { version: *version, hashes }));
+        *cursor = Some(self.keep(SentList {
+            version: *version,
+            hashes,
+        }));
         answer
     }
 
     fn hash(&self, subscriber: &Subscriber) -> u64 {
-        let Subscriber { member: Member { id: _, user, device, meta }, status, replaces } = subscriber;
-        self.hashing.hash_one((user, device, meta, status, replaces))
+        let Subscriber {
+            member:
+                Member {
+                    id: _,
+                    user,
+                    device,
+                    meta,
+                },
+            status,
+            replaces,
+        } = subscriber;
+        self.hashing
+            .hash_one((user, device, meta, status, replaces))
     }
 
     /// Keeps a list, and returns its cursor.
@@ -79,7 +110,11 @@ impl SentLists {
         let now = Instant::now();
 
         let mut lists = self.lists.lock();
-        while lists.pop_expired(now).or_else(|| lists.pop_if_full(ANSWERS_MAX)).is_some() {}
+        while lists
+            .pop_expired(now)
+            .or_else(|| lists.pop_if_full(ANSWERS_MAX))
+            .is_some()
+        {}
         lists.insert(cursor, list, now + KEPT_FOR);
         cursor
     }
@@ -95,21 +130,49 @@ mod tests {
     type Summary = (Option<Vec<u64>>, Option<Vec<u64>>, Option<u64>);
 
     /// Asks for a topic that has this version, and these subscribers with their status.
-    async fn ask(lists: &SentLists, known: Option<u64>, version: u64, all: &[(u64, &str)]) -> Summary {
+    async fn ask(
+        lists: &SentLists,
+        known: Option<u64>,
+        version: u64,
+        all: &[(u64, &str)],
+    ) -> Summary {
         let subscriber = |&(serial, status): &(u64, &str)| {
-            let member =
-                Member { id: ConnectionId { epoch: 1, serial }, user: "a".into(), device: "".into(), meta: None };
-            Subscriber { status: Some(status.into()), ..member.into() }
+            let member = Member {
+                id: ConnectionId { epoch: 1, serial },
+                user: "a".into(),
+                device: "".into(),
+                meta: None,
+            };
+            Subscriber {
+                status: Some(status.into()),
+                ..member.into()
+            }
         };
         let whole = |known| {
             let members = (known != Some(version)).then(|| all.iter().map(subscriber).collect());
-            ready(GatewayAnswer::Subscribers { version, count: 0, members, left: None, cursor: None })
+            ready(GatewayAnswer::Subscribers {
+                version,
+                count: 0,
+                members,
+                left: None,
+                cursor: None,
+            })
         };
-        let GatewayAnswer::Subscribers { members, left, cursor, .. } = lists.answer(known, whole).await else {
+        let GatewayAnswer::Subscribers {
+            members,
+            left,
+            cursor,
+            ..
+        } = lists.answer(known, whole).await
+        else {
             panic!()
         };
         let members = members.map(|all| all.iter().map(|of| of.member.id.serial).collect());
-        (members, left.map(|all| all.iter().map(|id| id.serial).collect()), cursor)
+        (
+            members,
+            left.map(|all| all.iter().map(|id| id.serial).collect()),
+            cursor,
+        )
     }
 
     #[tokio::test]
@@ -127,6 +190,9 @@ mod tests {
 
         let (members, left, _) = ask(&lists, second, 8, &after).await;
         assert_eq!((members, left), (Some(vec![1, 2, 4]), None));
-        assert_eq!(ask(&lists, Some(7), 8, &after).await, (Some(vec![1, 2, 4]), None, None));
+        assert_eq!(
+            ask(&lists, Some(7), 8, &after).await,
+            (Some(vec![1, 2, 4]), None, None)
+        );
     }
 }

@@ -92,9 +92,21 @@ impl Presence {
         lease: Arc<Lease>,
         links: &QueryLinks,
     ) -> Self {
-        let (tasks, links) = (TaskSet::new("presence of topics"), Arc::new(CallLinks::new(links)));
+        let (tasks, links) = (
+            TaskSet::new("presence of topics"),
+            Arc::new(CallLinks::new(links)),
+        );
         let places = TopicPlaces::new(WATCHED_MAX);
-        Self { watched: Lock::default(), places, sent_lists: SentLists::default(), table, replica, lease, links, tasks }
+        Self {
+            watched: Lock::default(),
+            places,
+            sent_lists: SentLists::default(),
+            table,
+            replica,
+            lease,
+            links,
+            tasks,
+        }
     }
 
     /// Place for the presence of a topic. `None` if its app can't have one more.
@@ -108,13 +120,22 @@ impl Presence {
         let topic = &Arc::clone(&place.topic);
         let (mut watched, changed) = (self.watched.lock(), &self.table.subscriptions().changed);
         let is_new = !watched.contains_key(topic);
-        let nobody = Viewers { _place: place, told: BTreeSet::new(), new: BTreeMap::new() };
+        let nobody = Viewers {
+            _place: place,
+            told: BTreeSet::new(),
+            new: BTreeMap::new(),
+        };
         let viewers = watched.entry(Arc::clone(topic)).or_insert(nobody);
         viewers.told.remove(&serial);
         viewers.new.insert(serial, Instant::now());
         if is_new {
-            let (in_directory, here) = (self.replica.pin_topic(topic), changed.follow(Arc::clone(topic)));
-            self.tasks.run(TopicWatcher::new(Arc::downgrade(self), Arc::clone(topic)).run(in_directory, here));
+            let (in_directory, here) = (
+                self.replica.pin_topic(topic),
+                changed.follow(Arc::clone(topic)),
+            );
+            self.tasks.run(
+                TopicWatcher::new(Arc::downgrade(self), Arc::clone(topic)).run(in_directory, here),
+            );
         } else {
             changed.wake(topic);
         }
@@ -123,8 +144,13 @@ impl Presence {
     /// Selects the topics whose subscribers a client sees.
     pub(crate) fn seen_by(&self, serial: Serial, topics: &[Arc<str>]) -> Vec<Arc<str>> {
         let watched = self.watched.lock();
-        let sees = |viewers: &Viewers| viewers.told.contains(&serial) || viewers.new.contains_key(&serial);
-        topics.iter().filter(|topic| watched.get(*topic).is_some_and(sees)).cloned().collect()
+        let sees =
+            |viewers: &Viewers| viewers.told.contains(&serial) || viewers.new.contains_key(&serial);
+        topics
+            .iter()
+            .filter(|topic| watched.get(*topic).is_some_and(sees))
+            .cloned()
+            .collect()
     }
 }
 
@@ -159,17 +185,33 @@ impl TopicWatcher {
     /// changes of its gateways and of its subscribers here.
     async fn run(mut self, mut in_directory: NameChanges, mut here: NameChanges) {
         let first_wait = Deadline::after(FIRST_WAIT);
-        while let Some(presence) = self.presence.upgrade().filter(|presence| self.retain_viewers(presence)) {
+        while let Some(presence) = self
+            .presence
+            .upgrade()
+            .filter(|presence| self.retain_viewers(presence))
+        {
             let window = Deadline::after(WINDOW);
             let complete = self.query_gateways(&presence, first_wait);
             self.follow_meta(&presence.replica);
-            if (complete && self.directory_meta.is_complete()) || self.roster.has_begun() || first_wait.has_passed() {
+            if (complete && self.directory_meta.is_complete())
+                || self.roster.has_begun()
+                || first_wait.has_passed()
+            {
                 self.tell(&presence);
             }
-            let has_newcomers = presence.watched.lock().get(&self.topic).is_some_and(|of| !of.new.is_empty());
+            let has_newcomers = presence
+                .watched
+                .lock()
+                .get(&self.topic)
+                .is_some_and(|of| !of.new.is_empty());
             drop(presence);
-            let waiting = self.failed.iter().filter(|(epoch, _)| !self.under_way.contains_key(epoch));
-            let due = waiting.map(|(_, (_, at))| *at).chain(has_newcomers.then(Instant::now));
+            let waiting = self
+                .failed
+                .iter()
+                .filter(|(epoch, _)| !self.under_way.contains_key(epoch));
+            let due = waiting
+                .map(|(_, (_, at))| *at)
+                .chain(has_newcomers.then(Instant::now));
             let due = due.chain(self.roster.next_departure()).min();
             tokio::select! {
                 () = in_directory.next() => {}
@@ -191,7 +233,9 @@ impl TopicWatcher {
     /// Removes viewers that are no longer subscribed. Returns whether any are left.
     fn retain_viewers(&self, presence: &Presence) -> bool {
         let mut watched = presence.watched.lock();
-        let Some(viewers) = watched.get_mut(&self.topic) else { return false };
+        let Some(viewers) = watched.get_mut(&self.topic) else {
+            return false;
+        };
         let stays = |serial: &Serial| presence.table.subscriptions().has(*serial, &self.topic);
         viewers.told.retain(stays);
         viewers.new.retain(|serial, _| stays(serial));
@@ -205,27 +249,44 @@ impl TopicWatcher {
     /// Queries every gateway of the topic without a pending query, and removes gateways that no
     /// longer have subscribers. Returns whether all gateways have answered at least once.
     fn query_gateways(&mut self, presence: &Presence, first_wait: Deadline) -> bool {
-        let TopicSessions { sessions: mut gateways, is_exact, .. } =
-            TopicSessions::now(&*presence.replica, &self.topic);
+        let TopicSessions {
+            sessions: mut gateways,
+            is_exact,
+            ..
+        } = TopicSessions::now(&*presence.replica, &self.topic);
         if !is_exact && first_wait.left() > FIRST_WAIT / 2 {
             // A node is about to name the gateways.
             return false;
         }
         // A custom gateway without a stream takes no queries.
-        gateways.retain(|(_, session)| session.addresses.peer.is_some() || session.attachment.is_some());
-        let stays = |epoch: &Epoch| gateways.binary_search_by_key(epoch, |(other, _)| *other).is_ok();
+        gateways.retain(|(_, session)| {
+            session.addresses.peer.is_some() || session.attachment.is_some()
+        });
+        let stays = |epoch: &Epoch| {
+            gateways
+                .binary_search_by_key(epoch, |(other, _)| *other)
+                .is_ok()
+        };
         self.known.retain(|epoch, _| stays(epoch));
         self.failed.retain(|epoch, _| stays(epoch));
-        self.under_way.extract_if(.., |epoch, _| !stays(epoch)).for_each(|(_, query)| query.abort());
+        self.under_way
+            .extract_if(.., |epoch, _| !stays(epoch))
+            .for_each(|(_, query)| query.abort());
         for (epoch, session) in &gateways {
-            if !self.under_way.contains_key(epoch) && self.failed.get(epoch).is_none_or(|(_, at)| *at <= Instant::now())
+            if !self.under_way.contains_key(epoch)
+                && self
+                    .failed
+                    .get(epoch)
+                    .is_none_or(|(_, at)| *at <= Instant::now())
             {
                 let (query, handle) = abortable(self.ask(presence, *epoch, session));
                 self.pending_queries.push(query);
                 self.under_way.insert(*epoch, handle);
             }
         }
-        gateways.iter().all(|(epoch, _)| self.known.contains_key(epoch))
+        gateways
+            .iter()
+            .all(|(epoch, _)| self.known.contains_key(epoch))
     }
 
     fn ask(&self, presence: &Presence, epoch: Epoch, session: &Arc<Session>) -> PendingQuery {
@@ -235,19 +296,41 @@ impl TopicWatcher {
         if presence.lease.epoch() == Some(epoch) {
             let table = Arc::clone(&presence.table);
             return Box::pin(async move {
-                (epoch, Some(subscribers::changed(&table, &topic, known, Deadline::after(OWN_WAIT)).await))
+                (
+                    epoch,
+                    Some(
+                        subscribers::changed(&table, &topic, known, Deadline::after(OWN_WAIT))
+                            .await,
+                    ),
+                )
             });
         }
         let (links, session) = (Arc::clone(&presence.links), Arc::clone(session));
-        Box::pin(async move { (epoch, links.subscribers((epoch, &session), topic, known).await) })
+        Box::pin(async move {
+            (
+                epoch,
+                links.subscribers((epoch, &session), topic, known).await,
+            )
+        })
     }
 
     fn take(&mut self, (epoch, answer): (Epoch, Option<GatewayAnswer>)) {
         self.under_way.remove(&epoch);
-        let failures = self.failed.remove(&epoch).map_or(0, |(failures, _)| failures);
-        let Some(GatewayAnswer::Subscribers { version, count, members, left, cursor }) = answer else {
+        let failures = self
+            .failed
+            .remove(&epoch)
+            .map_or(0, |(failures, _)| failures);
+        let Some(GatewayAnswer::Subscribers {
+            version,
+            count,
+            members,
+            left,
+            cursor,
+        }) = answer
+        else {
             let pause = random::jittered(WINDOW * (1 << failures.min(DOUBLINGS_MAX)), 0.2);
-            self.failed.insert(epoch, (failures.saturating_add(1), Instant::now() + pause));
+            self.failed
+                .insert(epoch, (failures.saturating_add(1), Instant::now() + pause));
             // The query has spent its cursor, and the next one may reach another carrier.
             if let Some(known) = self.known.get_mut(&epoch) {
                 known.version = None;
@@ -265,7 +348,9 @@ impl TopicWatcher {
         for id in left.iter().flatten() {
             known.members.remove(id);
         }
-        known.members.extend(members.into_iter().map(|of| (of.member.id, of)));
+        known
+            .members
+            .extend(members.into_iter().map(|of| (of.member.id, of)));
     }
 
     /// Number of subscribers, if they are too many to list.
@@ -277,9 +362,19 @@ impl TopicWatcher {
     /// Follows the users of the listed subscribers that are clients of own servers.
     fn follow_meta(&mut self, replica: &Arc<Replica>) {
         let is_listed = self.excess().is_none();
-        let is_own_server = |epoch| replica.session(epoch).value.is_some_and(|session| session.attachment.is_some());
-        let of_own_servers = self.known.iter().filter(|(epoch, _)| is_listed && is_own_server(**epoch));
-        let users = of_own_servers.flat_map(|(_, known)| known.members.values()).map(|of| &of.member.user);
+        let is_own_server = |epoch| {
+            replica
+                .session(epoch)
+                .value
+                .is_some_and(|session| session.attachment.is_some())
+        };
+        let of_own_servers = self
+            .known
+            .iter()
+            .filter(|(epoch, _)| is_listed && is_own_server(**epoch));
+        let users = of_own_servers
+            .flat_map(|(_, known)| known.members.values())
+            .map(|of| &of.member.user);
         self.directory_meta.follow(replica, &users.collect());
     }
 
@@ -289,24 +384,42 @@ impl TopicWatcher {
             PresenceState::Count(count)
         } else {
             let members = self.known.values().flat_map(|known| &known.members);
-            PresenceState::Members(members.map(|(id, of)| (*id, self.directory_meta.apply(of))).collect())
+            PresenceState::Members(
+                members
+                    .map(|(id, of)| (*id, self.directory_meta.apply(of)))
+                    .collect(),
+            )
         };
         let revision = presence.replica.revision();
-        let change = self.roster.update(reported, Instant::now(), (&self.topic, revision)).map(Arc::from);
+        let change = self
+            .roster
+            .update(reported, Instant::now(), (&self.topic, revision))
+            .map(Arc::from);
         let (told, new) = {
             let mut watched = presence.watched.lock();
-            let Some(viewers) = watched.get_mut(&self.topic) else { return };
+            let Some(viewers) = watched.get_mut(&self.topic) else {
+                return;
+            };
             let told = viewers.told.clone();
             let is_due = |serial: &Serial, since: &mut Instant| {
                 since.elapsed() >= FIRST_WAIT || is_listed(&self.roster, &presence.table, *serial)
             };
-            let new: BTreeSet<Serial> = viewers.new.extract_if(.., is_due).map(|(serial, _)| serial).collect();
+            let new: BTreeSet<Serial> = viewers
+                .new
+                .extract_if(.., is_due)
+                .map(|(serial, _)| serial)
+                .collect();
             viewers.told.extend(&new);
             (told, new)
         };
 
-        let Some(state) = self.roster.whole(&self.topic, revision) else { return };
-        let earlier = told.iter().filter(|_| change.is_some()).map(|serial| (*serial, change.as_ref()));
+        let Some(state) = self.roster.whole(&self.topic, revision) else {
+            return;
+        };
+        let earlier = told
+            .iter()
+            .filter(|_| change.is_some())
+            .map(|serial| (*serial, change.as_ref()));
         for (serial, change) in earlier.chain(new.iter().map(|serial| (*serial, None))) {
             // The second check keeps nearly all frames from following the answer to `unsubscribe`.
             if presence.table.subscriptions().has(serial, &self.topic)
@@ -322,7 +435,12 @@ impl TopicWatcher {
 /// its subscription.
 fn is_listed(roster: &Roster, table: &ConnectionTable, serial: Serial) -> bool {
     let bound = table.get(serial).and_then(|handle| handle.grant());
-    bound.is_none_or(|bound| roster.shows(ConnectionId { epoch: bound.epoch, serial }))
+    bound.is_none_or(|bound| {
+        roster.shows(ConnectionId {
+            epoch: bound.epoch,
+            serial,
+        })
+    })
 }
 
 #[cfg(test)]
@@ -335,21 +453,44 @@ mod tests {
     fn a_gateway_that_does_not_answer_keeps_its_last_known_subscribers() {
         let mut watch = TopicWatcher::new(Weak::new(), "room".into());
         let answer = |version, serials: Option<&[u64]>, left: Option<&[u64]>| {
-            let id = |serial: &u64| ConnectionId { epoch: 1, serial: *serial };
-            let member = |serial| Member { id: id(serial), user: "a".into(), device: "".into(), meta: None }.into();
+            let id = |serial: &u64| ConnectionId {
+                epoch: 1,
+                serial: *serial,
+            };
+            let member = |serial| {
+                Member {
+                    id: id(serial),
+                    user: "a".into(),
+                    device: "".into(),
+                    meta: None,
+                }
+                .into()
+            };
             let members = serials.map(|serials| serials.iter().map(member).collect());
             let left = left.map(|serials| serials.iter().map(id).collect());
-            Some(GatewayAnswer::Subscribers { version, count: 1, members, left, cursor: None })
+            Some(GatewayAnswer::Subscribers {
+                version,
+                count: 1,
+                members,
+                left,
+                cursor: None,
+            })
         };
         let mut take = |answer| {
             watch.take((1, answer));
             let known = &watch.known[&1];
-            (known.members.keys().map(|id| id.serial).collect::<Vec<_>>(), known.version)
+            (
+                known.members.keys().map(|id| id.serial).collect::<Vec<_>>(),
+                known.version,
+            )
         };
 
         assert_eq!(take(answer(5, Some(&[1, 2]), None)), (vec![1, 2], Some(5)));
         assert_eq!(take(answer(5, None, None)), (vec![1, 2], Some(5)));
-        assert_eq!(take(answer(6, Some(&[3]), Some(&[1]))), (vec![2, 3], Some(6)));
+        assert_eq!(
+            take(answer(6, Some(&[3]), Some(&[1]))),
+            (vec![2, 3], Some(6))
+        );
         assert_eq!(take(None), (vec![2, 3], None));
         assert_eq!(take(answer(7, Some(&[]), None)), (vec![], Some(7)));
     }

@@ -74,8 +74,16 @@ impl UserFollowers {
     /// Adds users to those that a client follows. The client receives their current state.
     pub(crate) fn follow(&self, client: Serial, users: &[Arc<str>]) -> Result<(), FollowError> {
         let mut state = self.state();
-        let State { users: followed, by_client, by_app, dirty } = &mut *state;
-        let app = users.first().and_then(|user| scope::app_of(user)).unwrap_or_default();
+        let State {
+            users: followed,
+            by_client,
+            by_app,
+            dirty,
+        } = &mut *state;
+        let app = users
+            .first()
+            .and_then(|user| scope::app_of(user))
+            .unwrap_or_default();
         let mine = by_client.entry(client).or_default();
         let mut all = mine.clone();
         all.extend(users.iter().cloned());
@@ -83,7 +91,9 @@ impl UserFollowers {
         let of_app = by_app.get(app).unwrap_or(&0) + added;
         let refused = if all.len() > USERS_OF_CLIENT_MAX {
             Some(FollowError::Client)
-        } else if of_app > PAIRS_MAX || self.pairs.load(Ordering::Relaxed) + added > SHARES * PAIRS_MAX {
+        } else if of_app > PAIRS_MAX
+            || self.pairs.load(Ordering::Relaxed) + added > SHARES * PAIRS_MAX
+        {
             Some(FollowError::Gateway)
         } else {
             None
@@ -101,7 +111,10 @@ impl UserFollowers {
         }
         for user in users {
             // A repeated request gets the state again.
-            followed.entry(Arc::clone(user)).or_default().insert(client, None);
+            followed
+                .entry(Arc::clone(user))
+                .or_default()
+                .insert(client, None);
             dirty.insert(Arc::clone(user));
         }
         drop(state);
@@ -146,14 +159,20 @@ impl UserFollowers {
             return;
         }
         self.changed_at.store(revision, Ordering::Relaxed);
-        if events.iter().any(|event| matches!(event, Event::SessionEnded { .. })) {
+        if events
+            .iter()
+            .any(|event| matches!(event, Event::SessionEnded { .. }))
+        {
             // The event does not list the users of the session, so all are looked up.
             return self.missed_some();
         }
         let mut state = self.state();
         let State { users, dirty, .. } = &mut *state;
         let before = dirty.len();
-        let changed = events.iter().filter_map(Event::user).filter_map(|user| users.get_key_value(user));
+        let changed = events
+            .iter()
+            .filter_map(Event::user)
+            .filter_map(|user| users.get_key_value(user));
         dirty.extend(changed.map(|(user, _)| Arc::clone(user)));
         if dirty.len() > before {
             drop(state);
@@ -173,10 +192,19 @@ impl UserFollowers {
     /// Removes clients whose connections are closed.
     fn sweep(&self, is_there: impl Fn(Serial) -> bool) {
         let mut state = self.state();
-        let gone: Vec<_> = state.by_client.iter().filter(|(client, _)| !is_there(**client)).collect();
-        let gone: Vec<_> = gone.into_iter().map(|(client, users)| (*client, users.clone())).collect();
+        let gone: Vec<_> = state
+            .by_client
+            .iter()
+            .filter(|(client, _)| !is_there(**client))
+            .collect();
+        let gone: Vec<_> = gone
+            .into_iter()
+            .map(|(client, users)| (*client, users.clone()))
+            .collect();
         for (client, users) in gone {
-            users.iter().for_each(|user| self.remove(&mut state, client, user));
+            users
+                .iter()
+                .for_each(|user| self.remove(&mut state, client, user));
         }
     }
 
@@ -187,7 +215,9 @@ impl UserFollowers {
         for (user, is_online) in known {
             for (client, told) in state.users.get_mut(user).into_iter().flatten() {
                 if told.replace(*is_online) != Some(*is_online) {
-                    news.entry(*client).or_default().push((Arc::clone(user), *is_online));
+                    news.entry(*client)
+                        .or_default()
+                        .push((Arc::clone(user), *is_online));
                 }
             }
         }
@@ -195,11 +225,15 @@ impl UserFollowers {
     }
 
     fn take_dirty(&self) -> Vec<Arc<str>> {
-        std::mem::take(&mut self.state().dirty).into_iter().collect()
+        std::mem::take(&mut self.state().dirty)
+            .into_iter()
+            .collect()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no code panics while holding this lock")
+        self.state
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
@@ -230,7 +264,12 @@ pub(crate) async fn keep_telling(
     end.run_until_cancelled(endless).await;
 }
 
-async fn tell(following: &UserFollowers, table: &ConnectionTable, replica: &Replica, users: &[Arc<str>]) {
+async fn tell(
+    following: &UserFollowers,
+    table: &ConnectionTable,
+    replica: &Replica,
+    users: &[Arc<str>],
+) {
     let names: Vec<&str> = users.iter().map(|user| &**user).collect();
     let changed_at = following.changed_at.load(Ordering::Relaxed);
     let found = match replica.reach(changed_at, RETRY_AFTER).await {
@@ -243,7 +282,11 @@ async fn tell(following: &UserFollowers, table: &ConnectionTable, replica: &Repl
         return following.news.notify_one();
     };
     let revision = found.iter().map(|at| at.revision).min().unwrap_or_default();
-    let known: Vec<_> = users.iter().cloned().zip(found.iter().map(|at| !at.value.is_empty())).collect();
+    let known: Vec<_> = users
+        .iter()
+        .cloned()
+        .zip(found.iter().map(|at| !at.value.is_empty()))
+        .collect();
     for (client, news) in following.changes(&known) {
         if let Some(handle) = table.get(client) {
             handle.notice(notice(&news, revision));
@@ -253,9 +296,16 @@ async fn tell(following: &UserFollowers, table: &ConnectionTable, replica: &Repl
 
 fn notice(news: &[(Arc<str>, bool)], revision: Revision) -> Notice {
     let those = |wanted: bool| {
-        news.iter().filter(|(_, is)| *is == wanted).map(|(user, _)| scope::bare(user).to_owned()).collect()
+        news.iter()
+            .filter(|(_, is)| *is == wanted)
+            .map(|(user, _)| scope::bare(user).to_owned())
+            .collect()
     };
-    Notice::Users(Arc::new(UserChanges { online: those(true), offline: those(false), revision }))
+    Notice::Users(Arc::new(UserChanges {
+        online: those(true),
+        offline: those(false),
+        revision,
+    }))
 }
 
 #[cfg(test)]
@@ -273,8 +323,15 @@ mod tests {
         following.follow(2, &users(&["ann"])).unwrap();
         assert_eq!(following.take_dirty(), users(&["ann", "bob"]));
         let told = |known: &[(&str, bool)]| {
-            let known: Vec<_> = known.iter().map(|(user, is)| ((*user).into(), *is)).collect();
-            following.changes(&known).into_iter().map(|(client, news)| (client, news.len())).collect::<Vec<_>>()
+            let known: Vec<_> = known
+                .iter()
+                .map(|(user, is)| ((*user).into(), *is))
+                .collect();
+            following
+                .changes(&known)
+                .into_iter()
+                .map(|(client, news)| (client, news.len()))
+                .collect::<Vec<_>>()
         };
         assert_eq!(told(&[("ann", true), ("bob", false)]), [(1, 2), (2, 1)]);
         assert_eq!(told(&[("ann", true), ("bob", true)]), [(1, 1)]);
@@ -289,7 +346,10 @@ mod tests {
     fn an_app_that_has_its_share_of_followed_users_leaves_room_for_others() {
         let following = UserFollowers::default();
         let follow = |client, app| following.follow(client, &[scope::scoped(app, "ann")]);
-        following.state().by_app.insert("shop".into(), PAIRS_MAX - 1);
+        following
+            .state()
+            .by_app
+            .insert("shop".into(), PAIRS_MAX - 1);
         following.pairs.store(PAIRS_MAX - 1, Ordering::Relaxed);
 
         assert_eq!(
@@ -297,17 +357,26 @@ mod tests {
             [Ok(()), Err(FollowError::Gateway), Ok(())]
         );
         following.sweep(|_| false);
-        assert_eq!(following.state().by_app.keys().collect::<Vec<_>>(), ["shop"]);
+        assert_eq!(
+            following.state().by_app.keys().collect::<Vec<_>>(),
+            ["shop"]
+        );
         assert_eq!(follow(2, "shop"), Ok(()));
     }
 
     #[test]
     fn a_client_follows_a_hundred_users_at_most() {
         let following = UserFollowers::default();
-        let many: Vec<Arc<str>> = (0..=USERS_OF_CLIENT_MAX).map(|n| n.to_string().into()).collect();
+        let many: Vec<Arc<str>> = (0..=USERS_OF_CLIENT_MAX)
+            .map(|n| n.to_string().into())
+            .collect();
         assert_eq!(following.follow(1, &many), Err(FollowError::Client));
         assert_eq!(following.follow(1, &many[1..]), Ok(()));
-        assert_eq!(following.follow(1, &many[1..]), Ok(()), "a repeated request adds no user");
+        assert_eq!(
+            following.follow(1, &many[1..]),
+            Ok(()),
+            "a repeated request adds no user"
+        );
         assert_eq!(following.follow(1, &many[..1]), Err(FollowError::Client));
         assert_eq!(following.pairs.load(Ordering::Relaxed), USERS_OF_CLIENT_MAX);
     }

@@ -31,11 +31,21 @@ pub(super) struct ClientEvents {
 impl ClientEvents {
     pub(super) fn new(backend: &Arc<dyn Backend>, sender: &Arc<Handle>) -> Arc<Self> {
         let (backend, sender) = (Arc::clone(backend), Arc::clone(sender));
-        Arc::new(Self { backend, sender, waiting: Lock::default(), turn: tokio::sync::Mutex::default() })
+        Arc::new(Self {
+            backend,
+            sender,
+            waiting: Lock::default(),
+            turn: tokio::sync::Mutex::default(),
+        })
     }
 
     /// Adds a message. Returns `false` if too many wait.
-    pub(super) fn add(self: &Arc<Self>, tasks: &TaskSet, mut push: PushRequest, on_result: OnResult) -> bool {
+    pub(super) fn add(
+        self: &Arc<Self>,
+        tasks: &TaskSet,
+        mut push: PushRequest,
+        on_result: OnResult,
+    ) -> bool {
         // Only services write to the store.
         push.storage.wish = Some(false);
         let is_first = {
@@ -56,9 +66,16 @@ impl ClientEvents {
     /// Sends the messages that wait, after the batch that is under way.
     pub(super) async fn flush(&self) {
         let _turn = self.turn.lock().await;
-        let (pushes, callbacks): (Vec<_>, Vec<_>) = std::mem::take(&mut *self.waiting.lock()).into_iter().unzip();
+        let (pushes, callbacks): (Vec<_>, Vec<_>) = std::mem::take(&mut *self.waiting.lock())
+            .into_iter()
+            .unzip();
         let is_due = !pushes.is_empty() && self.sender.may_serve();
-        let mut results = if is_due { self.backend.push(&pushes).await } else { Default::default() }.into_iter();
+        let mut results = if is_due {
+            self.backend.push(&pushes).await
+        } else {
+            Default::default()
+        }
+        .into_iter();
         for on_result in callbacks {
             on_result(&self.sender, results.next());
         }

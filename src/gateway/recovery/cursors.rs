@@ -249,7 +249,9 @@ impl Cursors {
     /// the answer to the client separates an old start from the new one.
     pub(crate) fn open_all(&mut self, openings: Vec<Opening>) -> Request {
         self.requests += 1;
-        openings.into_iter().for_each(|opening| self.open(opening, Request(self.requests)));
+        openings
+            .into_iter()
+            .for_each(|opening| self.open(opening, Request(self.requests)));
         Request(self.requests)
     }
 
@@ -258,17 +260,33 @@ impl Cursors {
         self.remove(&name);
         let (phase, floor) = match (start, place) {
             (Start::Now, Place::At(position)) => (Phase::Starting, position.offset),
-            (Start::Last(_), Place::At(position)) => (Phase::CatchingUp { recovered: true }, position.offset),
+            (Start::Last(_), Place::At(position)) => {
+                (Phase::CatchingUp { recovered: true }, position.offset)
+            }
             (Start::Now, Place::Awaited { .. }) => (Phase::Starting, 0),
             _ => (Phase::CatchingUp { recovered: true }, 0),
         };
         let at = self.find(&name).unwrap_or_else(|at| at);
-        let (is_joined, is_checking, is_told, need, goal, early) = (false, false, true, None, None, Vec::new());
+        let (is_joined, is_checking, is_told, need, goal, early) =
+            (false, false, true, None, None, Vec::new());
         // Most clients have one stream.
-        self.cursors.reserve_exact(usize::from(self.cursors.is_empty()));
+        self.cursors
+            .reserve_exact(usize::from(self.cursors.is_empty()));
         self.cursors.insert(
             at,
-            Cursor { name, request, place, phase, is_joined, is_checking, is_told, need, goal, floor, early },
+            Cursor {
+                name,
+                request,
+                place,
+                phase,
+                is_joined,
+                is_checking,
+                is_told,
+                need,
+                goal,
+                floor,
+                early,
+            },
         );
     }
 
@@ -277,8 +295,15 @@ impl Cursors {
         if self.has(name) {
             return;
         }
-        let place = Place::Unknown { reason: GapReason::NoPosition, last: 0 };
-        self.open_all(vec![Opening { name: name.into(), start: Start::AfterGap(None), place }]);
+        let place = Place::Unknown {
+            reason: GapReason::NoPosition,
+            last: 0,
+        };
+        self.open_all(vec![Opening {
+            name: name.into(),
+            start: Start::AfterGap(None),
+            place,
+        }]);
         let at = self.find(name).expect("it was just opened");
         self.cursors[at].is_joined = true;
         self.want(at, Need::Fresh);
@@ -291,7 +316,10 @@ impl Cursors {
 
     pub(crate) fn spare(&self, topic: &str) -> Option<Position> {
         let wanted = StreamKey::of(Some(topic));
-        self.spare.iter().find(|(key, _)| *key == wanted).map(|(_, position)| *position)
+        self.spare
+            .iter()
+            .find(|(key, _)| *key == wanted)
+            .map(|(_, position)| *position)
     }
 
     fn drop_spare(&mut self, topic: &str) {
@@ -319,7 +347,8 @@ impl Cursors {
     }
 
     fn find(&self, name: &str) -> Result<usize, usize> {
-        self.cursors.binary_search_by(|cursor| (*cursor.name).cmp(name))
+        self.cursors
+            .binary_search_by(|cursor| (*cursor.name).cmp(name))
     }
 
     /// Records that the answer to a request is queued for the client.
@@ -330,7 +359,11 @@ impl Cursors {
     /// Lets the streams of the confirmed requests go on: their answers are being written.
     pub(crate) fn join_confirmed(&mut self) {
         for request in std::mem::take(&mut self.confirmed) {
-            for cursor in self.cursors.iter_mut().filter(|cursor| cursor.request == request) {
+            for cursor in self
+                .cursors
+                .iter_mut()
+                .filter(|cursor| cursor.request == request)
+            {
                 (cursor.is_joined, cursor.need, self.is_due) = (true, Some(Need::Fresh), true);
             }
         }
@@ -351,17 +384,27 @@ impl Cursors {
     pub(crate) fn pass(&mut self, push: Push, follows_all: bool) -> Passage {
         self.fed -= usize::from(push.origin != Origin::Live);
         let Some((topic, link)) = push.tail.stored() else {
-            if let Some(link) = push.tail.link().filter(|_| self.rejected.len() < REJECTED_MAX) {
+            if let Some(link) = push
+                .tail
+                .link()
+                .filter(|_| self.rejected.len() < REJECTED_MAX)
+            {
                 self.rejected.push(link.position);
             }
-            return Passage { due: Some(push), successor: None };
+            return Passage {
+                due: Some(push),
+                successor: None,
+            };
         };
         let name = topic.unwrap_or(INBOX);
         if follows_all && push.origin == Origin::Live {
             self.open_late(name);
         }
         let Ok(at) = self.find(name) else {
-            return Passage { due: (push.origin == Origin::Live).then_some(push), successor: None };
+            return Passage {
+                due: (push.origin == Origin::Live).then_some(push),
+                successor: None,
+            };
         };
         if !self.cursors[at].is_joined || self.cursors[at].place != Place::At(link.previous()) {
             self.hold(at, link, push);
@@ -370,7 +413,10 @@ impl Cursors {
         let is_meant = push.origin != Origin::ForOthers && !self.rejected.contains(&link.position);
         let cursor = &mut self.cursors[at];
         (cursor.place, cursor.is_told) = (Place::At(link.position), is_meant);
-        Passage { due: is_meant.then_some(push), successor: self.successor(at) }
+        Passage {
+            due: is_meant.then_some(push),
+            successor: self.successor(at),
+        }
     }
 
     /// Keeps or drops a message that does not follow the cursor.
@@ -381,11 +427,20 @@ impl Cursors {
         }
         if matches!(cursor.place, Place::At(position) if link.position.offset <= position.offset) {
             let is_unwanted = link.position.offset <= cursor.floor;
-            settle(push.ticket, if is_unwanted { TargetStatus::Gone } else { TargetStatus::Written });
+            settle(
+                push.ticket,
+                if is_unwanted {
+                    TargetStatus::Gone
+                } else {
+                    TargetStatus::Written
+                },
+            );
             // The message may also be from a history that has replaced the client's.
             return self.want(at, Need::Routine);
         }
-        if cursor.early.len() >= EARLY_MAX.get() || self.early_bytes + push.tail.bytes() > EARLY_BYTES_MAX {
+        if cursor.early.len() >= EARLY_MAX.get()
+            || self.early_bytes + push.tail.bytes() > EARLY_BYTES_MAX
+        {
             settle(push.ticket, TargetStatus::Queued);
             return self.want(at, Need::Fresh);
         }
@@ -397,13 +452,19 @@ impl Cursors {
     /// Takes the early message that follows the cursor, and drops those that it has passed.
     fn successor(&mut self, at: usize) -> Option<Push> {
         let cursor = &mut self.cursors[at];
-        let Place::At(position) = cursor.place else { return None };
+        let Place::At(position) = cursor.place else {
+            return None;
+        };
         if cursor.early.is_empty() {
             return None;
         }
-        let next = cursor.early.iter().position(|(link, _)| link.previous() == position);
+        let next = cursor
+            .early
+            .iter()
+            .position(|(link, _)| link.previous() == position);
         let next = next.map(|next| cursor.early.swap_remove(next).1);
-        self.early_bytes -= cursor.drop_early(position.offset) + next.as_ref().map_or(0, |push| push.tail.bytes());
+        self.early_bytes -=
+            cursor.drop_early(position.offset) + next.as_ref().map_or(0, |push| push.tail.bytes());
         if cursor.early.is_empty() && cursor.need == Some(Need::AfterGrace) {
             cursor.need = None;
         }
@@ -418,8 +479,11 @@ impl Cursors {
 
     /// Whether a stream has begun without a position of the client, and has had no `synced` yet.
     pub(crate) fn awaits_position(&self) -> bool {
-        let is_new = |cursor: &Cursor| matches!(cursor.place, Place::Awaited { .. }) || cursor.floor > 0;
-        self.cursors.iter().any(|cursor| cursor.phase != Phase::Live && is_new(cursor))
+        let is_new =
+            |cursor: &Cursor| matches!(cursor.place, Place::Awaited { .. }) || cursor.floor > 0;
+        self.cursors
+            .iter()
+            .any(|cursor| cursor.phase != Phase::Live && is_new(cursor))
     }
 
     /// Takes the next question that is due.
@@ -433,9 +497,17 @@ impl Cursors {
     }
 
     /// Applies an answer. Returns the notices for the client, and the messages that follow them.
-    pub(crate) fn apply(&mut self, check: &Check, finding: Finding) -> (Vec<StreamNotice>, Vec<Push>) {
+    pub(crate) fn apply(
+        &mut self,
+        check: &Check,
+        finding: Finding,
+    ) -> (Vec<StreamNotice>, Vec<Push>) {
         let (mut notices, mut pushes) = (Vec::new(), Vec::new());
-        let Some(at) = self.find(&check.name).ok().filter(|at| self.cursors[*at].request == check.request) else {
+        let Some(at) = self
+            .find(&check.name)
+            .ok()
+            .filter(|at| self.cursors[*at].request == check.request)
+        else {
             return (notices, pushes);
         };
         // The next attempt of a refused subscription needs the position again.
@@ -453,7 +525,11 @@ impl Cursors {
                 // A segment in memory knows only the head of its time.
                 cursor.goal = cursor.goal.max(Some(head));
                 self.fed += messages.len();
-                pushes.extend(messages.into_iter().map(|(tail, is_meant)| Push::stored(tail, is_meant)));
+                pushes.extend(
+                    messages
+                        .into_iter()
+                        .map(|(tail, is_meant)| Push::stored(tail, is_meant)),
+                );
             }
             Finding::Gap(position) => {
                 if cursor.place == check.place {
@@ -462,7 +538,8 @@ impl Cursors {
                 (cursor.goal, cursor.need) = (None, Some(Need::Fresh));
             }
             Finding::Start(position) => {
-                (cursor.place, cursor.floor, cursor.need) = (Place::At(position), position.offset, Some(Need::Fresh));
+                (cursor.place, cursor.floor, cursor.need) =
+                    (Place::At(position), position.offset, Some(Need::Fresh));
                 if cursor.phase == Phase::Starting {
                     cursor.finish(&mut notices);
                 }
@@ -485,7 +562,9 @@ impl Cursors {
 
     /// Drops all messages, because the connection ends. The client gets them from the store.
     pub(crate) fn drop_messages(&mut self) {
-        self.cursors.iter_mut().for_each(|cursor| self.early_bytes -= cursor.drop_early(u64::MAX));
+        self.cursors
+            .iter_mut()
+            .for_each(|cursor| self.early_bytes -= cursor.drop_early(u64::MAX));
         self.fed = 0;
     }
 }
@@ -503,12 +582,21 @@ impl Cursor {
             (_, None) => self.need.take()?,
         };
         self.is_checking = true;
-        Some(Check { name: Arc::clone(&self.name), place: self.place, need, request: self.request })
+        Some(Check {
+            name: Arc::clone(&self.name),
+            place: self.place,
+            need,
+            request: self.request,
+        })
     }
 
     /// Takes the step that needs no store.
     fn advance(&mut self, notices: &mut Vec<StreamNotice>) {
-        let first = self.early.iter().map(|(link, _)| link.previous()).min_by_key(|position| position.offset);
+        let first = self
+            .early
+            .iter()
+            .map(|(link, _)| link.previous())
+            .min_by_key(|position| position.offset);
         match (self.place, first) {
             (Place::Unknown { .. }, Some(first)) => self.skip_to(first, notices),
             (Place::Unknown { .. } | Place::Awaited { .. }, _) => {}
@@ -546,21 +634,38 @@ impl Cursor {
     /// Tells the client that its stream is not stored.
     fn end(&mut self, notices: &mut Vec<StreamNotice>) {
         let synced = (self.phase != Phase::Live).then_some(NoticeKind::Synced { recovered: false });
-        self.place = Place::Unknown { reason: GapReason::NotStored, last: 0 };
-        [NoticeKind::Gap(GapReason::NotStored)].into_iter().chain(synced).for_each(|kind| self.tell(kind, notices));
+        self.place = Place::Unknown {
+            reason: GapReason::NotStored,
+            last: 0,
+        };
+        [NoticeKind::Gap(GapReason::NotStored)]
+            .into_iter()
+            .chain(synced)
+            .for_each(|kind| self.tell(kind, notices));
     }
 
     fn tell(&mut self, kind: NoticeKind, notices: &mut Vec<StreamNotice>) {
-        let position = if let Place::At(position) = self.place { Some(position) } else { None };
+        let position = if let Place::At(position) = self.place {
+            Some(position)
+        } else {
+            None
+        };
         let topic = Some(Arc::clone(&self.name)).filter(|name| **name != *INBOX);
         self.is_told = true;
-        notices.push(StreamNotice { topic, position, kind });
+        notices.push(StreamNotice {
+            topic,
+            position,
+            kind,
+        });
     }
 
     /// Drops the early messages up to an offset, and returns their size.
     fn drop_early(&mut self, offset: u64) -> usize {
         let mut bytes = 0;
-        for (_, push) in self.early.extract_if(.., |(link, _)| link.position.offset <= offset) {
+        for (_, push) in self
+            .early
+            .extract_if(.., |(link, _)| link.position.offset <= offset)
+        {
             bytes += push.tail.bytes();
             settle(push.ticket, TargetStatus::Queued);
         }

@@ -70,7 +70,11 @@ impl DetachedClients {
         }
         let mut forgotten = Vec::new();
         while state.clients.len() - state.moves.len() >= most.min(DETACHED_MAX.get())
-            && let Some((_, oldest)) = state.by_app.values_mut().max_by_key(|of| of.len()).and_then(VecDeque::pop_front)
+            && let Some((_, oldest)) = state
+                .by_app
+                .values_mut()
+                .max_by_key(|of| of.len())
+                .and_then(VecDeque::pop_front)
         {
             forgotten.extend(state.finish(oldest));
         }
@@ -100,7 +104,11 @@ impl DetachedClients {
         if !state.has_moved(serial) {
             state.moves.push_back((until_ms, serial));
         }
-        state.insert(FormerClient { serial, user: user.into(), location: ClientLocation::Moved(to) });
+        state.insert(FormerClient {
+            serial,
+            user: user.into(),
+            location: ClientLocation::Moved(to),
+        });
     }
 
     /// Ends the subscriptions of a client at this time, before its entry expires.
@@ -110,7 +118,11 @@ impl DetachedClients {
 
     /// Location of the client that had this connection.
     pub(crate) fn find(&self, serial: Serial) -> Option<ClientLocation> {
-        self.state.lock().clients.get(&serial).map(|client| client.location.clone())
+        self.state
+            .lock()
+            .clients
+            .get(&serial)
+            .map(|client| client.location.clone())
     }
 
     /// Client that had this connection.
@@ -121,13 +133,24 @@ impl DetachedClients {
     /// Clients of a user, the oldest connection first.
     pub(crate) fn of_user(&self, user: &str) -> Vec<FormerClient> {
         let (state, hash) = (self.state.lock(), UserFilter::hash(user));
-        let clients = state.by_user.range((hash, 0)..=(hash, Serial::MAX)).map(|(_, serial)| &state.clients[serial]);
-        clients.filter(|client| *client.user == *user).cloned().collect()
+        let clients = state
+            .by_user
+            .range((hash, 0)..=(hash, Serial::MAX))
+            .map(|(_, serial)| &state.clients[serial]);
+        clients
+            .filter(|client| *client.user == *user)
+            .cloned()
+            .collect()
     }
 
     /// Hashes of the users of all entries.
     pub(crate) fn user_hashes(&self) -> Vec<u64> {
-        self.state.lock().by_user.iter().map(|(hash, _)| *hash).collect()
+        self.state
+            .lock()
+            .by_user
+            .iter()
+            .map(|(hash, _)| *hash)
+            .collect()
     }
 
     /// Detached client that had this connection.
@@ -141,8 +164,15 @@ impl DetachedClients {
     /// Serials of all detached clients of an app, ascending.
     pub(crate) fn serials(&self, app: Option<&str>) -> Vec<Serial> {
         let state = self.state.lock();
-        let of_app = state.by_app.get(app.unwrap_or_default()).into_iter().flatten().map(|(_, serial)| *serial);
-        let mut serials: Vec<Serial> = of_app.filter(|serial| state.away(*serial).is_some()).collect();
+        let of_app = state
+            .by_app
+            .get(app.unwrap_or_default())
+            .into_iter()
+            .flatten()
+            .map(|(_, serial)| *serial);
+        let mut serials: Vec<Serial> = of_app
+            .filter(|serial| state.away(*serial).is_some())
+            .collect();
         serials.sort_unstable();
         serials
     }
@@ -155,24 +185,40 @@ impl DetachedClients {
     /// Removes the clients of the apps that are over. Returns those whose subscriptions must end.
     pub(crate) fn end_apps(&self, is_over: impl Fn(&str) -> bool) -> Vec<Serial> {
         let state = &mut *self.state.lock();
-        let ended: Vec<_> = state.by_app.extract_if(.., |app, _| !app.is_empty() && is_over(app)).collect();
-        ended.into_iter().flat_map(|(_, entries)| entries).filter_map(|(_, serial)| state.finish(serial)).collect()
+        let ended: Vec<_> = state
+            .by_app
+            .extract_if(.., |app, _| !app.is_empty() && is_over(app))
+            .collect();
+        ended
+            .into_iter()
+            .flat_map(|(_, entries)| entries)
+            .filter_map(|(_, serial)| state.finish(serial))
+            .collect()
     }
 
     /// Removes expired entries. Returns the serials of the clients whose subscriptions end now.
     pub(crate) fn expire(&self, now_ms: u64) -> Vec<Serial> {
-        let (state, is_due) = (&mut *self.state.lock(), |(due_ms, _): &mut (u64, Serial)| *due_ms <= now_ms);
+        let (state, is_due) = (
+            &mut *self.state.lock(),
+            |(due_ms, _): &mut (u64, Serial)| *due_ms <= now_ms,
+        );
         let (mut leaving, mut expired) = (Vec::new(), Vec::new());
         while let Some((_, serial)) = state.topics_due.pop_front_if(is_due) {
             // The subscriptions of a client that was removed have ended already.
-            let is_awaited = state.away(serial).is_some_and(|handle| handle.awaits_hand_over());
+            let is_awaited = state
+                .away(serial)
+                .is_some_and(|handle| handle.awaits_hand_over());
             leaving.extend((state.clients.contains_key(&serial) && !is_awaited).then_some(serial));
         }
         state.by_app.retain(|_, entries| {
             expired.extend(std::iter::from_fn(|| entries.pop_front_if(is_due)));
             !entries.is_empty()
         });
-        leaving.extend(expired.into_iter().filter_map(|(_, serial)| state.finish(serial)));
+        leaving.extend(
+            expired
+                .into_iter()
+                .filter_map(|(_, serial)| state.finish(serial)),
+        );
         while let Some((_, serial)) = state.moves.pop_front_if(is_due) {
             state.remove(serial);
         }
@@ -182,13 +228,15 @@ impl DetachedClients {
 
 impl State {
     fn insert(&mut self, client: FormerClient) {
-        self.by_user.insert((UserFilter::hash(&client.user), client.serial));
+        self.by_user
+            .insert((UserFilter::hash(&client.user), client.serial));
         self.clients.insert(client.serial, client);
     }
 
     fn remove(&mut self, serial: Serial) {
         if let Some(client) = self.clients.remove(&serial) {
-            self.by_user.remove(&(UserFilter::hash(&client.user), serial));
+            self.by_user
+                .remove(&(UserFilter::hash(&client.user), serial));
         }
     }
 

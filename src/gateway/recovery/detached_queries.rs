@@ -23,11 +23,15 @@ impl ConnectionTable {
     /// Answers a query about the detached clients of this gateway.
     pub(crate) fn answer_detached(&self, ask: &DetachedAsk) -> DetachedAnswer {
         match ask {
-            DetachedAsk::Users => DetachedAnswer::Users(UserFilter::of(&self.detached().user_hashes())),
+            DetachedAsk::Users => {
+                DetachedAnswer::Users(UserFilter::of(&self.detached().user_hashes()))
+            }
             DetachedAsk::Of(who) => DetachedAnswer::Of(self.name_detached(who)),
             DetachedAsk::Missed(pushes) => {
                 for push in pushes {
-                    self.former_clients(&push.who).iter().for_each(|client| self.note_missed(client, push));
+                    self.former_clients(&push.who)
+                        .iter()
+                        .for_each(|client| self.note_missed(client, push));
                 }
                 DetachedAnswer::Noted
             }
@@ -37,9 +41,12 @@ impl ConnectionTable {
     fn former_clients(&self, who: &Who) -> Vec<FormerClient> {
         match who {
             Who::User(user) => self.detached().of_user(user),
-            Who::Holder(id) => {
-                self.detached().client(id.serial).filter(|_| self.names(*id, id.serial)).into_iter().collect()
-            }
+            Who::Holder(id) => self
+                .detached()
+                .client(id.serial)
+                .filter(|_| self.names(*id, id.serial))
+                .into_iter()
+                .collect(),
         }
     }
 
@@ -59,28 +66,48 @@ impl ConnectionTable {
                 // A serial names the same client in every session of this process.
                 ClientLocation::Moved(_) => *self.epochs.pin().iter().max()?,
             };
-            Some(ConnectionId { epoch, serial: client.serial })
+            Some(ConnectionId {
+                epoch,
+                serial: client.serial,
+            })
         };
-        Some((Arc::clone(&named.first()?.user), named.iter().filter_map(id).collect()))
+        Some((
+            Arc::clone(&named.first()?.user),
+            named.iter().filter_map(id).collect(),
+        ))
     }
 
     /// Lets a client know that it has missed a push. One that has resumed since has been told
     /// otherwise, so it is closed and starts without replay.
     fn note_missed(&self, client: &FormerClient, push: &MissedPush) {
-        let is_meant = |handle: &Handle| push.devices.is_empty() || push.devices.contains(&handle.client.device);
+        let is_meant = |handle: &Handle| {
+            push.devices.is_empty() || push.devices.contains(&handle.client.device)
+        };
         if let ClientLocation::Away(handle) = &client.location
             && (!is_meant(handle) || handle.record_miss())
         {
             return;
         }
-        let Some(ClientLocation::Moved(to)) = self.detached().find(client.serial) else { return };
-        let pick = BroadcastFilter { devices: push.devices.as_slice().into(), ..BroadcastFilter::default() };
-        if self.late_broadcasts().missed(client.serial, push.resolved, &pick, [UNKNOWN_MESSAGE].into_iter()) {
+        let Some(ClientLocation::Moved(to)) = self.detached().find(client.serial) else {
+            return;
+        };
+        let pick = BroadcastFilter {
+            devices: push.devices.as_slice().into(),
+            ..BroadcastFilter::default()
+        };
+        if self.late_broadcasts().missed(
+            client.serial,
+            push.resolved,
+            &pick,
+            [UNKNOWN_MESSAGE].into_iter(),
+        ) {
             return;
         }
         if let Some(next) = self.get(to.serial)
             && is_meant(&next)
-            && next.grant().is_some_and(|grant| grant.granted > push.resolved)
+            && next
+                .grant()
+                .is_some_and(|grant| grant.granted > push.resolved)
         {
             next.start_over();
         }

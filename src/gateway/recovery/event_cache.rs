@@ -34,19 +34,31 @@ fn bytes(event: &CachedEvent) -> usize {
 impl EventCache {
     /// Replaces the event of a topic.
     pub(crate) fn store(&mut self, topic: Arc<str>, event: CachedEvent, now_ms: u64) {
-        let events = self.0.entry(scope::split(&topic).0.unwrap_or_default().to_owned()).or_default();
+        let events = self
+            .0
+            .entry(scope::split(&topic).0.unwrap_or_default().to_owned())
+            .or_default();
         events.bytes += bytes(&event);
         events.bytes -= events.by_topic.get(&topic).map_or(0, bytes);
         events.by_topic.insert(topic, event, now_ms + LIFETIME_MS);
-        while let Some((_, oldest)) =
-            events.by_topic.pop_if_full(if events.bytes > APP_BYTES_MAX { 0 } else { APP_STORES_MAX })
+        while let Some((_, oldest)) = events
+            .by_topic
+            .pop_if_full(if events.bytes > APP_BYTES_MAX {
+                0
+            } else {
+                APP_STORES_MAX
+            })
         {
             events.bytes -= bytes(&oldest);
         }
     }
 
     pub(crate) fn get(&self, topic: &Arc<str>) -> Option<CachedEvent> {
-        self.0.get(scope::split(topic).0?)?.by_topic.get(topic).cloned()
+        self.0
+            .get(scope::split(topic).0?)?
+            .by_topic
+            .get(topic)
+            .cloned()
     }
 
     /// Removes the events of the apps for which `stays` is false.
@@ -75,14 +87,32 @@ mod tests {
     #[test]
     fn an_app_displaces_only_its_own_events() {
         let data = &Payload::Json(vec![0; APP_BYTES_MAX / 3].into());
-        let message = ChannelEvent { channel: "c", name: "e", data, except: None, sender: None }.request("a").message;
-        let topics =
-            [("b", "1"), ("a", "1"), ("a", "2"), ("a", "2"), ("a", "3")].map(|(app, name)| scope::scoped(app, name));
+        let message = ChannelEvent {
+            channel: "c",
+            name: "e",
+            data,
+            except: None,
+            sender: None,
+        }
+        .request("a")
+        .message;
+        let topics = [("b", "1"), ("a", "1"), ("a", "2"), ("a", "2"), ("a", "3")]
+            .map(|(app, name)| scope::scoped(app, name));
         let mut cache = EventCache::default();
         for topic in &topics {
-            cache.store(Arc::clone(topic), CachedEvent { message: Arc::clone(&message), at_ms: 0 }, 0);
+            cache.store(
+                Arc::clone(topic),
+                CachedEvent {
+                    message: Arc::clone(&message),
+                    at_ms: 0,
+                },
+                0,
+            );
         }
-        assert_eq!(topics.map(|topic| cache.get(&topic).is_some()), [true, false, true, true, true]);
+        assert_eq!(
+            topics.map(|topic| cache.get(&topic).is_some()),
+            [true, false, true, true, true]
+        );
         cache.expire(LIFETIME_MS);
         assert!(cache.0.is_empty());
     }

@@ -39,7 +39,12 @@ pub(crate) struct KeyedMessagesOfApps {
 
 impl KeyedMessagesOfApps {
     /// Messages of an app, or with `None` of the default app.
-    pub(crate) fn of(&mut self, app: Option<&str>, now: Instant, limits: &PeerLimits) -> &mut KeyedMessages {
+    pub(crate) fn of(
+        &mut self,
+        app: Option<&str>,
+        now: Instant,
+        limits: &PeerLimits,
+    ) -> &mut KeyedMessages {
         if self.swept.is_none_or(|swept| swept + SWEEP_EVERY <= now) {
             self.swept = Some(now);
             self.sweep(now, limits);
@@ -75,13 +80,20 @@ impl KeyedMessagesOfApps {
     fn sweep(&mut self, now: Instant, limits: &PeerLimits) {
         let mut remembered_max = limits.remembered_max + 1;
         loop {
-            let cut = PeerLimits { remembered_max, ..limits.clone() };
+            let cut = PeerLimits {
+                remembered_max,
+                ..limits.clone()
+            };
             self.apps.retain(|_, KeyedMessages { bodies, taken }| {
                 make_room(bodies, now, &cut);
                 taken.make_room(now, remembered_max);
                 !bodies.is_empty() || taken.len() > 0
             });
-            let entries: usize = self.apps.values().map(|keyed| keyed.taken.len().max(keyed.bodies.len())).sum();
+            let entries: usize = self
+                .apps
+                .values()
+                .map(|keyed| keyed.taken.len().max(keyed.bodies.len()))
+                .sum();
             if entries <= SHARES * limits.remembered_max {
                 return;
             }
@@ -122,7 +134,13 @@ pub(crate) struct Inheritance {
 impl KeyedMessages {
     /// Whether the key of a message stands for the body with this digest. A new key does so
     /// from now on.
-    pub(crate) fn claim(&mut self, id: &MessageId, digest: u64, now: Instant, limits: &PeerLimits) -> bool {
+    pub(crate) fn claim(
+        &mut self,
+        id: &MessageId,
+        digest: u64,
+        now: Instant,
+        limits: &PeerLimits,
+    ) -> bool {
         make_room(&mut self.bodies, now, limits);
         let id = id_digest(id);
         let is_same = self.body(&id, now).is_none_or(|known| known == digest);
@@ -148,7 +166,8 @@ impl KeyedMessages {
             return Some(Arc::clone(first));
         }
         self.taken.make_room(now, limits.remembered_max);
-        self.taken.insert(key, Arc::clone(progress), now + limits.remembered_for);
+        self.taken
+            .insert(key, Arc::clone(progress), now + limits.remembered_for);
         None
     }
 
@@ -174,7 +193,13 @@ impl KeyedMessages {
                 }
             }
             let left_ms = u32::try_from(millis(expiry - now)).unwrap_or(u32::MAX);
-            messages.push(KeyedMessage { id, body: self.body(&id, now), left_ms, status, reply });
+            messages.push(KeyedMessage {
+                id,
+                body: self.body(&id, now),
+                left_ms,
+                status,
+                reply,
+            });
         }
         messages
     }
@@ -191,12 +216,14 @@ impl KeyedMessages {
         let mut inheritance = Inheritance::default();
         // An earlier release hands over nothing but the replay.
         let keyed_tails = missed.tails.iter().filter(|tail| tail.is_keyed());
-        let mut replay: BTreeMap<_, _> =
-            keyed_tails.map(|tail| (id_digest(tail.id()), now + limits.remembered_for)).collect();
+        let mut replay: BTreeMap<_, _> = keyed_tails
+            .map(|tail| (id_digest(tail.id()), now + limits.remembered_for))
+            .collect();
 
         for message in earlier {
             let key = (serial, message.id);
-            let expiry = now + Duration::from_millis(message.left_ms.into()).min(limits.remembered_for);
+            let expiry =
+                now + Duration::from_millis(message.left_ms.into()).min(limits.remembered_for);
             if !self.adopt_body(&message, expiry, now, limits) {
                 continue;
             }
@@ -214,7 +241,8 @@ impl KeyedMessages {
             // The replayed copy takes over the ticket of a repetition that is queued.
             if self.taken.get(&(serial, id), now).is_none() {
                 let progress = Arc::<Progress>::default();
-                self.taken.insert((serial, id), Arc::clone(&progress), expiry);
+                self.taken
+                    .insert((serial, id), Arc::clone(&progress), expiry);
                 inheritance.replayed.insert(id, progress);
             }
         }
@@ -223,13 +251,24 @@ impl KeyedMessages {
     }
 
     fn body(&self, id: &ShortId, now: Instant) -> Option<u64> {
-        self.bodies.get(id).filter(|(_, expiry)| *expiry > now).map(|(digest, _)| *digest)
+        self.bodies
+            .get(id)
+            .filter(|(_, expiry)| *expiry > now)
+            .map(|(digest, _)| *digest)
     }
 
     /// Learns the body of a message from another gateway. Returns `false` if its key stands for
     /// another body here.
-    fn adopt_body(&mut self, message: &KeyedMessage, expiry: Instant, now: Instant, limits: &PeerLimits) -> bool {
-        let Some(digest) = message.body else { return true };
+    fn adopt_body(
+        &mut self,
+        message: &KeyedMessage,
+        expiry: Instant,
+        now: Instant,
+        limits: &PeerLimits,
+    ) -> bool {
+        let Some(digest) = message.body else {
+            return true;
+        };
         if let Some(known) = self.body(&message.id, now) {
             return known == digest;
         }
@@ -243,12 +282,17 @@ impl KeyedMessages {
 /// replay only the client's own word counts, so that a repetition can fill the gap.
 fn progress_if_received(message: KeyedMessage, is_complete: bool) -> Option<Arc<Progress>> {
     match message.status {
-        TargetStatus::Acked | TargetStatus::Refused => Some(Progress::settled(message.status, message.reply)),
-        TargetStatus::Written if is_complete => Some(Progress::settled(TargetStatus::Written, None)),
-        // The `seq` of the resume acknowledges the message. Its reply was lost with the socket.
-        TargetStatus::Timeout if is_complete => {
-            Some(Progress::settled(TargetStatus::Acked, Some(Err(ReplyError::Missing))))
+        TargetStatus::Acked | TargetStatus::Refused => {
+            Some(Progress::settled(message.status, message.reply))
         }
+        TargetStatus::Written if is_complete => {
+            Some(Progress::settled(TargetStatus::Written, None))
+        }
+        // The `seq` of the resume acknowledges the message. Its reply was lost with the socket.
+        TargetStatus::Timeout if is_complete => Some(Progress::settled(
+            TargetStatus::Acked,
+            Some(Err(ReplyError::Missing)),
+        )),
         _ => None,
     }
 }
@@ -259,10 +303,18 @@ impl Copies {
     }
 
     fn get(&self, key: &(Serial, ShortId), now: Instant) -> Option<&Arc<Progress>> {
-        self.by_connection.get(key).filter(|(_, expiry)| *expiry > now).map(|(progress, _)| progress)
+        self.by_connection
+            .get(key)
+            .filter(|(_, expiry)| *expiry > now)
+            .map(|(progress, _)| progress)
     }
 
-    fn insert(&mut self, (serial, id): (Serial, ShortId), progress: Arc<Progress>, expiry: Instant) {
+    fn insert(
+        &mut self,
+        (serial, id): (Serial, ShortId),
+        progress: Arc<Progress>,
+        expiry: Instant,
+    ) {
         if let Some((_, former)) = self.by_connection.insert((serial, id), (progress, expiry)) {
             self.by_expiry.remove(&(former, serial, id));
         }
@@ -279,7 +331,9 @@ impl Copies {
     fn take_of(&mut self, serial: Serial) -> Vec<(Instant, ShortId, Arc<Progress>)> {
         let of_connection = (serial, [0; 16])..=(serial, [u8::MAX; 16]);
         let mut copies = Vec::new();
-        for ((_, id), (progress, expiry)) in self.by_connection.extract_if(of_connection, |_, _| true) {
+        for ((_, id), (progress, expiry)) in
+            self.by_connection.extract_if(of_connection, |_, _| true)
+        {
             self.by_expiry.remove(&(expiry, serial, id));
             copies.push((expiry, id, progress));
         }
@@ -299,7 +353,11 @@ impl Copies {
 
 /// Removes expired entries, and makes room for one more.
 fn make_room<V>(entries: &mut ExpiringMap<ShortId, V, Instant>, now: Instant, limits: &PeerLimits) {
-    while entries.pop_expired(now).or_else(|| entries.pop_if_full(limits.remembered_max)).is_some() {}
+    while entries
+        .pop_expired(now)
+        .or_else(|| entries.pop_if_full(limits.remembered_max))
+        .is_some()
+    {}
 }
 
 #[cfg(test)]
@@ -311,19 +369,29 @@ mod tests {
 
     fn message(data: &'static str) -> Message {
         let data = Payload::Json(data.into());
-        Message { id: "m-k-a".into(), data, is_keyed: true, ..Message::default() }
+        Message {
+            id: "m-k-a".into(),
+            data,
+            is_keyed: true,
+            ..Message::default()
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_keyed_message_is_new_once_until_it_is_forgotten() {
-        let limits = PeerLimits { remembered_max: 2, ..PeerLimits::default() };
+        let limits = PeerLimits {
+            remembered_max: 2,
+            ..PeerLimits::default()
+        };
         let mut keyed = KeyedMessages::default();
         let [a, b, c] = ["m-k-a", "m-k-b", "m-k-c"].map(MessageId::from);
         let mut is_new = |id: &MessageId, serial, forgotten: bool| {
             if forgotten {
                 keyed.forget(id, serial);
             }
-            let is_new = keyed.enter(id, serial, &Arc::default(), Instant::now(), &limits).is_none();
+            let is_new = keyed
+                .enter(id, serial, &Arc::default(), Instant::now(), &limits)
+                .is_none();
             assert!(keyed.taken.len() <= limits.remembered_max);
             is_new
         };
@@ -340,25 +408,45 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_resume_moves_what_the_client_has_and_keeps_its_expiry() {
         use TargetStatus::{Acked, Gone, Queued, Timeout, Written};
-        let limits = PeerLimits { remembered_max: 5, ..PeerLimits::default() };
+        let limits = PeerLimits {
+            remembered_max: 5,
+            ..PeerLimits::default()
+        };
         let statuses = [Acked, Written, Timeout, Queued, Gone];
         let id = |status| MessageId::from(format!("m-k-{status:?}"));
 
         for (complete, received) in [(true, 3), (false, 1)] {
             let mut keyed = KeyedMessages::default();
             for status in statuses {
-                keyed.enter(&id(status), 1, &Progress::settled(status, None), Instant::now(), &limits);
+                keyed.enter(
+                    &id(status),
+                    1,
+                    &Progress::settled(status, None),
+                    Instant::now(),
+                    &limits,
+                );
             }
             tokio::time::advance(limits.remembered_for / 2).await;
 
             for serial in 1..9 {
                 let earlier = keyed.hand_over(serial, Instant::now());
-                let missed = Missed { complete, ..Missed::default() };
+                let missed = Missed {
+                    complete,
+                    ..Missed::default()
+                };
                 keyed.inherit(serial + 1, (earlier, &missed), Instant::now(), &limits);
             }
-            let has = |status| keyed.taken.get(&(9, id_digest(&id(status))), Instant::now()).is_some();
+            let has = |status| {
+                keyed
+                    .taken
+                    .get(&(9, id_digest(&id(status))), Instant::now())
+                    .is_some()
+            };
             assert!(statuses[..received].iter().copied().all(has));
-            assert_eq!((keyed.taken.len(), keyed.taken.by_expiry.len()), (received, received));
+            assert_eq!(
+                (keyed.taken.len(), keyed.taken.by_expiry.len()),
+                (received, received)
+            );
 
             tokio::time::advance(limits.remembered_for / 2).await;
             assert!(!has(Acked));
@@ -367,17 +455,30 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_messages_of_busy_apps_displace_none_of_a_quiet_one() {
-        let (limits, mut apps) =
-            (PeerLimits { remembered_max: 16, ..PeerLimits::default() }, KeyedMessagesOfApps::default());
+        let (limits, mut apps) = (
+            PeerLimits {
+                remembered_max: 16,
+                ..PeerLimits::default()
+            },
+            KeyedMessagesOfApps::default(),
+        );
         let mut is_new = |app: &str, serial| {
             let now = Instant::now();
-            apps.of(Some(app), now, &limits).enter(&"m-k-a".into(), serial, &Arc::default(), now, &limits).is_none()
+            apps.of(Some(app), now, &limits)
+                .enter(&"m-k-a".into(), serial, &Arc::default(), now, &limits)
+                .is_none()
         };
         assert!(is_new("quiet", 0));
         assert!((1..1000_u64).all(|serial| is_new(&(serial % 10).to_string(), serial)));
         tokio::time::advance(SWEEP_EVERY).await;
         assert!(!is_new("quiet", 0));
-        assert!(apps.apps.values().map(|keyed| keyed.taken.len()).sum::<usize>() <= SHARES * 16);
+        assert!(
+            apps.apps
+                .values()
+                .map(|keyed| keyed.taken.len())
+                .sum::<usize>()
+                <= SHARES * 16
+        );
         apps.of(None, Instant::now() + limits.remembered_for, &limits);
         assert_eq!(apps.apps.len(), 1, "apps without messages take no memory");
     }
@@ -389,10 +490,15 @@ mod tests {
         let id = MessageId::from("m-k-a");
         let mut claims = |data| keyed.claim(&id, digest(&message(data)), Instant::now(), &limits);
         assert!(claims(r#"{"a":[1,"x",null],"b":{"c":1.5,"d":true}}"#));
-        assert!(claims(r#"{ "b": {"d":true, "c":1.50}, "a": [1, "\u0078", null] }"#));
-        for other in
-            ["{}", "1", r#"{"a":[1,"x",null],"b":{"d":1.5,"c":true}}"#, r#"{"a":["x",1,null],"b":{"c":1.5,"d":true}}"#]
-        {
+        assert!(claims(
+            r#"{ "b": {"d":true, "c":1.50}, "a": [1, "\u0078", null] }"#
+        ));
+        for other in [
+            "{}",
+            "1",
+            r#"{"a":[1,"x",null],"b":{"d":1.5,"c":true}}"#,
+            r#"{"a":["x",1,null],"b":{"c":1.5,"d":true}}"#,
+        ] {
             assert!(!claims(other), "{other}");
         }
         tokio::time::advance(limits.remembered_for / 2).await;
@@ -413,16 +519,41 @@ mod tests {
         };
         let nothing = |_: &Progress| {};
         let progress = Progress::default();
-        assert_eq!(told(&progress, Ack::None, nothing).await, TargetStatus::Written);
-        assert_eq!(told(&progress, Ack::Written, nothing).await, TargetStatus::Timeout, "it is still queued");
-        assert_eq!(told(&progress, Ack::Written, Progress::written).await, TargetStatus::Written);
-        assert_eq!(told(&progress, Ack::Written, nothing).await, TargetStatus::Written);
-        assert_eq!(told(&progress, Ack::Client, nothing).await, TargetStatus::Timeout);
-        let acked = told(&progress, Ack::Client, |first| first.settle(TargetStatus::Acked)).await;
+        assert_eq!(
+            told(&progress, Ack::None, nothing).await,
+            TargetStatus::Written
+        );
+        assert_eq!(
+            told(&progress, Ack::Written, nothing).await,
+            TargetStatus::Timeout,
+            "it is still queued"
+        );
+        assert_eq!(
+            told(&progress, Ack::Written, Progress::written).await,
+            TargetStatus::Written
+        );
+        assert_eq!(
+            told(&progress, Ack::Written, nothing).await,
+            TargetStatus::Written
+        );
+        assert_eq!(
+            told(&progress, Ack::Client, nothing).await,
+            TargetStatus::Timeout
+        );
+        let acked = told(&progress, Ack::Client, |first| {
+            first.settle(TargetStatus::Acked)
+        })
+        .await;
         assert_eq!(acked, TargetStatus::Acked);
-        assert_eq!(told(&progress, Ack::Client, nothing).await, TargetStatus::Acked);
+        assert_eq!(
+            told(&progress, Ack::Client, nothing).await,
+            TargetStatus::Acked
+        );
         let unasked = Progress::default();
         unasked.settle(TargetStatus::Written);
-        assert_eq!(told(&unasked, Ack::Client, nothing).await, TargetStatus::Timeout);
+        assert_eq!(
+            told(&unasked, Ack::Client, nothing).await,
+            TargetStatus::Timeout
+        );
     }
 }

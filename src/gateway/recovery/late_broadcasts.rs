@@ -89,7 +89,13 @@ impl LateBroadcasts {
     /// arrived before, so that no client gets it again: a sender that knows this process and an
     /// earlier one at the same address sends it to both. For a message with a key it is always
     /// `true`, because each connection remembers those that it had.
-    pub(crate) fn note(&self, &Message { ref id, is_keyed, .. }: &Message, resolved: Revision) -> bool {
+    pub(crate) fn note(
+        &self,
+        &Message {
+            ref id, is_keyed, ..
+        }: &Message,
+        resolved: Revision,
+    ) -> bool {
         let SeenBroadcasts { hashing, known } = &mut *self.had.lock();
         let hash = hashing.hash_one(&**id);
         if let Some(before) = known.get_mut(&hash) {
@@ -106,7 +112,9 @@ impl LateBroadcasts {
     /// Whether this message arrived from a sender that knew this revision.
     pub(crate) fn had(&self, id: &str, known_at: Revision) -> bool {
         let had = self.had.lock();
-        had.known.get(&had.hashing.hash_one(id)).is_some_and(|resolved| *resolved >= known_at)
+        had.known
+            .get(&had.hashing.hash_one(id))
+            .is_some_and(|resolved| *resolved >= known_at)
     }
 
     /// Adds a client that has moved, until `until_ms`. The table of detached clients limits the
@@ -115,9 +123,14 @@ impl LateBroadcasts {
         let mut elsewhere = self.elsewhere.lock();
         let serial = gone.id.serial;
         for topic in &gone.topics {
-            elsewhere.by_topic.entry(Arc::clone(topic)).or_default().push(serial);
+            elsewhere
+                .by_topic
+                .entry(Arc::clone(topic))
+                .or_default()
+                .push(serial);
         }
-        self.known_at.fetch_max(gone.onward.known_at, Ordering::SeqCst);
+        self.known_at
+            .fetch_max(gone.onward.known_at, Ordering::SeqCst);
         elsewhere.clients.insert(serial, gone, until_ms);
     }
 
@@ -128,14 +141,31 @@ impl LateBroadcasts {
             return Vec::new();
         }
         let elsewhere = self.elsewhere.lock();
-        let is_unknown =
-            |serial: &Serial| elsewhere.clients.get(serial).is_some_and(|gone| resolved < gone.onward.known_at);
+        let is_unknown = |serial: &Serial| {
+            elsewhere
+                .clients
+                .get(serial)
+                .is_some_and(|gone| resolved < gone.onward.known_at)
+        };
         let (app, name) = topic.map_or((None, ""), |topic| scope::split(topic));
         match topic.filter(|_| !name.is_empty()) {
-            Some(topic) => elsewhere.by_topic.get(topic).into_iter().flatten().copied().filter(is_unknown).collect(),
+            Some(topic) => elsewhere
+                .by_topic
+                .get(topic)
+                .into_iter()
+                .flatten()
+                .copied()
+                .filter(is_unknown)
+                .collect(),
             None => {
-                let of_app = elsewhere.clients.iter().filter(|(_, gone)| scope::app_of(&gone.user) == app);
-                of_app.map(|(serial, _)| *serial).filter(is_unknown).collect()
+                let of_app = elsewhere
+                    .clients
+                    .iter()
+                    .filter(|(_, gone)| scope::app_of(&gone.user) == app);
+                of_app
+                    .map(|(serial, _)| *serial)
+                    .filter(is_unknown)
+                    .collect()
             }
         }
     }
@@ -150,10 +180,17 @@ impl LateBroadcasts {
         messages: impl Iterator<Item = &'a str>,
     ) -> bool {
         let mut elsewhere = self.elsewhere.lock();
-        let MovedClients { clients, untold, .. } = &mut *elsewhere;
-        let Some(gone) = clients.get_mut(&serial) else { return false };
+        let MovedClients {
+            clients, untold, ..
+        } = &mut *elsewhere;
+        let Some(gone) = clients.get_mut(&serial) else {
+            return false;
+        };
         let is_meant = filter.devices.is_empty() || filter.devices.contains(&gone.device);
-        let is_excepted = filter.except.iter().any(|id| *id == gone.id || *id == gone.onward.connection);
+        let is_excepted = filter
+            .except
+            .iter()
+            .any(|id| *id == gone.id || *id == gone.onward.connection);
         if resolved >= gone.onward.known_at || !is_meant || is_excepted {
             return true;
         }
@@ -178,11 +215,17 @@ impl LateBroadcasts {
     /// Takes the reports that are due.
     pub(crate) fn take(&self) -> Vec<LateBroadcastReport> {
         let mut elsewhere = self.elsewhere.lock();
-        let MovedClients { clients, untold, .. } = &mut *elsewhere;
+        let MovedClients {
+            clients, untold, ..
+        } = &mut *elsewhere;
         let report = |serial| {
             let gone = clients.get_mut(&serial)?;
             let (user, onward) = (Arc::clone(&gone.user), gone.onward.clone());
-            Some(LateBroadcastReport { user, onward, messages: std::mem::take(&mut gone.late) })
+            Some(LateBroadcastReport {
+                user,
+                onward,
+                messages: std::mem::take(&mut gone.late),
+            })
         };
         untold.drain(..).filter_map(report).collect()
     }
@@ -200,7 +243,9 @@ impl MovedClients {
     /// Removes a former entry of `clients` from the index by topic.
     fn leave_topics(&mut self, (serial, gone): (Serial, MovedClient)) {
         for topic in &gone.topics {
-            let Some(of_topic) = self.by_topic.get_mut(topic) else { continue };
+            let Some(of_topic) = self.by_topic.get_mut(topic) else {
+                continue;
+            };
             of_topic.retain(|of| *of != serial);
             if of_topic.is_empty() {
                 self.by_topic.remove(topic);
@@ -220,14 +265,22 @@ mod tests {
             user: "alice".into(),
             device: "web".into(),
             topics: topics.iter().map(|topic| Arc::from(*topic)).collect(),
-            onward: ResumeTarget { connection, gateway: "gw-2".into(), known_at },
+            onward: ResumeTarget {
+                connection,
+                gateway: "gw-2".into(),
+                known_at,
+            },
             late: Vec::new(),
         }
     }
 
     fn told(late_broadcasts: &LateBroadcasts) -> Vec<(Serial, Revision, usize)> {
         let report = |report: LateBroadcastReport| {
-            (report.onward.connection.serial, report.onward.known_at, report.messages.len())
+            (
+                report.onward.connection.serial,
+                report.onward.known_at,
+                report.messages.len(),
+            )
         };
         late_broadcasts.take().into_iter().map(report).collect()
     }
@@ -236,7 +289,14 @@ mod tests {
     fn broadcasts_are_remembered_for_a_while() {
         let late_broadcasts = LateBroadcasts::default();
         let note = |id: &str, resolved| {
-            late_broadcasts.note(&Message { id: id.into(), is_keyed: id == "keyed", ..Message::default() }, resolved)
+            late_broadcasts.note(
+                &Message {
+                    id: id.into(),
+                    is_keyed: id == "keyed",
+                    ..Message::default()
+                },
+                resolved,
+            )
         };
         assert!(note("a", 9) && note("b", 9));
         assert!(!note("a", 10), "it came before");
@@ -267,12 +327,16 @@ mod tests {
         late_broadcasts.left(gone(3, &["hall"], 20), 300);
         late_broadcasts.expire(200);
         assert_eq!(
-            (late_broadcasts.passed_by(Some(&room), 0), late_broadcasts.passed_by(Some(&hall), 0)),
+            (
+                late_broadcasts.passed_by(Some(&room), 0),
+                late_broadcasts.passed_by(Some(&hall), 0)
+            ),
             (vec![], vec![3])
         );
         late_broadcasts.expire(300);
         assert!(
-            late_broadcasts.elsewhere.lock().by_topic.is_empty() && late_broadcasts.elsewhere.lock().clients.is_empty()
+            late_broadcasts.elsewhere.lock().by_topic.is_empty()
+                && late_broadcasts.elsewhere.lock().clients.is_empty()
         );
     }
 
@@ -280,20 +344,56 @@ mod tests {
     fn a_missed_broadcast_is_reported_once_if_it_was_for_the_client() {
         let late_broadcasts = LateBroadcasts::default();
         late_broadcasts.left(gone(1, &["room"], 10), 100);
-        let ids = |count: usize| (0..count).map(|n| Arc::from(n.to_string())).collect::<Vec<Arc<str>>>();
-        let missed =
-            |filter: &BroadcastFilter, count| late_broadcasts.missed(1, 9, filter, ids(count).iter().map(|id| &**id));
+        let ids = |count: usize| {
+            (0..count)
+                .map(|n| Arc::from(n.to_string()))
+                .collect::<Vec<Arc<str>>>()
+        };
+        let missed = |filter: &BroadcastFilter, count| {
+            late_broadcasts.missed(1, 9, filter, ids(count).iter().map(|id| &**id))
+        };
         assert!(
-            !late_broadcasts.missed(7, 9, &BroadcastFilter::default(), ids(1).iter().map(|id| &**id)),
+            !late_broadcasts.missed(
+                7,
+                9,
+                &BroadcastFilter::default(),
+                ids(1).iter().map(|id| &**id)
+            ),
             "it has not moved"
         );
         assert!(
-            late_broadcasts.missed(1, 10, &BroadcastFilter::default(), ids(1).iter().map(|id| &**id)),
+            late_broadcasts.missed(
+                1,
+                10,
+                &BroadcastFilter::default(),
+                ids(1).iter().map(|id| &**id)
+            ),
             "the sender knew the new gateway"
         );
-        assert!(missed(&BroadcastFilter { devices: ["ios".into()].into(), ..BroadcastFilter::default() }, 1));
-        for except in [ConnectionId { epoch: 1, serial: 1 }, ConnectionId { epoch: 9, serial: 1 }] {
-            assert!(missed(&BroadcastFilter { except: [except].into(), ..BroadcastFilter::default() }, 1));
+        assert!(missed(
+            &BroadcastFilter {
+                devices: ["ios".into()].into(),
+                ..BroadcastFilter::default()
+            },
+            1
+        ));
+        for except in [
+            ConnectionId {
+                epoch: 1,
+                serial: 1,
+            },
+            ConnectionId {
+                epoch: 9,
+                serial: 1,
+            },
+        ] {
+            assert!(missed(
+                &BroadcastFilter {
+                    except: [except].into(),
+                    ..BroadcastFilter::default()
+                },
+                1
+            ));
         }
         assert_eq!(told(&late_broadcasts), []);
         assert!(missed(&BroadcastFilter::default(), 2) && missed(&BroadcastFilter::default(), 3));

@@ -92,7 +92,10 @@ impl ReplayBuffer {
     /// Removes the last `count` messages, which were not sent after all, and returns those that are
     /// still here.
     pub(crate) fn unsent(&mut self, count: usize) -> Vec<Arc<PushTail>> {
-        let unsent: Vec<_> = self.sent.drain(self.sent.len().saturating_sub(count)..).collect();
+        let unsent: Vec<_> = self
+            .sent
+            .drain(self.sent.len().saturating_sub(count)..)
+            .collect();
         unsent.iter().for_each(|tail| self.size.remove(tail));
         unsent
     }
@@ -133,7 +136,12 @@ impl ReplayBuffer {
 
     /// Adds a message for a detached client. Sent messages make room for it, because the client
     /// probably has them. Returns `false` if there is still no room.
-    pub(crate) fn store(&mut self, tail: Arc<PushTail>, until_ms: u64, limits: BufferLimits) -> bool {
+    pub(crate) fn store(
+        &mut self,
+        tail: Arc<PushTail>,
+        until_ms: u64,
+        limits: BufferLimits,
+    ) -> bool {
         self.size.add(&tail);
         self.waiting.push_back((tail, until_ms));
         while !self.sent.is_empty() && self.exceeds(limits) {
@@ -148,8 +156,13 @@ impl ReplayBuffer {
 
     /// Whether this message is among the latest in the buffer.
     pub(crate) fn holds(&self, tail: &PushTail) -> bool {
-        let all = self.sent.iter().chain(self.waiting.iter().map(|(tail, _)| tail));
-        all.rev().take(SEARCHED_MAX.get()).any(|stored| stored.id() == tail.id())
+        let all = self
+            .sent
+            .iter()
+            .chain(self.waiting.iter().map(|(tail, _)| tail));
+        all.rev()
+            .take(SEARCHED_MAX.get())
+            .any(|stored| stored.id() == tail.id())
     }
 
     /// Records that a push for the client was not kept.
@@ -166,7 +179,10 @@ impl ReplayBuffer {
     /// wait.
     pub(crate) fn record_gap(&mut self) {
         self.has_gap = true;
-        self.waiting.iter().filter(|(tail, _)| tail.is_shared()).for_each(|(tail, _)| self.size.remove(tail));
+        self.waiting
+            .iter()
+            .filter(|(tail, _)| tail.is_shared())
+            .for_each(|(tail, _)| self.size.remove(tail));
         self.waiting.retain(|(tail, _)| !tail.is_shared());
     }
 
@@ -180,10 +196,21 @@ impl ReplayBuffer {
         let missing = usize::try_from(missing).unwrap_or(usize::MAX);
         let had = self.sent.len().checked_sub(missing);
         let complete = had.is_some() && !self.has_gap;
-        let waiting = self.waiting.into_iter().filter(|(_, until_ms)| now_ms < *until_ms).map(|(tail, _)| tail);
+        let waiting = self
+            .waiting
+            .into_iter()
+            .filter(|(_, until_ms)| now_ms < *until_ms)
+            .map(|(tail, _)| tail);
         let sent = self.sent.into_iter().skip(had.unwrap_or(usize::MAX));
-        let tails = sent.chain(waiting).filter(|tail| complete || !tail.is_shared()).collect();
-        Missed { complete, tails, ..Missed::default() }
+        let tails = sent
+            .chain(waiting)
+            .filter(|tail| complete || !tail.is_shared())
+            .collect();
+        Missed {
+            complete,
+            tails,
+            ..Missed::default()
+        }
     }
 
     fn forget_oldest(&mut self) {
@@ -194,7 +221,9 @@ impl ReplayBuffer {
 
     fn exceeds(&self, limits: BufferLimits) -> bool {
         let Size { own, texts } = self.size;
-        self.sent.len() + self.waiting.len() > limits.messages || own > limits.bytes || texts > MISSED_BYTES_MAX.get()
+        self.sent.len() + self.waiting.len() > limits.messages
+            || own > limits.bytes
+            || texts > MISSED_BYTES_MAX.get()
     }
 }
 
@@ -202,10 +231,19 @@ impl ReplayBuffer {
 mod tests {
     use super::*;
 
-    const LIMITS: BufferLimits = BufferLimits { messages: 4, bytes: 4096 };
+    const LIMITS: BufferLimits = BufferLimits {
+        messages: 4,
+        bytes: 4096,
+    };
 
     fn tail(n: usize) -> Arc<PushTail> {
-        Arc::new(PushTail::new(&n.to_string(), None, None, ("data", "1"), false))
+        Arc::new(PushTail::new(
+            &n.to_string(),
+            None,
+            None,
+            ("data", "1"),
+            false,
+        ))
     }
 
     fn buffer(sent: usize, waiting: usize) -> ReplayBuffer {
@@ -221,7 +259,11 @@ mod tests {
     }
 
     fn numbers(missed: &Missed) -> Vec<usize> {
-        missed.tails.iter().map(|tail| tail.id().parse().unwrap()).collect()
+        missed
+            .tails
+            .iter()
+            .map(|tail| tail.id().parse().unwrap())
+            .collect()
     }
 
     fn broadcast(n: usize) -> Arc<PushTail> {
@@ -232,12 +274,24 @@ mod tests {
     fn a_client_gets_all_missed_messages_or_has_to_start_over() {
         assert_eq!(ids(&buffer(3, 1).missed(2, 0)), Some(vec![2, 3, 4]));
         assert_eq!(ids(&buffer(3, 0).missed(0, 0)), Some(vec![]));
-        assert_eq!(ids(&buffer(3, 1).missed(0, 100)), Some(vec![]), "expired messages are dropped");
+        assert_eq!(
+            ids(&buffer(3, 1).missed(0, 100)),
+            Some(vec![]),
+            "expired messages are dropped"
+        );
         assert_eq!(ids(&buffer(9, 0).missed(4, 0)), Some(vec![6, 7, 8, 9]));
         assert_eq!(ids(&buffer(9, 0).missed(5, 0)), None);
-        assert_eq!(ids(&buffer(3, 2).missed(2, 0)), Some(vec![2, 3, 4, 5]), "the oldest message made room");
+        assert_eq!(
+            ids(&buffer(3, 2).missed(2, 0)),
+            Some(vec![2, 3, 4, 5]),
+            "the oldest message made room"
+        );
         assert_eq!(ids(&buffer(3, 2).missed(3, 0)), None);
-        assert_eq!(numbers(&buffer(3, 2).missed(3, 0)), [4, 5], "messages for the client alone are kept");
+        assert_eq!(
+            numbers(&buffer(3, 2).missed(3, 0)),
+            [4, 5],
+            "messages for the client alone are kept"
+        );
     }
 
     #[test]
@@ -260,8 +314,17 @@ mod tests {
         assert!(!buffer.store(tail(7), 100, LIMITS));
         assert_eq!(ids(&buffer.missed(0, 0)), Some(vec![3, 4, 5, 6]));
         let mut large = ReplayBuffer::default();
-        let big = Arc::new(PushTail::new("1", None, None, ("data", &"1".repeat(5000)), false));
-        assert!(large.store(Arc::clone(&big), 100, LIMITS), "a single message of any size fits");
+        let big = Arc::new(PushTail::new(
+            "1",
+            None,
+            None,
+            ("data", &"1".repeat(5000)),
+            false,
+        ));
+        assert!(
+            large.store(Arc::clone(&big), 100, LIMITS),
+            "a single message of any size fits"
+        );
         assert!(!large.store(tail(2), 100, LIMITS));
         large.sent(big, LIMITS);
     }

@@ -35,7 +35,9 @@ pub(super) enum WatchEnd {
     Compacted,
     #[error("a node of an earlier release sends no pages; starting again with a snapshot")]
     NoPages,
-    #[error("this node and the last one send topics in different ways; starting again with a snapshot")]
+    #[error(
+        "this node and the last one send topics in different ways; starting again with a snapshot"
+    )]
     OtherTopics,
     #[error("{0}")]
     Node(String),
@@ -99,7 +101,10 @@ impl WatchFollower {
 
     /// Calls `tell` with all news.
     pub(super) fn telling(self, tell: impl Fn(WatchNews<'_>) + Send + Sync + 'static) -> Self {
-        Self { tell: Some(Box::new(tell)), ..self }
+        Self {
+            tell: Some(Box::new(tell)),
+            ..self
+        }
     }
 
     /// Position at which the next watch begins.
@@ -107,9 +112,12 @@ impl WatchFollower {
         self.outgoing.clear();
         self.stamps.clear();
         self.found.clear();
-        self.lookups.drain(..).for_each(|lookup| self.replica.requests.look_up(lookup));
+        self.lookups
+            .drain(..)
+            .for_each(|lookup| self.replica.requests.look_up(lookup));
         self.aside.take_if(|aside| !aside.complete);
-        self.snapshot.unwrap_or_else(|| WatchFrom::After(self.writer().store.revision()))
+        self.snapshot
+            .unwrap_or_else(|| WatchFrom::After(self.writer().store.revision()))
     }
 
     /// Makes the first requests of a watch with this version of the protocol.
@@ -122,8 +130,11 @@ impl WatchFollower {
             None => (!self.writer().store.is_whole(), self.writer().loaded_to),
         };
         if self.replica.users_max.is_some() {
-            let held: Vec<_> =
-                if self.snapshot.is_some() { Vec::new() } else { self.writer().held().cloned().collect() };
+            let held: Vec<_> = if self.snapshot.is_some() {
+                Vec::new()
+            } else {
+                self.writer().held().cloned().collect()
+            };
             self.outgoing.extend(in_requests(&held, WatchRequest::Keep));
         } else if needs_pages && version >= WATCH_REQUESTS {
             self.outgoing.push_back(WatchRequest::Load(after));
@@ -137,10 +148,16 @@ impl WatchFollower {
 
     /// Asks for the next page of topics, if a full replica lacks some.
     fn open_topics(&mut self) -> Result<(), WatchEnd> {
-        let (asks, is_full) = (self.version >= TOPIC_REQUESTS, self.replica.users_max.is_none());
+        let (asks, is_full) = (
+            self.version >= TOPIC_REQUESTS,
+            self.replica.users_max.is_none(),
+        );
         let (has_all, after) = match self.snapshot {
             Some(_) => (!asks, None),
-            None => (self.writer().store.has_all_topics(), self.writer().topics_loaded_to.clone()),
+            None => (
+                self.writer().store.has_all_topics(),
+                self.writer().topics_loaded_to.clone(),
+            ),
         };
         match (has_all, asks) {
             (false, true) if is_full => self.outgoing.push_back(WatchRequest::LoadTopics(after)),
@@ -157,7 +174,11 @@ impl WatchFollower {
     /// Lets the node leave out the changes that a partial replica of this gateway does not need.
     /// `None` asks for all changes.
     pub(super) fn filter(&mut self, gateway: Option<Arc<str>>) {
-        self.outgoing.extend(self.replica.users_max.map(|_| WatchRequest::Filter(gateway)));
+        self.outgoing.extend(
+            self.replica
+                .users_max
+                .map(|_| WatchRequest::Filter(gateway)),
+        );
     }
 
     /// Whether there is room for a stamp that a reader waits for.
@@ -187,7 +208,11 @@ impl WatchFollower {
             let store = &self.writer().store;
             let missing: Vec<_> = pins.filter(|topic| !store.holds_topic(topic)).collect();
             for some in missing.chunks(WHOM_MAX) {
-                self.send(Lookup::Topics { topics: some.to_vec(), need: Need::Recurring, asker: None });
+                self.send(Lookup::Topics {
+                    topics: some.to_vec(),
+                    need: Need::Recurring,
+                    asker: None,
+                });
             }
         }
         while self.lookups.len() < LOOKUPS_UNDER_WAY.get()
@@ -200,11 +225,15 @@ impl WatchFollower {
     fn send(&mut self, lookup: Lookup) {
         let keep = self.replica.users_max.is_some();
         self.outgoing.push_back(match &lookup {
-            Lookup::Users { whom, .. } if self.version >= WATCH_REQUESTS => {
-                WatchRequest::Find { whom: whom.clone(), keep }
-            }
+            Lookup::Users { whom, .. } if self.version >= WATCH_REQUESTS => WatchRequest::Find {
+                whom: whom.clone(),
+                keep,
+            },
             Lookup::Topics { topics, need, .. } if self.version >= TOPIC_REQUESTS => {
-                WatchRequest::FindTopics { topics: topics.clone(), keep: keep && *need == Need::Recurring }
+                WatchRequest::FindTopics {
+                    topics: topics.clone(),
+                    keep: keep && *need == Need::Recurring,
+                }
             }
             _ => return,
         });
@@ -215,7 +244,11 @@ impl WatchFollower {
     pub(super) fn take(&mut self, item: WatchItem) -> Result<(), WatchEnd> {
         match item {
             WatchItem::Frame(frame) => return self.take_frame(frame),
-            WatchItem::Answer(WatchAnswer::Page { revision, connections, more }) => {
+            WatchItem::Answer(WatchAnswer::Page {
+                revision,
+                connections,
+                more,
+            }) => {
                 let writer = self.writer();
                 writer.advance(revision);
                 writer.load_connections(&connections);
@@ -231,7 +264,11 @@ impl WatchFollower {
                 self.hold(&users);
                 self.answer(Some(users));
             }
-            WatchItem::Answer(WatchAnswer::TopicPage { revision, mut topics, more }) => {
+            WatchItem::Answer(WatchAnswer::TopicPage {
+                revision,
+                mut topics,
+                more,
+            }) => {
                 let writer = self.writer();
                 writer.advance(revision);
                 writer.load_topics(&topics);
@@ -243,26 +280,41 @@ impl WatchFollower {
                 }
                 self.show_if_newer();
             }
-            WatchItem::Answer(WatchAnswer::FoundTopics { revision, topics, just_left, more }) => {
-                just_left.iter().for_each(|topic| self.replica.reachability.note_left(topic));
+            WatchItem::Answer(WatchAnswer::FoundTopics {
+                revision,
+                topics,
+                just_left,
+                more,
+            }) => {
+                just_left
+                    .iter()
+                    .for_each(|topic| self.replica.reachability.note_left(topic));
                 self.found.extend(topics);
                 if !more {
                     self.hold_topics(revision);
                 }
             }
             WatchItem::Answer(WatchAnswer::TooMany) => self.answer(None),
-            WatchItem::Answer(WatchAnswer::FormerGap(revision)) => self.replica.departed.note_gap(revision),
+            WatchItem::Answer(WatchAnswer::FormerGap(revision)) => {
+                self.replica.departed.note_gap(revision)
+            }
         }
         Ok(())
     }
 
     fn take_frame(&mut self, frame: WatchFrame) -> Result<(), WatchEnd> {
         match frame {
-            WatchFrame::SnapshotChunk { sessions, drains, connections } => {
+            WatchFrame::SnapshotChunk {
+                sessions,
+                drains,
+                connections,
+            } => {
                 self.aside().writer.load_sessions(sessions, drains);
                 self.aside().writer.load_connections(&connections);
             }
-            WatchFrame::SnapshotAttachments(attachments) => self.aside().writer.load_attachments(attachments),
+            WatchFrame::SnapshotAttachments(attachments) => {
+                self.aside().writer.load_attachments(attachments)
+            }
             WatchFrame::SnapshotTopics(topics) => self.aside().writer.load_topics(&topics),
             WatchFrame::SnapshotEnd { revision } => {
                 if self.snapshot.take() == Some(WatchFrom::Snapshot) {
@@ -280,13 +332,22 @@ impl WatchFollower {
                 aside.complete = true;
                 self.show_if_newer();
             }
-            WatchFrame::Events { revision, events, .. } => {
+            WatchFrame::Events {
+                revision, events, ..
+            } => {
                 self.tell(WatchNews::Changes(revision, &events));
                 if revision > self.writer().store.revision() {
                     self.replica.departed.note(revision, &events);
                     self.replica.reachability.note(&events);
-                    let writer = self.aside.as_mut().map_or(&mut self.shown, |aside| &mut aside.writer);
-                    writer.apply(revision, events, (&self.replica.waiters, &self.replica.topic_waiters));
+                    let writer = self
+                        .aside
+                        .as_mut()
+                        .map_or(&mut self.shown, |aside| &mut aside.writer);
+                    writer.apply(
+                        revision,
+                        events,
+                        (&self.replica.waiters, &self.replica.topic_waiters),
+                    );
                 }
                 self.show_if_newer();
             }
@@ -321,7 +382,8 @@ impl WatchFollower {
         }
         // A reader may have pinned an evicted user, and then found it in memory.
         self.outgoing.extend(self.replica.requests.take());
-        self.outgoing.extend(in_requests(&forgotten, WatchRequest::Forget));
+        self.outgoing
+            .extend(in_requests(&forgotten, WatchRequest::Forget));
         self.show_if_newer();
     }
 
@@ -335,21 +397,41 @@ impl WatchFollower {
     /// Answers the oldest lookup with the parts that have arrived, and stores its topics if they
     /// are needed again.
     fn hold_topics(&mut self, revision: Revision) {
-        let (list, requests) = (std::mem::take(&mut self.found), Arc::clone(&self.replica.requests));
-        let Some(Lookup::Topics { topics, need, asker }) = self.lookups.pop_front() else { return };
+        let (list, requests) = (
+            std::mem::take(&mut self.found),
+            Arc::clone(&self.replica.requests),
+        );
+        let Some(Lookup::Topics {
+            topics,
+            need,
+            asker,
+        }) = self.lookups.pop_front()
+        else {
+            return;
+        };
         self.writer().advance(revision);
         if need == Need::Recurring {
             let forgotten = self.writer().hold_topics(&topics, &list, &requests);
             if self.replica.users_max.is_some() {
-                self.outgoing.extend(in_requests(&forgotten, WatchRequest::Forget));
+                self.outgoing
+                    .extend(in_requests(&forgotten, WatchRequest::Forget));
             }
         }
-        let (store, epochs) =
-            (&self.writer().store, list.iter().map(|(topic, of)| (topic, of)).collect::<BTreeMap<_, _>>());
-        let live = |topic| AtRevision { value: epochs.get(topic).map_or_else(Vec::new, |of| store.live(of)), revision };
+        let (store, epochs) = (
+            &self.writer().store,
+            list.iter()
+                .map(|(topic, of)| (topic, of))
+                .collect::<BTreeMap<_, _>>(),
+        );
+        let live = |topic| AtRevision {
+            value: epochs.get(topic).map_or_else(Vec::new, |of| store.live(of)),
+            revision,
+        };
         let sessions = topics.iter().map(live).collect();
         self.show_if_newer();
-        topics.iter().for_each(|topic| self.replica.topic_waiters.wake(topic));
+        topics
+            .iter()
+            .for_each(|topic| self.replica.topic_waiters.wake(topic));
         // The asker may have given up.
         let _ = asker.map(|asker| asker.send(FoundTopics { sessions, list }));
     }
@@ -362,7 +444,10 @@ impl WatchFollower {
 
     fn aside(&mut self) -> &mut PendingSnapshot {
         let replica = &self.replica;
-        self.aside.get_or_insert_with(|| PendingSnapshot { writer: replica.empty(), complete: false })
+        self.aside.get_or_insert_with(|| PendingSnapshot {
+            writer: replica.empty(),
+            complete: false,
+        })
     }
 
     /// Whether there is memory to reclaim.
@@ -405,7 +490,9 @@ impl WatchFollower {
             let (next, has_page) = (&writer.store, writer.loaded_to.is_some());
             let show_with_pins = |pins: &BTreeSet<Arc<str>>| {
                 // A pinned topic never vanishes, so its members never seem to leave.
-                let has_pins = pins.iter().all(|topic| next.holds_topic(topic) || !shown.holds_topic(topic));
+                let has_pins = pins
+                    .iter()
+                    .all(|topic| next.holds_topic(topic) || !shown.holds_topic(topic));
                 if has_pins {
                     replica.reachability.note_gap();
                     replica.show(next);
@@ -417,10 +504,16 @@ impl WatchFollower {
                 && next.revision() >= shown.revision()
                 && replica.requests.with_topic_pins(show_with_pins)
         };
-        self.aside.take_if(show).map(|aside| self.shown = aside.writer).is_some()
+        self.aside
+            .take_if(show)
+            .map(|aside| self.shown = aside.writer)
+            .is_some()
     }
 
     fn show_members(&self, changes: Option<&[MemberChange]>) {
-        self.tell(WatchNews::Members(&self.shown.store.members(&[]).unwrap_or_default(), changes));
+        self.tell(WatchNews::Members(
+            &self.shown.store.members(&[]).unwrap_or_default(),
+            changes,
+        ));
     }
 }

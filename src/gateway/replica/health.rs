@@ -32,7 +32,12 @@ pub(crate) struct ReplicaHealth {
 impl Default for ReplicaHealth {
     fn default() -> Self {
         let warnings = LogThrottle::every(WARN_EVERY);
-        Self { outage: Outage::default(), renewals: AtomicU32::new(0), trouble: Lock::default(), warnings }
+        Self {
+            outage: Outage::default(),
+            renewals: AtomicU32::new(0),
+            trouble: Lock::default(),
+            warnings,
+        }
     }
 }
 
@@ -69,7 +74,11 @@ impl ReplicaHealth {
 
     /// Reason why the replica is not confirmed, for operators.
     pub(crate) fn cause(&self) -> String {
-        let slow = || String::from("it is being loaded, or changes arrive faster than this gateway applies them");
+        let slow = || {
+            String::from(
+                "it is being loaded, or changes arrive faster than this gateway applies them",
+            )
+        };
         self.trouble.lock().clone().unwrap_or_else(slow)
     }
 
@@ -92,11 +101,20 @@ mod tests {
         let renew = |times| (0..times).for_each(|_| health.note_renewal(true));
         health.note_trouble(String::from("the watch ended"));
         renew(RENEWALS_OF_A_FAULT - 1);
-        assert_eq!((health.is_stale(), health.obstacle()), (false, FreshnessError::Stale));
+        assert_eq!(
+            (health.is_stale(), health.obstacle()),
+            (false, FreshnessError::Stale)
+        );
         renew(1);
-        assert_eq!((health.is_stale(), &*health.cause()), (true, "the watch ended"));
+        assert_eq!(
+            (health.is_stale(), &*health.cause()),
+            (true, "the watch ended")
+        );
         health.note_renewal(false);
-        assert_eq!((health.is_stale(), health.obstacle()), (false, FreshnessError::NoQuorum));
+        assert_eq!(
+            (health.is_stale(), health.obstacle()),
+            (false, FreshnessError::NoQuorum)
+        );
         renew(RENEWALS_OF_A_FAULT);
         health.note_echo();
         assert!(!health.is_stale() && health.cause().contains("being loaded"));

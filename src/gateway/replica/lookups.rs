@@ -97,7 +97,11 @@ impl Replica {
         let patience = TOPIC_PATIENCE.checked_sub(self.staleness().unwrap_or_default())?;
         let ask = |some: &[Arc<str>]| {
             let (asker, answer) = oneshot::channel();
-            self.requests.look_up(Lookup::Topics { topics: some.to_vec(), need, asker: Some(asker) });
+            self.requests.look_up(Lookup::Topics {
+                topics: some.to_vec(),
+                need,
+                asker: Some(asker),
+            });
             answer
         };
         let (deadline, mut all) = (Deadline::after(patience), FoundTopics::default());
@@ -111,31 +115,66 @@ impl Replica {
 
     async fn ask(&self, whom: &[Who]) -> Result<Located, FreshnessError> {
         let (asker, answer) = oneshot::channel();
-        self.requests.look_up(Lookup::Users { whom: whom.to_vec(), asker });
-        let deadline = Deadline::after(PATIENCE.saturating_sub(self.staleness().unwrap_or_default()).max(WAIT_MIN));
+        self.requests.look_up(Lookup::Users {
+            whom: whom.to_vec(),
+            asker,
+        });
+        let deadline = Deadline::after(
+            PATIENCE
+                .saturating_sub(self.staleness().unwrap_or_default())
+                .max(WAIT_MIN),
+        );
         let mut found = match deadline.limit(answer).await.map_err(|_| self.obstacle())? {
             Ok(found) => found.ok_or(FreshnessError::TooMany)?,
-            Err(_) => match self.directory.ask(DirectoryRequest::Find(whom.to_vec()), deadline.left()).await {
+            Err(_) => match self
+                .directory
+                .ask(DirectoryRequest::Find(whom.to_vec()), deadline.left())
+                .await
+            {
                 Ok(Answer::Found(found)) => found,
                 Err(Failure::Refused { .. }) => return Err(FreshnessError::TooMany),
                 Ok(_) | Err(_) => return Err(FreshnessError::NoQuorum),
             },
         };
         // The answer has no attachments.
-        for (epoch, session) in found.sessions.iter_mut().filter(|(_, session)| session.addresses.peer.is_none()) {
-            *session = self.session(*epoch).value.unwrap_or_else(|| Arc::clone(session));
+        for (epoch, session) in found
+            .sessions
+            .iter_mut()
+            .filter(|(_, session)| session.addresses.peer.is_none())
+        {
+            *session = self
+                .session(*epoch)
+                .value
+                .unwrap_or_else(|| Arc::clone(session));
         }
-        if found.users.len() == whom.len() { Ok(locate(found)) } else { Err(FreshnessError::NoQuorum) }
+        if found.users.len() == whom.len() {
+            Ok(locate(found))
+        } else {
+            Err(FreshnessError::NoQuorum)
+        }
     }
 }
 
-fn locate(FoundUsers { revision, sessions, users }: FoundUsers) -> Located {
+fn locate(
+    FoundUsers {
+        revision,
+        sessions,
+        users,
+    }: FoundUsers,
+) -> Located {
     let sessions: BTreeMap<Epoch, Arc<Session>> = sessions.into_iter().collect();
     let of_user = |user: FoundUser| {
         let found = user.connections.into_iter().filter_map(|(id, connection)| {
-            Some(LocatedConnection { id, connection, session: Arc::clone(sessions.get(&id.epoch)?) })
+            Some(LocatedConnection {
+                id,
+                connection,
+                session: Arc::clone(sessions.get(&id.epoch)?),
+            })
         });
-        AtRevision { value: found.collect(), revision }
+        AtRevision {
+            value: found.collect(),
+            revision,
+        }
     };
     users.into_iter().map(of_user).collect()
 }

@@ -34,7 +34,9 @@ impl CachedNames {
     /// Adds a name, or uses it. Returns the time of that use.
     pub(super) fn add(&self, name: &Arc<str>) -> u64 {
         let used = self.uses.fetch_add(1, Ordering::Relaxed);
-        self.used.pin().insert(Arc::clone(name), AtomicU64::new(used));
+        self.used
+            .pin()
+            .insert(Arc::clone(name), AtomicU64::new(used));
         used
     }
 
@@ -58,7 +60,10 @@ pub(super) struct EvictionOrder {
 
 impl EvictionOrder {
     pub(super) fn new(names_max: usize) -> Self {
-        Self { names_max, order: BTreeSet::new() }
+        Self {
+            names_max,
+            order: BTreeSet::new(),
+        }
     }
 
     pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
@@ -67,14 +72,25 @@ impl EvictionOrder {
 
     /// Adds a name. Returns the evicted names, whose last use is the longest ago. Pinned names
     /// stay, and take no place from the others.
-    pub(super) fn add(&mut self, held: &CachedNames, name: &Arc<str>, pinned: &BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
+    pub(super) fn add(
+        &mut self,
+        held: &CachedNames,
+        name: &Arc<str>,
+        pinned: &BTreeSet<Arc<str>>,
+    ) -> Vec<Arc<str>> {
         self.order.insert((held.add(name), Arc::clone(name)));
         let mut gone = Vec::new();
         while self.order.len() > self.names_max.saturating_add(pinned.len()) {
-            let Some((seen, name)) = self.order.pop_first() else { break };
+            let Some((seen, name)) = self.order.pop_first() else {
+                break;
+            };
             let used = match pinned.contains(&name) {
                 true => held.add(&name),
-                false => held.used.pin().get(&name).map_or(seen, |used| used.load(Ordering::Relaxed)),
+                false => held
+                    .used
+                    .pin()
+                    .get(&name)
+                    .map_or(seen, |used| used.load(Ordering::Relaxed)),
             };
             if used > seen {
                 self.order.insert((used, name));
@@ -95,10 +111,15 @@ mod tests {
     fn who_was_not_asked_for_the_longest_goes() {
         let (held, mut ages) = (CachedNames::default(), EvictionOrder::new(3));
         let mut add = |user: &str| {
-            ages.add(&held, &user.into(), &BTreeSet::new()).iter().map(|gone| gone.to_string()).collect::<String>()
+            ages.add(&held, &user.into(), &BTreeSet::new())
+                .iter()
+                .map(|gone| gone.to_string())
+                .collect::<String>()
         };
         assert_eq!([add("a"), add("b"), add("c")].concat(), "");
-        assert!(held.uses("b") && held.uses("a") && held.uses("c") && held.uses("a") && !held.uses("d"));
+        assert!(
+            held.uses("b") && held.uses("a") && held.uses("c") && held.uses("a") && !held.uses("d")
+        );
         assert_eq!(add("d"), "b");
         assert!(held.contains("c"), "a look of the writer's is no use");
         assert_eq!(add("e"), "c");
@@ -110,9 +131,16 @@ mod tests {
 
     #[test]
     fn pinned_names_stay_beside_the_others() {
-        let (held, mut ages, pinned) = (CachedNames::default(), EvictionOrder::new(1), BTreeSet::from(["a".into()]));
+        let (held, mut ages, pinned) = (
+            CachedNames::default(),
+            EvictionOrder::new(1),
+            BTreeSet::from(["a".into()]),
+        );
         let mut add = |name: &str, pinned| ages.add(&held, &name.into(), pinned).concat();
-        assert_eq!(["a", "b", "c", "d"].map(|name| add(name, &pinned)), ["", "", "b", "c"]);
+        assert_eq!(
+            ["a", "b", "c", "d"].map(|name| add(name, &pinned)),
+            ["", "", "b", "c"]
+        );
         let none = BTreeSet::new();
         assert_eq!(add("e", &none), "ad");
     }

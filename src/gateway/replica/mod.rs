@@ -53,8 +53,9 @@ use switchboard_directory::{
 };
 use switchboard_peer::Directory;
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LINEARIZE_MAX,
-    LocatedConnection, NameChanges, Need, Outage, Reachability, Sessions, View, Waiters,
+    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError,
+    LINEARIZE_MAX, LocatedConnection, NameChanges, Need, Outage, Reachability, Sessions, View,
+    Waiters,
 };
 use switchboard_runtime::clock;
 use switchboard_wire::delivery::Batch;
@@ -101,10 +102,14 @@ impl Replica {
         let requests = Arc::<PendingRequests>::default();
         let waiters = users_max.map_or_else(Waiters::default, |_| {
             let requests = Arc::clone(&requests);
-            Waiters::telling(Box::new(move |user, is_awaited| requests.set_awaited(user, is_awaited)))
+            Waiters::telling(Box::new(move |user, is_awaited| {
+                requests.set_awaited(user, is_awaited)
+            }))
         });
         let pins = Arc::clone(&requests);
-        let topic_waiters = Waiters::telling(Box::new(move |topic, is_pinned| pins.set_topic_pin(topic, is_pinned)));
+        let topic_waiters = Waiters::telling(Box::new(move |topic, is_pinned| {
+            pins.set_topic_pin(topic, is_pinned)
+        }));
         Self {
             store: ArcSwap::default(),
             loaded: AtomicBool::new(false),
@@ -200,7 +205,11 @@ impl Replica {
     /// Waits until the replica no longer shows a connection. Returns `false` if that takes too
     /// long.
     pub(super) async fn is_forgotten(&self, id: ConnectionId, deadline: Deadline) -> bool {
-        while self.connection(id).await.map_or(true, |at| at.value.is_some()) {
+        while self
+            .connection(id)
+            .await
+            .map_or(true, |at| at.value.is_some())
+        {
             if deadline.has_passed() {
                 return false;
             }
@@ -219,27 +228,38 @@ impl Replica {
     /// the time of a suspended machine; only the other one follows a test that moves time.
     fn now(&self) -> u64 {
         let (running, booted) = self.started;
-        let age = running.elapsed().max(clock::boottime().saturating_sub(booted));
+        let age = running
+            .elapsed()
+            .max(clock::boottime().saturating_sub(booted));
         u64::try_from(age.as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// Takes a stamp that is larger than all earlier ones.
     fn take_stamp(&self) -> u64 {
         let now = self.now();
-        let before = self.stamped.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |last| Some(now.max(last + 1)));
+        let before = self
+            .stamped
+            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |last| {
+                Some(now.max(last + 1))
+            });
         now.max(before.expect("the update always succeeds") + 1)
     }
 
     fn echo(&self, stamp: u64) {
         self.health.note_echo();
         self.last_echo.fetch_max(stamp, Ordering::SeqCst);
-        self.echoed.send_if_modified(|echoed| std::mem::replace(echoed, stamp.max(*echoed)) < stamp);
+        self.echoed
+            .send_if_modified(|echoed| std::mem::replace(echoed, stamp.max(*echoed)) < stamp);
     }
 
     /// Creates a replica without a directory node to ask.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn alone(mode: ReplicaMode) -> Self {
-        let nobody = switchboard_peer::Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() };
+        let nobody = switchboard_peer::Settings {
+            cluster: "test".into(),
+            name: "a test".into(),
+            nodes: Vec::new(),
+        };
         Self::new(GatewayMetrics::new("test"), mode, Directory::new(nobody))
     }
 
@@ -255,9 +275,19 @@ impl Replica {
     /// Shows a gateway with this session and this URL for clients.
     #[cfg(test)]
     pub(super) fn load_gateway(&self, epoch: Epoch, gateway: &str, url: &str) {
-        let addresses = switchboard_directory::GatewayAddresses { url: Some(url.into()), ..Default::default() };
+        let addresses = switchboard_directory::GatewayAddresses {
+            url: Some(url.into()),
+            ..Default::default()
+        };
         let (gateway, nonce) = (gateway.into(), "n".into());
-        let session = Session { gateway, nonce, attempt: 1, lease_ms: 3000, addresses, attachment: None };
+        let session = Session {
+            gateway,
+            nonce,
+            attempt: 1,
+            lease_ms: 3000,
+            addresses,
+            attachment: None,
+        };
         let mut writer = self.empty();
         writer.load_sessions(vec![(epoch, Arc::new(session))], Vec::new());
         writer.end_topics();
@@ -271,7 +301,9 @@ impl Replica {
     }
 
     fn tell_drains(&self, drains: &Drains) {
-        self.drains.send_if_modified(|told| !Arc::ptr_eq(&std::mem::replace(told, Arc::clone(drains)), drains));
+        self.drains.send_if_modified(|told| {
+            !Arc::ptr_eq(&std::mem::replace(told, Arc::clone(drains)), drains)
+        });
     }
 
     /// Subscribes to changes of the drained gateways.
@@ -280,7 +312,8 @@ impl Replica {
     }
 
     fn tell_revision(&self, revision: Revision) {
-        self.revisions.send_if_modified(|shown| std::mem::replace(shown, revision) != revision);
+        self.revisions
+            .send_if_modified(|shown| std::mem::replace(shown, revision) != revision);
     }
 }
 
@@ -288,7 +321,11 @@ impl Replica {
     /// Connections of a user, if the replica holds the user.
     fn look(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
         let found = self.store.load().user(user);
-        self.metrics.looked_up(found.as_ref().is_some_and(|at| self.users_max.is_some() || !at.value.is_empty()));
+        self.metrics.looked_up(
+            found
+                .as_ref()
+                .is_some_and(|at| self.users_max.is_some() || !at.value.is_empty()),
+        );
         found
     }
 }
@@ -302,27 +339,42 @@ impl View for Replica {
             let mut found: Vec<_> = users.iter().map(|user| self.look(user)).collect();
             let missing: Vec<usize> = (0..users.len()).filter(|at| found[*at].is_none()).collect();
             if !missing.is_empty() {
-                let whom: Vec<Who> = missing.iter().map(|at| Who::User(users[*at].into())).collect();
+                let whom: Vec<Who> = missing
+                    .iter()
+                    .map(|at| Who::User(users[*at].into()))
+                    .collect();
                 for (at, answer) in missing.into_iter().zip(Box::pin(self.find(&whom)).await?) {
                     found[at] = Some(answer);
                 }
             }
-            Ok(found.into_iter().map(|found| found.expect("all that were missing were asked for")).collect())
+            Ok(found
+                .into_iter()
+                .map(|found| found.expect("all that were missing were asked for"))
+                .collect())
         })
     }
 
-    fn user<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>> {
+    fn user<'a>(
+        &'a self,
+        user: &'a str,
+    ) -> BoxFuture<'a, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>> {
         Box::pin(async move {
             match self.look(user) {
                 Some(found) => Ok(found),
-                None => Box::pin(self.find(&[Who::User(user.into())])).await?.pop().ok_or(FreshnessError::NoQuorum),
+                None => Box::pin(self.find(&[Who::User(user.into())]))
+                    .await?
+                    .pop()
+                    .ok_or(FreshnessError::NoQuorum),
             }
         })
     }
 
     fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
         let all = self.store.load().endpoints(whom)?;
-        all.iter().for_each(|at| self.metrics.looked_up(self.users_max.is_some() || !at.value.is_empty()));
+        all.iter().for_each(|at| {
+            self.metrics
+                .looked_up(self.users_max.is_some() || !at.value.is_empty())
+        });
         Some(all)
     }
 
@@ -332,13 +384,20 @@ impl View for Replica {
     ) -> BoxFuture<'_, Result<AtRevision<Option<LocatedConnection>>, FreshnessError>> {
         Box::pin(async move {
             let found = self.store.load().connection(id);
-            self.metrics.looked_up(found.as_ref().is_some_and(|at| self.users_max.is_some() || at.value.is_some()));
+            self.metrics.looked_up(
+                found
+                    .as_ref()
+                    .is_some_and(|at| self.users_max.is_some() || at.value.is_some()),
+            );
             if let Some(found) = found {
                 return Ok(found);
             }
             let found = Box::pin(self.find(&[Who::Holder(id)])).await?.pop();
             let AtRevision { value, revision } = found.ok_or(FreshnessError::NoQuorum)?;
-            Ok(AtRevision { value: value.into_iter().find(|found| found.id == id), revision })
+            Ok(AtRevision {
+                value: value.into_iter().find(|found| found.id == id),
+                revision,
+            })
         })
     }
 
@@ -346,7 +405,11 @@ impl View for Replica {
         self.store.load().is_whole()
     }
 
-    fn scan(&self, after: Option<ConnectionId>, limit: usize) -> AtRevision<Vec<LocatedConnection>> {
+    fn scan(
+        &self,
+        after: Option<ConnectionId>,
+        limit: usize,
+    ) -> AtRevision<Vec<LocatedConnection>> {
         self.store.load().scan(after, limit)
     }
 
@@ -412,7 +475,8 @@ impl View for Replica {
 
     fn staleness(&self) -> Option<Duration> {
         let echoed = self.last_echo.load(Ordering::SeqCst);
-        (self.is_loaded() && echoed > 0).then(|| Duration::from_nanos(self.now().saturating_sub(echoed)))
+        (self.is_loaded() && echoed > 0)
+            .then(|| Duration::from_nanos(self.now().saturating_sub(echoed)))
     }
 
     fn linearize(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
@@ -421,7 +485,10 @@ impl View for Replica {
             let before = self.stamped.load(Ordering::SeqCst);
             let mut echoed = self.echoed.subscribe();
             self.wanted.notify_one();
-            match Deadline::after(LINEARIZE_MAX).limit(echoed.wait_for(|echoed| *echoed > before)).await {
+            match Deadline::after(LINEARIZE_MAX)
+                .limit(echoed.wait_for(|echoed| *echoed > before))
+                .await
+            {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(_)) | Err(_) => Err(self.obstacle()),
             }
@@ -436,7 +503,11 @@ impl View for Replica {
         self.health.obstacle()
     }
 
-    fn reach(&self, revision: Revision, within: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {
+    fn reach(
+        &self,
+        revision: Revision,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<(), FreshnessError>> {
         Box::pin(async move {
             if self.revision() >= revision {
                 return Ok(());
@@ -445,7 +516,10 @@ impl View for Replica {
                 self.requests.reach(revision);
             }
             let mut shown = self.revisions.subscribe();
-            match Deadline::after(within).limit(shown.wait_for(|shown| *shown >= revision)).await {
+            match Deadline::after(within)
+                .limit(shown.wait_for(|shown| *shown >= revision))
+                .await
+            {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(_)) | Err(_) => Err(FreshnessError::Timeout),
             }

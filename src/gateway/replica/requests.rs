@@ -40,8 +40,14 @@ struct State {
 }
 
 /// Splits users or topics into requests.
-pub(super) fn in_requests(users: &[Arc<str>], request: fn(Vec<Arc<str>>) -> WatchRequest) -> Vec<WatchRequest> {
-    users.chunks(USERS_MAX).map(|some| request(some.to_vec())).collect()
+pub(super) fn in_requests(
+    users: &[Arc<str>],
+    request: fn(Vec<Arc<str>>) -> WatchRequest,
+) -> Vec<WatchRequest> {
+    users
+        .chunks(USERS_MAX)
+        .map(|some| request(some.to_vec()))
+        .collect()
 }
 
 impl PendingRequests {
@@ -62,7 +68,13 @@ impl PendingRequests {
     }
 
     pub(super) fn pin(&self, users: &[Arc<str>]) {
-        let State { pinned, called, added, removed, .. } = &mut *self.state.lock();
+        let State {
+            pinned,
+            called,
+            added,
+            removed,
+            ..
+        } = &mut *self.state.lock();
         for user in users {
             if pinned.insert(Arc::clone(user)) && !called.contains(user) && !removed.remove(user) {
                 added.insert(Arc::clone(user));
@@ -72,7 +84,13 @@ impl PendingRequests {
     }
 
     pub(super) fn retain_pins(&self, is_needed: impl Fn(&str) -> bool) {
-        let State { pinned, called, added, removed, .. } = &mut *self.state.lock();
+        let State {
+            pinned,
+            called,
+            added,
+            removed,
+            ..
+        } = &mut *self.state.lock();
         let unpinned = pinned.extract_if(.., |user| !is_needed(user));
         removed.extend(unpinned.filter(|user| !called.contains(user) && !added.remove(user)));
         self.added.notify_one();
@@ -81,7 +99,13 @@ impl PendingRequests {
     /// Pins a user for calls, or ends that. The node learns of it before the next eviction, so a
     /// call that ends sooner causes no request.
     pub(super) fn set_awaited(&self, user: &Arc<str>, is_awaited: bool) {
-        let State { pinned, called, added, removed, .. } = &mut *self.state.lock();
+        let State {
+            pinned,
+            called,
+            added,
+            removed,
+            ..
+        } = &mut *self.state.lock();
         let (has_changed, undone, done) = match is_awaited {
             true => (called.insert(Arc::clone(user)), removed, added),
             false => (called.remove(user), added, removed),
@@ -93,7 +117,11 @@ impl PendingRequests {
 
     /// Pins a topic, or ends that.
     pub(super) fn set_topic_pin(&self, topic: &Arc<str>, is_pinned: bool) {
-        let State { topic_pins, new_topic_pins, .. } = &mut *self.state.lock();
+        let State {
+            topic_pins,
+            new_topic_pins,
+            ..
+        } = &mut *self.state.lock();
         if is_pinned {
             topic_pins.insert(Arc::clone(topic));
             new_topic_pins.insert(Arc::clone(topic));
@@ -116,7 +144,15 @@ impl PendingRequests {
 
     /// Prepares for a node that knows no pins.
     pub(super) fn begin_watch(&self) {
-        let State { pinned, called, added, removed, topic_pins, new_topic_pins, .. } = &mut *self.state.lock();
+        let State {
+            pinned,
+            called,
+            added,
+            removed,
+            topic_pins,
+            new_topic_pins,
+            ..
+        } = &mut *self.state.lock();
         *added = &*pinned | &*called;
         new_topic_pins.clone_from(topic_pins);
         removed.clear();
@@ -124,9 +160,17 @@ impl PendingRequests {
 
     /// Takes the requests that have no answer.
     pub(super) fn take(&self) -> Vec<WatchRequest> {
-        let State { added, removed, awaited, .. } = &mut *self.state.lock();
+        let State {
+            added,
+            removed,
+            awaited,
+            ..
+        } = &mut *self.state.lock();
         let mut requests = in_requests(&Vec::from_iter(std::mem::take(added)), WatchRequest::Keep);
-        requests.extend(in_requests(&Vec::from_iter(std::mem::take(removed)), WatchRequest::Forget));
+        requests.extend(in_requests(
+            &Vec::from_iter(std::mem::take(removed)),
+            WatchRequest::Forget,
+        ));
         requests.extend(std::mem::take(awaited).into_iter().map(WatchRequest::Reach));
         requests
     }

@@ -10,10 +10,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use switchboard_directory::{
-    Attachment, Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Members, Revision, Session,
+    Attachment, Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Members,
+    Revision, Session,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints, LocatedConnection, Sessions, Waiters,
+    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints,
+    LocatedConnection, Sessions, Waiters,
 };
 use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::delivery::Batch;
@@ -61,29 +63,49 @@ impl Store {
     /// Connections of a user. `None` if the replica does not hold the user.
     pub(super) fn user(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
         let state = self.state.read();
-        let mut value =
-            self.uses(user).then(|| state.connections.of_user(user, |id, found| state.locate(id, found)))?;
+        let mut value = self.uses(user).then(|| {
+            state
+                .connections
+                .of_user(user, |id, found| state.locate(id, found))
+        })?;
         value.sort_unstable_by_key(|found| (found.connection.granted, found.id));
         Some(self.now(value))
     }
 
     /// Connection with this id. The outer `None` means that the replica does not know whether it
     /// exists.
-    pub(super) fn connection(&self, id: ConnectionId) -> Option<AtRevision<Option<LocatedConnection>>> {
+    pub(super) fn connection(
+        &self,
+        id: ConnectionId,
+    ) -> Option<AtRevision<Option<LocatedConnection>>> {
         self.connection_in(&self.state.read(), id)
     }
 
-    fn connection_in(&self, state: &State, id: ConnectionId) -> Option<AtRevision<Option<LocatedConnection>>> {
-        let Some(connection) = state.connections.get(id) else { return self.is_whole().then(|| self.now(None)) };
+    fn connection_in(
+        &self,
+        state: &State,
+        id: ConnectionId,
+    ) -> Option<AtRevision<Option<LocatedConnection>>> {
+        let Some(connection) = state.connections.get(id) else {
+            return self.is_whole().then(|| self.now(None));
+        };
         self.uses(&connection.user);
         Some(self.now(state.locate(id, connection)))
     }
 
     /// Connections of all these receivers, under one lock. `None` if the replica lacks one of them.
-    pub(super) fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
+    pub(super) fn endpoints(
+        &self,
+        whom: &mut dyn Iterator<Item = Who>,
+    ) -> Option<Batch<Endpoints>> {
         let state = self.state.read();
         let endpoint = |id: ConnectionId, granted, device| {
-            Some(Endpoint { id, granted, device, session: Arc::clone(&state.sessions.get(&id.epoch)?.0) })
+            Some(Endpoint {
+                id,
+                granted,
+                device,
+                session: Arc::clone(&state.sessions.get(&id.epoch)?.0),
+            })
         };
         let mut all = Batch::with_capacity(whom.size_hint().1.unwrap_or_default());
         let mut left = ENDPOINTS_AT_ONCE;
@@ -93,9 +115,9 @@ impl Store {
                 Who::Holder(id) => self.connection_in(&state, id)?.endpoints(),
                 Who::User(user) if self.uses(&user) => {
                     let mut value = Batch::new();
-                    state
-                        .connections
-                        .grants_of(&user, |id, granted, device| value.extend(endpoint(id, granted, device)));
+                    state.connections.grants_of(&user, |id, granted, device| {
+                        value.extend(endpoint(id, granted, device))
+                    });
                     value.sort_unstable_by_key(|found| (found.granted, found.id));
                     self.now(value)
                 }
@@ -107,30 +129,60 @@ impl Store {
 
     /// Whether the replica holds a user. This counts as a use.
     fn uses(&self, user: &str) -> bool {
-        self.held.as_ref().map_or_else(|| self.is_whole(), |held| held.uses(user))
+        self.held
+            .as_ref()
+            .map_or_else(|| self.is_whole(), |held| held.uses(user))
     }
 
     /// Number of users in memory. A partial replica also holds users who are offline.
     pub(super) fn users_held(&self) -> u64 {
-        self.held.as_ref().map_or_else(|| self.state.read().census.users(), |held| held.len() as u64)
+        self.held.as_ref().map_or_else(
+            || self.state.read().census.users(),
+            |held| held.len() as u64,
+        )
     }
 
-    pub(super) fn scan(&self, after: Option<ConnectionId>, limit: usize) -> AtRevision<Vec<LocatedConnection>> {
+    pub(super) fn scan(
+        &self,
+        after: Option<ConnectionId>,
+        limit: usize,
+    ) -> AtRevision<Vec<LocatedConnection>> {
         let state = self.state.read();
-        let live = state.sessions.range(after.map_or(0, |id| id.epoch)..).flat_map(|(epoch, _)| {
-            state.connections.scan(*epoch, after.filter(|id| id.epoch == *epoch).map(|id| id.serial))
-        });
-        self.now(live.filter_map(|(id, connection)| state.locate(id, connection)).take(limit).collect())
+        let live = state
+            .sessions
+            .range(after.map_or(0, |id| id.epoch)..)
+            .flat_map(|(epoch, _)| {
+                state.connections.scan(
+                    *epoch,
+                    after.filter(|id| id.epoch == *epoch).map(|id| id.serial),
+                )
+            });
+        self.now(
+            live.filter_map(|(id, connection)| state.locate(id, connection))
+                .take(limit)
+                .collect(),
+        )
     }
 
     pub(super) fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
         let state = self.state.read();
-        self.now(state.sessions.iter().map(|(epoch, (session, count))| (*epoch, Arc::clone(session), *count)).collect())
+        self.now(
+            state
+                .sessions
+                .iter()
+                .map(|(epoch, (session, count))| (*epoch, Arc::clone(session), *count))
+                .collect(),
+        )
     }
 
     pub(super) fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
         let state = self.state.read();
-        self.now(state.sessions.get(&epoch).map(|(session, _)| Arc::clone(session)))
+        self.now(
+            state
+                .sessions
+                .get(&epoch)
+                .map(|(session, _)| Arc::clone(session)),
+        )
     }
 
     /// Gateways that are drained.
@@ -154,7 +206,8 @@ impl Store {
     /// Live sessions with subscribers of a topic. `None` if the replica does not hold the topic.
     pub(super) fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<Sessions>> {
         let state = self.state.read();
-        self.uses_topic(topic).then(|| self.now(state.live(state.topics.sessions.sessions(topic))))
+        self.uses_topic(topic)
+            .then(|| self.now(state.live(state.topics.sessions.sessions(topic))))
     }
 
     /// The live ones among these sessions.
@@ -165,39 +218,61 @@ impl Store {
     /// Members of all held topics. `None` unless these topics are among them.
     pub(super) fn members(&self, topics: &[Arc<str>]) -> Option<Members> {
         let state = self.state.read();
-        topics.iter().all(|topic| self.uses_topic(topic)).then(|| state.topics.members.clone())
+        topics
+            .iter()
+            .all(|topic| self.uses_topic(topic))
+            .then(|| state.topics.members.clone())
     }
 
     /// Topics with this prefix and with subscribers. `None` unless the replica holds all topics.
     pub(super) fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
         let (topics, live): (_, Vec<Epoch>) = {
             let state = self.state.read();
-            self.has_all_topics().then(|| (state.topics.sessions.clone(), state.sessions.keys().copied().collect()))?
+            self.has_all_topics().then(|| {
+                (
+                    state.topics.sessions.clone(),
+                    state.sessions.keys().copied().collect(),
+                )
+            })?
         };
-        let names = topics.grouped(prefix, |epoch| live.binary_search(&epoch).is_ok()).map(|of| of.topic);
+        let names = topics
+            .grouped(prefix, |epoch| live.binary_search(&epoch).is_ok())
+            .map(|of| of.topic);
         Some(names.take_while(|name| name.starts_with(prefix)).collect())
     }
 
     pub(super) fn counts(&self) -> AtRevision<ConnectionCounts> {
         let state = self.state.read();
         let connections = state.sessions.values().map(|(_, count)| count).sum();
-        self.now(ConnectionCounts { connections, users: state.census.users() })
+        self.now(ConnectionCounts {
+            connections,
+            users: state.census.users(),
+        })
     }
 
     /// Adds the revision to a value. The caller still holds the lock under which it read the value.
     fn now<T>(&self, value: T) -> AtRevision<T> {
-        AtRevision { value, revision: self.revision() }
+        AtRevision {
+            value,
+            revision: self.revision(),
+        }
     }
 }
 
 impl State {
     fn live(&self, epochs: impl Iterator<Item = Epoch>) -> Sessions {
-        epochs.filter_map(|epoch| Some((epoch, Arc::clone(&self.sessions.get(&epoch)?.0)))).collect()
+        epochs
+            .filter_map(|epoch| Some((epoch, Arc::clone(&self.sessions.get(&epoch)?.0))))
+            .collect()
     }
 
     fn locate(&self, id: ConnectionId, connection: Connection) -> Option<LocatedConnection> {
         let session = Arc::clone(&self.sessions.get(&id.epoch)?.0);
-        Some(LocatedConnection { id, connection: Arc::new(connection), session })
+        Some(LocatedConnection {
+            id,
+            connection: Arc::new(connection),
+            session,
+        })
     }
 
     fn attach(&mut self, epoch: Epoch, attachment: Arc<Attachment>) {
@@ -209,20 +284,32 @@ impl State {
     /// Adds a connection of a live session, or replaces its data.
     fn put(&mut self, id: ConnectionId, connection: &Connection) {
         let before = self.sessions_of(&connection.user);
-        let Some((_, count)) = self.sessions.get_mut(&id.epoch) else { return };
+        let Some((_, count)) = self.sessions.get_mut(&id.epoch) else {
+            return;
+        };
         *count += u64::from(self.connections.put(id, connection));
         if let Err(place) = before.binary_search(&id.epoch) {
-            self.census.moved(&before, &[&before[..place], &[id.epoch], &before[place..]].concat());
+            self.census.moved(
+                &before,
+                &[&before[..place], &[id.epoch], &before[place..]].concat(),
+            );
         }
     }
 
     fn remove(&mut self, id: ConnectionId) {
-        let Some(connection) = self.connections.remove(id) else { return };
-        let Some((_, count)) = self.sessions.get_mut(&id.epoch) else { return };
+        let Some(connection) = self.connections.remove(id) else {
+            return;
+        };
+        let Some((_, count)) = self.sessions.get_mut(&id.epoch) else {
+            return;
+        };
         *count -= 1;
         let after = self.sessions_of(&connection.user);
         if let Err(place) = after.binary_search(&id.epoch) {
-            self.census.moved(&[&after[..place], &[id.epoch], &after[place..]].concat(), &after);
+            self.census.moved(
+                &[&after[..place], &[id.epoch], &after[place..]].concat(),
+                &after,
+            );
         }
     }
 
@@ -254,7 +341,10 @@ impl Writer {
     /// Creates an empty state for all users and topics, or for at most `users_max` of each.
     pub(super) fn new(users_max: Option<usize>) -> Self {
         Self {
-            store: Arc::new(Store { held: users_max.map(|_| CachedNames::default()), ..Store::default() }),
+            store: Arc::new(Store {
+                held: users_max.map(|_| CachedNames::default()),
+                ..Store::default()
+            }),
             ages: users_max.map(EvictionOrder::new),
             topic_ages: users_max.map(EvictionOrder::new),
             loaded_to: None,
@@ -266,16 +356,28 @@ impl Writer {
 
     /// Holds a user who has these connections at the present revision. Returns the evicted users,
     /// or this one if it was held already.
-    pub(super) fn hold(&mut self, user: &Arc<str>, connections: &[(ConnectionId, Arc<Connection>)]) -> Vec<Arc<str>> {
+    pub(super) fn hold(
+        &mut self,
+        user: &Arc<str>,
+        connections: &[(ConnectionId, Arc<Connection>)],
+    ) -> Vec<Arc<str>> {
         self.change(|writer, state| {
-            let (Some(held), Some(ages)) = (&writer.store.held, &mut writer.ages) else { return Vec::new() };
+            let (Some(held), Some(ages)) = (&writer.store.held, &mut writer.ages) else {
+                return Vec::new();
+            };
             if held.contains(user) {
                 return vec![Arc::clone(user)];
             }
-            connections.iter().for_each(|(id, connection)| state.put(*id, connection));
+            connections
+                .iter()
+                .for_each(|(id, connection)| state.put(*id, connection));
             let evicted = ages.add(held, user, &BTreeSet::new());
             for user in &evicted {
-                state.connections.of_user(user, |id, _| Some(id)).into_iter().for_each(|id| state.remove(id));
+                state
+                    .connections
+                    .of_user(user, |id, _| Some(id))
+                    .into_iter()
+                    .for_each(|id| state.remove(id));
             }
             evicted
         })
@@ -283,13 +385,24 @@ impl Writer {
 
     /// Users and topics that a partial replica holds.
     pub(super) fn held(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.ages.iter().chain(&self.topic_ages).flat_map(EvictionOrder::names)
+        self.ages
+            .iter()
+            .chain(&self.topic_ages)
+            .flat_map(EvictionOrder::names)
     }
 
     /// Adds the sessions and drains of a snapshot, before readers see the state.
-    pub(super) fn load_sessions(&mut self, sessions: Vec<(Epoch, Arc<Session>)>, drains: Vec<(Arc<str>, DrainMark)>) {
+    pub(super) fn load_sessions(
+        &mut self,
+        sessions: Vec<(Epoch, Arc<Session>)>,
+        drains: Vec<(Arc<str>, DrainMark)>,
+    ) {
         self.change(|_, state| {
-            state.sessions.extend(sessions.into_iter().map(|(epoch, session)| (epoch, (session, 0))));
+            state.sessions.extend(
+                sessions
+                    .into_iter()
+                    .map(|(epoch, session)| (epoch, (session, 0))),
+            );
         });
         for (gateway, mark) in drains {
             self.set_drain(gateway, Some(mark));
@@ -298,15 +411,23 @@ impl Writer {
 
     /// Adds the attachments of a snapshot, after its sessions.
     pub(super) fn load_attachments(&mut self, attachments: Vec<(Epoch, Arc<Attachment>)>) {
-        self.change(|_, state| attachments.into_iter().for_each(|(epoch, attachment)| state.attach(epoch, attachment)));
+        self.change(|_, state| {
+            attachments
+                .into_iter()
+                .for_each(|(epoch, attachment)| state.attach(epoch, attachment))
+        });
     }
 
     /// Adds the next connections, as they are at the present revision. Changes may have brought
     /// some of them before.
     pub(super) fn load_connections(&mut self, connections: &[(ConnectionId, Arc<Connection>)]) {
         self.change(|_, state| {
-            state.connections.prefetch(connections.iter().map(|(_, connection)| &*connection.user));
-            connections.iter().for_each(|(id, connection)| state.put(*id, connection));
+            state
+                .connections
+                .prefetch(connections.iter().map(|(_, connection)| &*connection.user));
+            connections
+                .iter()
+                .for_each(|(id, connection)| state.put(*id, connection));
         });
         self.loaded_to = self.loaded_to.max(connections.last().map(|(id, _)| *id));
     }
@@ -346,12 +467,18 @@ impl Writer {
                     // A reader pins a topic before it reads, so it finds the topic gone or keeps
                     // it.
                     Some(ages) => {
-                        forgotten.extend(requests.with_topic_pins(|pins| ages.add(&store.held_topics, topic, pins)));
+                        forgotten.extend(
+                            requests
+                                .with_topic_pins(|pins| ages.add(&store.held_topics, topic, pins)),
+                        );
                     }
                     None => drop(store.held_topics.add(topic)),
                 }
             }
-            forgotten.iter().filter(|topic| !store.holds_topic(topic)).for_each(|topic| state.topics.evict(topic));
+            forgotten
+                .iter()
+                .filter(|topic| !store.holds_topic(topic))
+                .for_each(|topic| state.topics.evict(topic));
             forgotten
         })
     }
@@ -362,11 +489,18 @@ impl Writer {
     }
 
     /// Applies all changes of one revision, and wakes the waiters for users and for topics.
-    pub(super) fn apply(&mut self, revision: Revision, events: Vec<Event>, waiters: (&Waiters, &Waiters)) {
+    pub(super) fn apply(
+        &mut self,
+        revision: Revision,
+        events: Vec<Event>,
+        waiters: (&Waiters, &Waiters),
+    ) {
         self.change(|writer, state| {
             waiters.0.note(&events);
             waiters.1.note_topics(&events);
-            state.connections.prefetch(events.iter().filter_map(Event::user).map(|user| &**user));
+            state
+                .connections
+                .prefetch(events.iter().filter_map(Event::user).map(|user| &**user));
             for event in events {
                 writer.apply_one(state, event);
             }
@@ -387,10 +521,20 @@ impl Writer {
 
     /// Frees at most `limit` connections and `limit` topics of an ended session.
     pub(super) fn reclaim(&mut self, limit: usize) {
-        let Some(&epoch) = self.dead.front() else { return };
+        let Some(&epoch) = self.dead.front() else {
+            return;
+        };
         let freed = self.change(|_, state| {
-            let slice: Vec<ConnectionId> = state.connections.scan(epoch, None).take(limit).map(|(id, _)| id).collect();
-            let connections = slice.into_iter().filter_map(|id| state.connections.remove(id)).count();
+            let slice: Vec<ConnectionId> = state
+                .connections
+                .scan(epoch, None)
+                .take(limit)
+                .map(|(id, _)| id)
+                .collect();
+            let connections = slice
+                .into_iter()
+                .filter_map(|id| state.connections.remove(id))
+                .count();
             connections.max(state.topics.reclaim(epoch, limit))
         });
         if freed < limit {
@@ -409,20 +553,39 @@ impl Writer {
     }
 
     fn apply_one(&mut self, state: &mut State, event: Event) {
-        if event.user().zip(self.store.held.as_ref()).is_some_and(|(user, held)| !held.contains(user)) {
+        if event
+            .user()
+            .zip(self.store.held.as_ref())
+            .is_some_and(|(user, held)| !held.contains(user))
+        {
             return;
         }
-        if self.topic_ages.is_some() && event.topic().is_some_and(|topic| !self.store.holds_topic(&topic)) {
+        if self.topic_ages.is_some()
+            && event
+                .topic()
+                .is_some_and(|topic| !self.store.holds_topic(&topic))
+        {
             return;
         }
         match event {
-            Event::SessionOpened { epoch, session } => drop(state.sessions.insert(epoch, (session, 0))),
+            Event::SessionOpened { epoch, session } => {
+                drop(state.sessions.insert(epoch, (session, 0)))
+            }
             Event::SessionEnded { epoch, gateway, .. } => self.end(state, epoch, gateway),
             Event::Opened { id, connection, .. } => state.put(id, &connection),
             Event::Closed { id, .. } => state.remove(id),
-            Event::MetaChanged { id, meta, version, .. } => {
+            Event::MetaChanged {
+                id, meta, version, ..
+            } => {
                 if let Some(former) = state.connections.get(id) {
-                    state.put(id, &Connection { meta: Some(meta), meta_version: version, ..former });
+                    state.put(
+                        id,
+                        &Connection {
+                            meta: Some(meta),
+                            meta_version: version,
+                            ..former
+                        },
+                    );
                 }
             }
             Event::Drained { gateway, mark, .. } => self.set_drain(gateway, mark),
@@ -443,7 +606,13 @@ impl Writer {
     }
 
     fn end(&mut self, state: &mut State, epoch: Epoch, gateway: Arc<str>) {
-        if self.store.drains.load().get(&gateway).is_some_and(|mark| mark.session == Some(epoch)) {
+        if self
+            .store
+            .drains
+            .load()
+            .get(&gateway)
+            .is_some_and(|mark| mark.session == Some(epoch))
+        {
             self.set_drain(gateway, None);
         }
         if state.sessions.remove(&epoch).is_some() {

@@ -23,8 +23,13 @@ pub struct LoneReplica {
 impl LoneReplica {
     /// Creates a replica for all users, or for at most `users_max`.
     pub fn new(users_max: Option<usize>) -> Self {
-        let replica = Arc::new(Replica::alone(users_max.map_or(ReplicaMode::Full, ReplicaMode::Lru)));
-        Self { follower: WatchFollower::new(Arc::clone(&replica)), replica }
+        let replica = Arc::new(Replica::alone(
+            users_max.map_or(ReplicaMode::Full, ReplicaMode::Lru),
+        ));
+        Self {
+            follower: WatchFollower::new(Arc::clone(&replica)),
+            replica,
+        }
     }
 
     /// Position at which the next watch begins.
@@ -50,14 +55,21 @@ impl LoneReplica {
     /// Asks for a user who is not held.
     pub fn ask(&mut self, user: &str) {
         let (asker, _answer) = oneshot::channel();
-        self.replica.requests.look_up(Lookup::Users { whom: vec![Who::User(user.into())], asker });
+        self.replica.requests.look_up(Lookup::Users {
+            whom: vec![Who::User(user.into())],
+            asker,
+        });
         self.follower.collect();
     }
 
     /// Asks for a topic that is not held.
     pub fn ask_topic(&mut self, topic: &str, need: Need) {
         let (asker, _answer) = oneshot::channel();
-        self.replica.requests.look_up(Lookup::Topics { topics: vec![topic.into()], need, asker: Some(asker) });
+        self.replica.requests.look_up(Lookup::Topics {
+            topics: vec![topic.into()],
+            need,
+            asker: Some(asker),
+        });
         self.follower.collect();
     }
 
@@ -90,7 +102,10 @@ impl LoneReplica {
     /// Connections of a user. `None` if the replica does not hold the user.
     pub fn look(&self, user: &str) -> Option<AtRevision<Vec<(ConnectionId, Connection)>>> {
         let AtRevision { value, revision } = self.replica.store.load().user(user)?;
-        let value = value.into_iter().map(|found| (found.id, Connection::clone(&found.connection))).collect();
+        let value = value
+            .into_iter()
+            .map(|found| (found.id, Connection::clone(&found.connection)))
+            .collect();
         Some(AtRevision { value, revision })
     }
 
@@ -102,7 +117,10 @@ impl LoneReplica {
     /// Sessions with subscribers of a topic. `None` if the replica does not hold the topic.
     pub fn subscribed(&self, topic: &str) -> Option<AtRevision<Vec<Epoch>>> {
         let AtRevision { value, revision } = self.replica.subscribed(&topic.into())?;
-        Some(AtRevision { value: value.into_iter().map(|(epoch, _)| epoch).collect(), revision })
+        Some(AtRevision {
+            value: value.into_iter().map(|(epoch, _)| epoch).collect(),
+            revision,
+        })
     }
 
     /// Members in memory.
@@ -112,6 +130,9 @@ impl LoneReplica {
 
     /// Number of users and connections in memory.
     pub fn held(&self) -> (u64, usize) {
-        (self.replica.store.load().users_held(), self.replica.scan(None, usize::MAX).value.len())
+        (
+            self.replica.store.load().users_held(),
+            self.replica.scan(None, usize::MAX).value.len(),
+        )
     }
 }

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_directory::{
-    Batch, Command, ConnectionId, Directory, Entry, Event, GatewayAddresses, Op, OpenSession, Policy, Reason, Register,
-    Revision,
+    Batch, Command, ConnectionId, Directory, Entry, Event, GatewayAddresses, Op, OpenSession,
+    Policy, Reason, Register, Revision,
 };
 use switchboard_peer::WatchItem;
 use switchboard_push::view::{FreshnessError, View};
@@ -29,7 +29,12 @@ struct RandomDirectory {
 
 impl RandomDirectory {
     fn new(seed: u64) -> Self {
-        Self { directory: Directory::new(), rng: fastrand::Rng::with_seed(seed), serial: 0, attempts: 0 }
+        Self {
+            directory: Directory::new(),
+            rng: fastrand::Rng::with_seed(seed),
+            serial: 0,
+            attempts: 0,
+        }
     }
 
     /// Applies one more log entry, and returns its frame.
@@ -38,8 +43,14 @@ impl RandomDirectory {
         let count = self.rng.usize(1..4);
         let mut opened = false;
         let commands = (0..count).map(|_| self.command(&mut opened)).collect();
-        let applied = self.directory.apply(revision, &Entry { at_ms: 0, commands });
-        WatchFrame::Events { revision, at_ms: 0, events: applied.events }
+        let applied = self
+            .directory
+            .apply(revision, &Entry { at_ms: 0, commands });
+        WatchFrame::Events {
+            revision,
+            at_ms: 0,
+            events: applied.events,
+        }
     }
 
     fn command(&mut self, opened: &mut bool) -> Command {
@@ -51,9 +62,17 @@ impl RandomDirectory {
         }
         let epoch = epochs[self.rng.usize(0..epochs.len())];
         match self.rng.u8(0..20) {
-            0 => Command::EndSession { epoch, reason: Reason::Expired, fenced: true },
+            0 => Command::EndSession {
+                epoch,
+                reason: Reason::Expired,
+                fenced: true,
+            },
             1 => Command::Reclaim { epoch, limit: 3 },
-            _ => Command::Batch(Batch { epoch, seq: None, ops: (0..3).map(|_| self.op(epoch)).collect() }),
+            _ => Command::Batch(Batch {
+                epoch,
+                seq: None,
+                ops: (0..3).map(|_| self.op(epoch)).collect(),
+            }),
         }
     }
 
@@ -69,11 +88,26 @@ impl RandomDirectory {
     }
 
     fn op(&mut self, epoch: u64) -> Op {
-        let held: Vec<u64> = self.directory.scan_session(epoch, None).map(|live| live.id.serial).collect();
-        let one_of_them = if held.is_empty() { 0 } else { held[self.rng.usize(0..held.len())] };
+        let held: Vec<u64> = self
+            .directory
+            .scan_session(epoch, None)
+            .map(|live| live.id.serial)
+            .collect();
+        let one_of_them = if held.is_empty() {
+            0
+        } else {
+            held[self.rng.usize(0..held.len())]
+        };
         match self.rng.u8(0..10) {
-            0..=2 => Op::Unregister { serial: one_of_them, reason: Reason::Closed },
-            3 => Op::Meta { serial: one_of_them, meta: "{\"x\":1}".into(), if_version: None },
+            0..=2 => Op::Unregister {
+                serial: one_of_them,
+                reason: Reason::Closed,
+            },
+            3 => Op::Meta {
+                serial: one_of_them,
+                meta: "{\"x\":1}".into(),
+                if_version: None,
+            },
             _ => {
                 self.serial += 1;
                 Op::Register(Register {
@@ -92,15 +126,37 @@ impl RandomDirectory {
 
     /// Frames of a snapshot, in small chunks.
     fn snapshot(&self) -> Vec<WatchFrame> {
-        let sessions = self.directory.sessions().map(|live| (live.epoch, Arc::clone(live.session))).collect();
-        let connections: Vec<_> = self.directory.scan(None).map(|l| (l.id, Arc::clone(&l.connection))).collect();
-        let drains = self.directory.drains().map(|(gateway, mark)| (Arc::clone(gateway), mark.clone())).collect();
-        let mut frames = vec![WatchFrame::SnapshotChunk { sessions, drains, connections: Vec::new() }];
+        let sessions = self
+            .directory
+            .sessions()
+            .map(|live| (live.epoch, Arc::clone(live.session)))
+            .collect();
+        let connections: Vec<_> = self
+            .directory
+            .scan(None)
+            .map(|l| (l.id, Arc::clone(&l.connection)))
+            .collect();
+        let drains = self
+            .directory
+            .drains()
+            .map(|(gateway, mark)| (Arc::clone(gateway), mark.clone()))
+            .collect();
+        let mut frames = vec![WatchFrame::SnapshotChunk {
+            sessions,
+            drains,
+            connections: Vec::new(),
+        }];
         for chunk in connections.chunks(3) {
             let (sessions, drains) = (Vec::new(), Vec::new());
-            frames.push(WatchFrame::SnapshotChunk { sessions, drains, connections: chunk.to_vec() });
+            frames.push(WatchFrame::SnapshotChunk {
+                sessions,
+                drains,
+                connections: chunk.to_vec(),
+            });
         }
-        frames.push(WatchFrame::SnapshotEnd { revision: self.directory.revision() });
+        frames.push(WatchFrame::SnapshotEnd {
+            revision: self.directory.revision(),
+        });
         frames
     }
 
@@ -108,24 +164,54 @@ impl RandomDirectory {
         let revision = self.directory.revision();
         let mut users = 0;
         for user in (0..USERS).map(|user| format!("u-{user}")) {
-            let mut expected: Vec<_> =
-                self.directory.connections_of(&user).iter().map(|l| (l.id, Arc::clone(&l.connection))).collect();
+            let mut expected: Vec<_> = self
+                .directory
+                .connections_of(&user)
+                .iter()
+                .map(|l| (l.id, Arc::clone(&l.connection)))
+                .collect();
             expected.sort_by_key(|(id, connection)| (connection.granted, *id));
             users += u64::from(!expected.is_empty());
             let at = replica.store.load().user(&user).unwrap();
-            let shown: Vec<_> = at.value.iter().map(|f| (f.id, Arc::clone(&f.connection))).collect();
+            let shown: Vec<_> = at
+                .value
+                .iter()
+                .map(|f| (f.id, Arc::clone(&f.connection)))
+                .collect();
             assert_eq!((at.revision, shown), (revision, expected), "{why}: {user}");
         }
         let all: Vec<ConnectionId> = self.directory.scan(None).map(|live| live.id).collect();
-        let scanned: Vec<ConnectionId> = replica.scan(None, usize::MAX).value.iter().map(|found| found.id).collect();
+        let scanned: Vec<ConnectionId> = replica
+            .scan(None, usize::MAX)
+            .value
+            .iter()
+            .map(|found| found.id)
+            .collect();
         assert_eq!(scanned, all, "{why}");
         for id in all {
-            assert_eq!(replica.store.load().connection(id).unwrap().value.map(|found| found.id), Some(id), "{why}");
+            assert_eq!(
+                replica
+                    .store
+                    .load()
+                    .connection(id)
+                    .unwrap()
+                    .value
+                    .map(|found| found.id),
+                Some(id),
+                "{why}"
+            );
         }
         let counts = replica.counts().value;
-        assert_eq!((counts.connections, counts.users), (self.directory.stats().connections, users), "{why}");
-        let sessions: Vec<_> =
-            self.directory.sessions().map(|l| (l.epoch, Arc::clone(l.session), l.connections)).collect();
+        assert_eq!(
+            (counts.connections, counts.users),
+            (self.directory.stats().connections, users),
+            "{why}"
+        );
+        let sessions: Vec<_> = self
+            .directory
+            .sessions()
+            .map(|l| (l.epoch, Arc::clone(l.session), l.connections))
+            .collect();
         assert_eq!(replica.sessions().value, sessions, "{why}");
     }
 }
@@ -168,7 +254,10 @@ fn a_replica_shows_what_the_directory_shows_at_every_revision() {
             }
             world.check(&replica, &format!("seed {seed}, step {step}"));
         }
-        assert_eq!(follower.begin(), WatchFrom::After(world.directory.revision()));
+        assert_eq!(
+            follower.begin(),
+            WatchFrom::After(world.directory.revision())
+        );
     }
 }
 
@@ -182,7 +271,10 @@ fn a_new_snapshot_replaces_what_is_shown_only_when_it_is_complete_and_not_older(
     let missed: Vec<WatchFrame> = (0..20).map(|_| world.step()).collect();
     let (replica, mut follower) = replica();
     take_all(&mut follower, world.snapshot());
-    assert_eq!(follower.take(WatchItem::Frame(WatchFrame::Compacted { oldest: 1 })), Err(WatchEnd::Compacted));
+    assert_eq!(
+        follower.take(WatchItem::Frame(WatchFrame::Compacted { oldest: 1 })),
+        Err(WatchEnd::Compacted)
+    );
     meet_earlier_release(&mut follower);
     assert_eq!(follower.begin(), WatchFrom::Snapshot);
     // The next node lags behind: its snapshot is older than the shown state.
@@ -235,29 +327,56 @@ async fn a_linearizable_read_waits_for_a_stamp_that_was_taken_after_it_began() {
         async move { replica.linearize().await }
     });
     replica.wanted.notified().await;
-    follower.take(WatchItem::Frame(WatchFrame::Progress { revision: 4, stamp: Some(early) })).unwrap();
+    follower
+        .take(WatchItem::Frame(WatchFrame::Progress {
+            revision: 4,
+            stamp: Some(early),
+        }))
+        .unwrap();
     tokio::task::yield_now().await;
-    assert!(!reader.is_finished(), "that stamp may have been read before the call");
+    assert!(
+        !reader.is_finished(),
+        "that stamp may have been read before the call"
+    );
     let late = replica.take_stamp();
-    follower.take(WatchItem::Frame(WatchFrame::Progress { revision: 5, stamp: Some(late) })).unwrap();
+    follower
+        .take(WatchItem::Frame(WatchFrame::Progress {
+            revision: 5,
+            stamp: Some(late),
+        }))
+        .unwrap();
     assert_eq!(reader.await.unwrap(), Ok(()));
     assert_eq!(replica.revision(), 5);
     tokio::time::advance(Duration::from_millis(700)).await;
     // The stamp was taken within the real time that the test has run for, which the paused clock
     // does not count.
     let age = replica.staleness().unwrap();
-    assert!((Duration::from_millis(400)..=Duration::from_millis(700)).contains(&age), "{age:?}");
-    assert_eq!(replica.linearize().await, Err(FreshnessError::NoQuorum), "nobody echoes");
+    assert!(
+        (Duration::from_millis(400)..=Duration::from_millis(700)).contains(&age),
+        "{age:?}"
+    );
+    assert_eq!(
+        replica.linearize().await,
+        Err(FreshnessError::NoQuorum),
+        "nobody echoes"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn reaching_a_revision_ends_with_it_or_in_time() {
     let (replica, mut follower) = replica();
     take_all(&mut follower, RandomDirectory::new(1).snapshot());
-    assert_eq!(replica.reach(9, Duration::from_secs(1)).await, Err(FreshnessError::Timeout));
+    assert_eq!(
+        replica.reach(9, Duration::from_secs(1)).await,
+        Err(FreshnessError::Timeout)
+    );
     let (reached, ()) = tokio::join!(replica.reach(9, Duration::from_secs(1)), async {
         follower
-            .take(WatchItem::Frame(WatchFrame::Events { revision: 9, at_ms: 0, events: Vec::<Event>::new() }))
+            .take(WatchItem::Frame(WatchFrame::Events {
+                revision: 9,
+                at_ms: 0,
+                events: Vec::<Event>::new(),
+            }))
             .unwrap();
     });
     assert_eq!(reached, Ok(()));
@@ -291,7 +410,12 @@ fn readers_see_whole_revisions_while_the_writer_works() {
             while !stop.load(Ordering::Relaxed) {
                 let at = replica.store.load().user("u-1").unwrap();
                 let shown: Vec<ConnectionId> = at.value.iter().map(|found| found.id).collect();
-                assert_eq!(shown, expected[usize::try_from(at.revision - first).unwrap()].1, "at {}", at.revision);
+                assert_eq!(
+                    shown,
+                    expected[usize::try_from(at.revision - first).unwrap()].1,
+                    "at {}",
+                    at.revision
+                );
                 reads += 1;
             }
             reads
@@ -303,7 +427,12 @@ fn readers_see_whole_revisions_while_the_writer_works() {
 }
 
 fn users_shown(world: &RandomDirectory) -> Vec<ConnectionId> {
-    let mut held: Vec<_> = world.directory.connections_of("u-1").iter().map(|l| (l.connection.granted, l.id)).collect();
+    let mut held: Vec<_> = world
+        .directory
+        .connections_of("u-1")
+        .iter()
+        .map(|l| (l.connection.granted, l.id))
+        .collect();
     held.sort_unstable();
     held.into_iter().map(|(_, id)| id).collect()
 }

@@ -29,31 +29,52 @@ impl HeldTopics {
         let was_member = is_member(self);
         self.set(topic, epoch, is_added);
         if is_member(self) != was_member {
-            self.changes.get_or_insert_default().push(MemberChange { topic: Arc::clone(topic), is_added });
+            self.changes.get_or_insert_default().push(MemberChange {
+                topic: Arc::clone(topic),
+                is_added,
+            });
         }
     }
 
     /// Adds topics and memberships of a snapshot, a page or a lookup. No member arrives by that.
     pub(super) fn load(&mut self, topics: &[(Arc<str>, Vec<Epoch>)]) {
         for (topic, epochs) in topics {
-            epochs.iter().for_each(|epoch| self.set(topic, *epoch, true));
+            epochs
+                .iter()
+                .for_each(|epoch| self.set(topic, *epoch, true));
         }
     }
 
     /// Removes a topic with its members.
     pub(super) fn evict(&mut self, topic: &Arc<str>) {
         let (app, channel) = scope::split(topic);
-        let mut all: Vec<_> = app.into_iter().flat_map(|app| self.members.topics_of_channel(app, channel)).collect();
-        all.push(Topic { topic: Arc::clone(topic), sessions: self.sessions.sessions(topic).collect() });
+        let mut all: Vec<_> = app
+            .into_iter()
+            .flat_map(|app| self.members.topics_of_channel(app, channel))
+            .collect();
+        all.push(Topic {
+            topic: Arc::clone(topic),
+            sessions: self.sessions.sessions(topic).collect(),
+        });
         for Topic { topic, sessions } in all {
-            sessions.into_iter().for_each(|epoch| self.set(&topic, epoch, false));
+            sessions
+                .into_iter()
+                .for_each(|epoch| self.set(&topic, epoch, false));
         }
     }
 
     /// Frees at most `limit` topics of an ended session, and returns their number.
     pub(super) fn reclaim(&mut self, epoch: Epoch, limit: usize) -> usize {
-        let slice: Vec<Arc<str>> = self.sessions.of_session(epoch, None).take(limit).map(Arc::from).collect();
-        slice.iter().filter(|topic| self.sessions.remove(topic, epoch)).count()
+        let slice: Vec<Arc<str>> = self
+            .sessions
+            .of_session(epoch, None)
+            .take(limit)
+            .map(Arc::from)
+            .collect();
+        slice
+            .iter()
+            .filter(|topic| self.sessions.remove(topic, epoch))
+            .count()
     }
 
     fn set(&mut self, topic: &Arc<str>, epoch: Epoch, is_added: bool) {

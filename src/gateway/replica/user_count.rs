@@ -43,9 +43,16 @@ impl UserCount {
 
     /// Removes a session with all of its connections.
     pub(super) fn ended(&mut self, epoch: Epoch) {
-        let touched: Vec<_> = self.by_sessions.extract_if(|sessions, _| sessions.contains(&epoch)).collect();
+        let touched: Vec<_> = self
+            .by_sessions
+            .extract_if(|sessions, _| sessions.contains(&epoch))
+            .collect();
         for (sessions, users) in touched {
-            let rest: Box<[Epoch]> = sessions.iter().copied().filter(|held| *held != epoch).collect();
+            let rest: Box<[Epoch]> = sessions
+                .iter()
+                .copied()
+                .filter(|held| *held != epoch)
+                .collect();
             if rest.is_empty() {
                 self.users -= users;
             } else {

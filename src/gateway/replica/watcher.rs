@@ -43,7 +43,11 @@ impl Owner {
     }
 }
 
-async fn run(follower: &mut WatchFollower, owner: &mut Owner, mut watch: WatchStream) -> Result<(), WatchEnd> {
+async fn run(
+    follower: &mut WatchFollower,
+    owner: &mut Owner,
+    mut watch: WatchStream,
+) -> Result<(), WatchEnd> {
     let lost = |error: std::io::Error| WatchEnd::Node(error.to_string());
     let (replica, node) = (Arc::clone(&follower.replica), watch.stamper());
     follower.open(watch.version())?;
@@ -52,7 +56,11 @@ async fn run(follower: &mut WatchFollower, owner: &mut Owner, mut watch: WatchSt
     let mut beat = std::pin::pin!(sleep(STAMP_AFTER));
     loop {
         follower.collect();
-        while follower.outgoing.pop_front_if(|request| node.try_request(request)).is_some() {}
+        while follower
+            .outgoing
+            .pop_front_if(|request| node.try_request(request))
+            .is_some()
+        {}
         tokio::select! {
             item = watch.next_item() => {
                 let (echoed, began) = (*replica.echoed.borrow(), Instant::now());
@@ -99,9 +107,13 @@ pub(crate) async fn follow(
                 Ok(watch) => {
                     let node = watch.node().to_owned();
                     let ended = run(&mut follower, &mut owner, watch).await;
-                    let why = ended.err().map_or_else(String::new, |ended| ended.to_string());
+                    let why = ended
+                        .err()
+                        .map_or_else(String::new, |ended| ended.to_string());
                     let revision = replica.revision();
-                    replica.health.note_trouble(format!("its latest watch, at {node}, ended: {why}"));
+                    replica
+                        .health
+                        .note_trouble(format!("its latest watch, at {node}, ended: {why}"));
                     // Without a quorum one watch after another ends, and /readyz shows why.
                     if revision > before {
                         tracing::info!(%node, %why, revision, "a watch ended; asking another node");
@@ -111,12 +123,18 @@ pub(crate) async fn follow(
                 }
                 Err(error) => {
                     tracing::debug!(%error, "a directory node does not offer a watch");
-                    replica.health.note_trouble(format!("the last node that it asked offers no watch: {error}"));
+                    replica.health.note_trouble(format!(
+                        "the last node that it asked offers no watch: {error}"
+                    ));
                 }
             }
             // A node without a majority holds a watch for a while, and serves it as soon as it can.
             let is_worth_it = replica.revision() > before || began.elapsed() >= PAUSE.1;
-            pause = if is_worth_it { PAUSE.0 } else { (pause * 2).min(PAUSE.1) };
+            pause = if is_worth_it {
+                PAUSE.0
+            } else {
+                (pause * 2).min(PAUSE.1)
+            };
             sleep(random::jittered(pause, 0.5)).await;
         }
     };

@@ -10,11 +10,17 @@ use switchboard_wire::request::DirectoryRequest;
 /// that loses answers.
 pub(crate) trait DirectoryClient: Clone + Send + Sync + 'static {
     /// Sends a request once. Requests leave in the order in which these calls are first polled.
-    fn ask_once(&self, body: DirectoryRequest) -> impl Future<Output = Result<Answer, Failure>> + Send;
+    fn ask_once(
+        &self,
+        body: DirectoryRequest,
+    ) -> impl Future<Output = Result<Answer, Failure>> + Send;
 }
 
 impl DirectoryClient for Directory {
-    fn ask_once(&self, body: DirectoryRequest) -> impl Future<Output = Result<Answer, Failure>> + Send {
+    fn ask_once(
+        &self,
+        body: DirectoryRequest,
+    ) -> impl Future<Output = Result<Answer, Failure>> + Send {
         Directory::ask_once(self, body)
     }
 }

@@ -45,7 +45,12 @@ impl DirectoryEventHandler {
         lease: Arc<Lease>,
         commands: mpsc::Sender<RegistrarCommand>,
     ) -> Self {
-        Self { table, lease, commands, asked: Mutex::default() }
+        Self {
+            table,
+            lease,
+            commands,
+            asked: Mutex::default(),
+        }
     }
 
     /// Handles changes that the watch shows. Repeated changes have no effect.
@@ -63,12 +68,21 @@ impl DirectoryEventHandler {
             }
             let Some(epoch) = epoch else { continue };
             match event {
-                Event::Opened { id, connection, .. } if id.epoch == epoch => self.granted(*id, connection),
-                Event::MetaChanged { id, meta, .. } if id.epoch == epoch => {
-                    self.table.change_profile(id.serial, |profile| profile.meta = Some(Arc::clone(meta)));
+                Event::Opened { id, connection, .. } if id.epoch == epoch => {
+                    self.granted(*id, connection)
                 }
-                Event::ReleaseAsked { id, release, .. } if id.epoch == epoch => drop(self.release(*id, release)),
-                Event::Closed { id, reason: Reason::Superseded, .. } if id.epoch == epoch => {
+                Event::MetaChanged { id, meta, .. } if id.epoch == epoch => {
+                    self.table
+                        .change_profile(id.serial, |profile| profile.meta = Some(Arc::clone(meta)));
+                }
+                Event::ReleaseAsked { id, release, .. } if id.epoch == epoch => {
+                    drop(self.release(*id, release))
+                }
+                Event::Closed {
+                    id,
+                    reason: Reason::Superseded,
+                    ..
+                } if id.epoch == epoch => {
                     // The directory has given the ownership away without waiting. It also sends a
                     // release request, unless it had sent one before.
                     drop(self.release(*id, &Release::superseded()));
@@ -86,7 +100,12 @@ impl DirectoryEventHandler {
     }
 
     /// Handles the release requests in the answer to a renewal of this session.
-    pub(crate) fn asked(&self, epoch: Epoch, revision: Revision, release: &[(ConnectionId, Release)]) {
+    pub(crate) fn asked(
+        &self,
+        epoch: Epoch,
+        revision: Revision,
+        release: &[(ConnectionId, Release)],
+    ) {
         let mut open = Vec::new();
         for (id, release) in release.iter().filter(|(id, _)| id.epoch == epoch) {
             match self.release(*id, release) {
@@ -115,16 +134,26 @@ impl DirectoryEventHandler {
     fn granted(&self, id: ConnectionId, connection: &Connection) {
         if let Some(handle) = self.table.get(id.serial) {
             let granted = connection.granted;
-            handle.set_granted(ConnectionGrant { epoch: id.epoch, granted }, granted);
+            handle.set_granted(
+                ConnectionGrant {
+                    epoch: id.epoch,
+                    granted,
+                },
+                granted,
+            );
         }
     }
 
     /// Releases a connection. `None` if this gateway does not have it.
     fn release(&self, id: ConnectionId, release: &Release) -> Option<Arc<Handle>> {
-        self.table.get(id.serial).filter(|handle| handle.release(id.epoch, release))
+        self.table
+            .get(id.serial)
+            .filter(|handle| handle.release(id.epoch, release))
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, ReleaseRequests> {
-        self.asked.lock().expect("no code panics while holding this lock")
+        self.asked
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }

@@ -60,7 +60,9 @@ const NO_QUORUM_COUNTS: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ExitReason {
     /// Another process took over the name while this one served.
-    #[error("another process runs under the gateway id {id:?} (session s-{epoch}); this one gives way to it")]
+    #[error(
+        "another process runs under the gateway id {id:?} (session s-{epoch}); this one gives way to it"
+    )]
     Replaced {
         /// Name of the gateway.
         id: String,
@@ -172,11 +174,16 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         loop {
             let sent = clock::boottime();
             let body = DirectoryRequest::OpenSession(self.open.clone());
-            let answer =
-                Deadline::after(OPEN_TIMEOUT).limit(self.ask.ask_once(body)).await.unwrap_or(Err(Failure::Unknown));
+            let answer = Deadline::after(OPEN_TIMEOUT)
+                .limit(self.ask.ask_once(body))
+                .await
+                .unwrap_or(Err(Failure::Unknown));
             let pause = match answer {
                 Ok(Answer::Opened { epoch, lease_ms }) => {
-                    self.lease.hold(epoch, sent + lease::serve(Duration::from_millis(lease_ms.into())));
+                    self.lease.hold(
+                        epoch,
+                        sent + lease::serve(Duration::from_millis(lease_ms.into())),
+                    );
                     self.obstacles.note(None);
                     report_change(&self.lease, &self.metrics);
                     tracing::info!(gateway = %self.open.gateway, epoch, lease_ms, attempt = self.open.attempt, "the gateway has a session");
@@ -193,7 +200,9 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     self.obstacles.note(Some(Obstacle::Taken(epoch)));
                     TAKEN_PAUSE
                 }
-                Ok(Answer::NotOpened { why }) if !is_repeated => return Err(ExitReason::Refused(why)),
+                Ok(Answer::NotOpened { why }) if !is_repeated => {
+                    return Err(ExitReason::Refused(why));
+                }
                 Ok(Answer::NotOpened { .. }) => {
                     // The directory has granted an earlier copy of this request, and that session
                     // is over. So this number is used up.
@@ -223,7 +232,11 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         // Takes the change away, so that nobody reports it.
         let _ = self.lease.turn();
         let fenced = !self.exclusive || self.table.is_empty();
-        let body = DirectoryRequest::EndSession { epoch, reason: Reason::Drained, fenced };
+        let body = DirectoryRequest::EndSession {
+            epoch,
+            reason: Reason::Drained,
+            fenced,
+        };
         let told = Deadline::after(END_TIMEOUT).limit(async {
             while let Err(failure) = self.ask.ask_once(body.clone()).await {
                 tracing::debug!(gateway = %self.open.gateway, epoch, %failure, "the gateway's session is not ended yet");
@@ -240,7 +253,9 @@ impl<A: DirectoryClient> SessionKeeper<A> {
     /// the lease from the moment at which it was sent, so that a slow answer adds less time and
     /// delays no other.
     async fn renew(&self, epoch: Epoch, ending: &CancellationToken) -> RenewalEnd {
-        let Self { ask, lease, ours, .. } = self;
+        let Self {
+            ask, lease, ours, ..
+        } = self;
         let mut fenced = self.fenced.clone();
         let mut under_way: FuturesUnordered<BoxFuture<'_, (Duration, Result<Answer, Failure>)>> =
             FuturesUnordered::new();
@@ -299,7 +314,9 @@ impl<A: DirectoryClient> SessionKeeper<A> {
 
 fn note(no_quorum: &Mutex<Option<Instant>>, failure: &Failure) {
     if *failure == Failure::NoQuorum {
-        *no_quorum.lock().expect("no code panics while holding this lock") = Some(Instant::now());
+        *no_quorum
+            .lock()
+            .expect("no code panics while holding this lock") = Some(Instant::now());
     }
 }
 
@@ -316,7 +333,11 @@ fn report_change(lease: &Lease, metrics: &GatewayMetrics) {
             );
         }
         Some(LeaseChange::Held) => {
-            tracing::info!(gateway = metrics.gateway(), epoch = lease.epoch(), "the gateway's lease is held");
+            tracing::info!(
+                gateway = metrics.gateway(),
+                epoch = lease.epoch(),
+                "the gateway's lease is held"
+            );
         }
         None => {}
     }
@@ -350,7 +371,9 @@ async fn close_after_grace(
             continue;
         }
         let since = *lost_since.get_or_insert_with(Instant::now);
-        let said = *no_quorum.lock().expect("no code panics while holding this lock");
+        let said = *no_quorum
+            .lock()
+            .expect("no code panics while holding this lock");
         let has_no_quorum = said.is_some_and(|said| said.elapsed() < NO_QUORUM_COUNTS);
         if since.elapsed() >= grace && !has_no_quorum {
             table.close_all(|| CloseCode::LeaseLost.into());

@@ -21,10 +21,16 @@ pub(crate) struct Obstacles(Mutex<Option<Obstacle>>);
 impl Obstacles {
     /// Records an obstacle; `None` when a session is granted or renewed.
     pub(crate) fn note(&self, obstacle: Option<Obstacle>) {
-        *self.0.lock().expect("no code panics while holding this lock") = obstacle;
+        *self
+            .0
+            .lock()
+            .expect("no code panics while holding this lock") = obstacle;
     }
 
     pub(crate) fn latest(&self) -> Option<Obstacle> {
-        self.0.lock().expect("no code panics while holding this lock").clone()
+        self.0
+            .lock()
+            .expect("no code panics while holding this lock")
+            .clone()
     }
 }

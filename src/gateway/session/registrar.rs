@@ -23,8 +23,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_directory::{
-    Batch, BatchDone, BatchRefused, ConnectionId, Epoch, Op, OpOutcome, OpRefused, Policy, Reason, Register, Release,
-    Serial, limits,
+    Batch, BatchDone, BatchRefused, ConnectionId, Epoch, Op, OpOutcome, OpRefused, Policy, Reason,
+    Register, Release, Serial, limits,
 };
 use switchboard_runtime::random;
 use switchboard_wire::close::CloseCode;
@@ -68,7 +68,11 @@ pub(crate) enum RegistrarCommand {
     Unregister(Arc<Handle>, Reason, oneshot::Sender<()>),
     /// Unregisters a connection whose registered alias stands for it from now on. The connection
     /// keeps its serial and its topics. `done` ends when the directory has removed it.
-    Succeed { former: Arc<Handle>, alias: Arc<Handle>, done: oneshot::Sender<()> },
+    Succeed {
+        former: Arc<Handle>,
+        alias: Arc<Handle>,
+        done: oneshot::Sender<()>,
+    },
     /// Unregisters a connection that the directory has and this gateway does not have.
     Forget(ConnectionId),
     /// Repeats the registrations that wait for ownership: the watch may have missed a grant.
@@ -134,7 +138,9 @@ struct SentBatch {
 
 impl SentBatch {
     fn seq(&self) -> u64 {
-        self.batch.seq.expect("every batch of the registrar is numbered")
+        self.batch
+            .seq
+            .expect("every batch of the registrar is numbered")
     }
 }
 
@@ -206,11 +212,22 @@ impl<A: DirectoryClient> Registrar<A> {
             RegistrarCommand::Register(handle) => self.register(handle),
             RegistrarCommand::RegisterWith(handle, topics) => self.register_with(&handle, topics),
             RegistrarCommand::Subscribe(subscribe) => self.subscribed(*subscribe),
-            RegistrarCommand::Unregister(handle, reason, done) => self.unregister(&handle, reason, done),
-            RegistrarCommand::Succeed { former, alias, done } => self.succeed(&former, alias, done),
+            RegistrarCommand::Unregister(handle, reason, done) => {
+                self.unregister(&handle, reason, done)
+            }
+            RegistrarCommand::Succeed {
+                former,
+                alias,
+                done,
+            } => self.succeed(&former, alias, done),
             RegistrarCommand::Forget(id) => self.forget_one(id),
             RegistrarCommand::AskAgain => {
-                self.again = self.table.all().into_iter().filter(|handle| handle.is_pending()).collect();
+                self.again = self
+                    .table
+                    .all()
+                    .into_iter()
+                    .filter(|handle| handle.is_pending())
+                    .collect();
             }
             RegistrarCommand::WhenIdle(tell) => self.idle.push(tell),
         }
@@ -259,7 +276,9 @@ impl<A: DirectoryClient> Registrar<A> {
 
     /// Removes a registration that no batch has taken yet.
     fn take_unsent(&mut self, serial: Serial) -> Option<Arc<Handle>> {
-        self.registers.remove(&serial).or_else(|| self.takeovers.held.remove(&serial))
+        self.registers
+            .remove(&serial)
+            .or_else(|| self.takeovers.held.remove(&serial))
     }
 
     /// Asks for the answer that held registrations need. A read takes no entry in the log.
@@ -270,7 +289,12 @@ impl<A: DirectoryClient> Registrar<A> {
 
         self.takeovers.is_probing = true;
         let ask = self.ask.clone();
-        self.asked.push(Box::pin(async move { (PROBE, ask.ask_once(DirectoryRequest::Find(Vec::new())).await) }));
+        self.asked.push(Box::pin(async move {
+            (
+                PROBE,
+                ask.ask_once(DirectoryRequest::Find(Vec::new())).await,
+            )
+        }));
     }
 
     fn unregister(&mut self, handle: &Arc<Handle>, reason: Reason, done: oneshot::Sender<()>) {
@@ -279,7 +303,11 @@ impl<A: DirectoryClient> Registrar<A> {
         let was_there = self.table.leave(handle);
         let was_sent = self.take_unsent(handle.serial()).is_none();
         if was_there && was_sent && self.epoch.is_some() {
-            self.unregisters.push_back(Unregistration { serial: handle.serial(), reason, done: Some(done) });
+            self.unregisters.push_back(Unregistration {
+                serial: handle.serial(),
+                reason,
+                done: Some(done),
+            });
         }
     }
 
@@ -292,13 +320,21 @@ impl<A: DirectoryClient> Registrar<A> {
         let Some(epoch) = self.epoch else { return };
         match self.take_unsent(serial) {
             Some(_) => grant_unlisted(former, epoch),
-            None => self.unregisters.push_back(Unregistration { serial, reason: Reason::Closed, done: Some(done) }),
+            None => self.unregisters.push_back(Unregistration {
+                serial,
+                reason: Reason::Closed,
+                done: Some(done),
+            }),
         }
     }
 
     fn forget_one(&mut self, id: ConnectionId) {
         if self.epoch == Some(id.epoch) && self.table.get(id.serial).is_none() {
-            self.unregisters.push_back(Unregistration { serial: id.serial, reason: Reason::Closed, done: None });
+            self.unregisters.push_back(Unregistration {
+                serial: id.serial,
+                reason: Reason::Closed,
+                done: None,
+            });
         }
     }
 
@@ -312,16 +348,27 @@ impl<A: DirectoryClient> Registrar<A> {
         }
         let has_room = self.epoch.is_some() && self.under_way.len() < self.limits.batches_in_flight;
         let batch_at = self.waiting_since.filter(|_| has_room && self.queued() > 0);
-        let late_at = self.joins.oldest().map(|since| since + self.limits.register_wait);
-        batch_at.map(|since| since + self.limits.batch_wait).into_iter().chain(late_at).min()
+        let late_at = self
+            .joins
+            .oldest()
+            .map(|since| since + self.limits.register_wait);
+        batch_at
+            .map(|since| since + self.limits.batch_wait)
+            .into_iter()
+            .chain(late_at)
+            .min()
     }
 
     /// Sends a batch at once if none is in flight. Otherwise gathers operations for a moment.
     async fn send_what_is_due(&mut self) {
         while let Some(epoch) = self.epoch {
-            let waited = self.waiting_since.is_some_and(|since| since.elapsed() >= self.limits.batch_wait);
-            let is_due = self.under_way.is_empty() || waited || self.queued() >= self.limits.batch_ops;
-            let has_room = self.under_way.len() < self.limits.batches_in_flight && self.again_at.is_none();
+            let waited = self
+                .waiting_since
+                .is_some_and(|since| since.elapsed() >= self.limits.batch_wait);
+            let is_due =
+                self.under_way.is_empty() || waited || self.queued() >= self.limits.batch_ops;
+            let has_room =
+                self.under_way.len() < self.limits.batches_in_flight && self.again_at.is_none();
             if self.queued() == 0 || !is_due || !has_room {
                 return;
             }
@@ -338,26 +385,54 @@ impl<A: DirectoryClient> Registrar<A> {
         self.last_seq += 1;
         // Topics come first: a client has them when it learns of its registration, in a new session
         // too.
-        let (mut ops, topics, mut bytes) =
-            self.due_joins(self.last_seq, self.limits.batch_ops_max / 2, self.limits.batch_bytes_max);
+        let (mut ops, topics, mut bytes) = self.due_joins(
+            self.last_seq,
+            self.limits.batch_ops_max / 2,
+            self.limits.batch_bytes_max,
+        );
         let topic_ops = ops.len();
         let ops_max = self.limits.batch_ops_max - topics;
         // Unregistrations come last. If both kinds wait, each gets half, so neither waits for ever.
         let room_for_registers = ops_max - self.unregisters.len().min(ops_max / 2);
-        while handles.len() < room_for_registers && bytes < self.limits.batch_bytes_max && self.joins.queued() == 0 {
+        while handles.len() < room_for_registers
+            && bytes < self.limits.batch_bytes_max
+            && self.joins.queued() == 0
+        {
             let next = self.registers.pop_first().map(|(_, handle)| handle);
-            let Some(handle) = next.or_else(|| self.again.pop_front()) else { break };
+            let Some(handle) = next.or_else(|| self.again.pop_front()) else {
+                break;
+            };
             bytes += OP_BYTES + handle.register_bytes();
             let meta = self.table.meta(&handle);
-            ops.push(Op::Register(Register { meta, ..handle.register(self.policy) }));
+            ops.push(Op::Register(Register {
+                meta,
+                ..handle.register(self.policy)
+            }));
             handles.push(handle);
         }
         while ops.len() - topic_ops < ops_max {
-            let Some(Unregistration { serial, reason, done }) = self.unregisters.pop_front() else { break };
+            let Some(Unregistration {
+                serial,
+                reason,
+                done,
+            }) = self.unregisters.pop_front()
+            else {
+                break;
+            };
             ops.push(Op::Unregister { serial, reason });
             waiters.extend(done);
         }
-        SentBatch { batch: Batch { epoch, seq: Some(self.last_seq), ops }, topic_ops, handles, waiters, done: None }
+        SentBatch {
+            batch: Batch {
+                epoch,
+                seq: Some(self.last_seq),
+                ops,
+            },
+            topic_ops,
+            handles,
+            waiters,
+            done: None,
+        }
     }
 
     /// Polls the request once right away, so that batches leave in the order of these calls.
@@ -379,7 +454,12 @@ impl<A: DirectoryClient> Registrar<A> {
             return;
         }
         self.again_at = None;
-        let open: Vec<Batch> = self.under_way.iter().filter(|s| s.done.is_none()).map(|s| s.batch.clone()).collect();
+        let open: Vec<Batch> = self
+            .under_way
+            .iter()
+            .filter(|s| s.done.is_none())
+            .map(|s| s.batch.clone())
+            .collect();
         for batch in open {
             self.launch(batch).await;
         }
@@ -387,7 +467,8 @@ impl<A: DirectoryClient> Registrar<A> {
 
     fn answered(&mut self, seq: u64, result: Result<Answer, Failure>) {
         if result.is_ok() && !self.takeovers.held.is_empty() {
-            self.registers.extend(std::mem::take(&mut self.takeovers.held));
+            self.registers
+                .extend(std::mem::take(&mut self.takeovers.held));
             self.note_wait();
         }
 
@@ -402,9 +483,14 @@ impl<A: DirectoryClient> Registrar<A> {
                     self.conclude(sent);
                 }
             }
-            Ok(Answer::Batch(Err(BatchRefused::Fenced))) => self.fenced("the directory says that the session is over"),
+            Ok(Answer::Batch(Err(BatchRefused::Fenced))) => {
+                self.fenced("the directory says that the session is over")
+            }
             Ok(Answer::Batch(Err(BatchRefused::Gap { expected })))
-                if self.under_way.front().is_some_and(|first| expected < first.seq()) =>
+                if self
+                    .under_way
+                    .front()
+                    .is_some_and(|first| expected < first.seq()) =>
             {
                 self.fenced("the directory misses a batch that it has answered");
             }
@@ -418,7 +504,16 @@ impl<A: DirectoryClient> Registrar<A> {
 
     fn conclude(&mut self, sent: SentBatch) {
         let seq = sent.seq();
-        let SentBatch { batch, topic_ops, handles, waiters, done: Some(done) } = sent else { return };
+        let SentBatch {
+            batch,
+            topic_ops,
+            handles,
+            waiters,
+            done: Some(done),
+        } = sent
+        else {
+            return;
+        };
         for (op, outcome) in batch.ops.iter().zip(done.ops.iter()).take(topic_ops) {
             self.conclude_topics(seq, op, outcome, done.revision);
         }
@@ -427,7 +522,10 @@ impl<A: DirectoryClient> Registrar<A> {
                 // The connection has left or is about to, and will be unregistered.
                 _ if handle.is_ending() => continue,
                 OpOutcome::Registered { granted, .. } => {
-                    let bound = ConnectionGrant { epoch: batch.epoch, granted: *granted };
+                    let bound = ConnectionGrant {
+                        epoch: batch.epoch,
+                        granted: *granted,
+                    };
                     handle.set_granted(bound, done.revision);
                     continue;
                 }
@@ -456,14 +554,21 @@ impl<A: DirectoryClient> Registrar<A> {
     fn resend_later(&mut self) {
         self.asked.clear();
         self.takeovers.is_probing = false;
-        let pause = PAUSE.0.saturating_mul(1 << self.failures.min(10)).min(PAUSE.1);
+        let pause = PAUSE
+            .0
+            .saturating_mul(1 << self.failures.min(10))
+            .min(PAUSE.1);
         self.failures += 1;
         self.again_at = Some(Instant::now() + random::jittered(pause, 0.5));
     }
 
     /// Drops a batch that the directory refuses. No later one was applied, so they move up by one.
     fn drop_refused(&mut self, seq: u64, why: &str) {
-        tracing::error!(seq, why, "the directory refuses a batch; its registrations are given up");
+        tracing::error!(
+            seq,
+            why,
+            "the directory refuses a batch; its registrations are given up"
+        );
         if let Some(position) = self.under_way.iter().position(|sent| sent.seq() == seq) {
             if let Some(refused) = self.under_way.remove(position) {
                 for handle in &refused.handles {
@@ -518,11 +623,19 @@ impl<A: DirectoryClient> Registrar<A> {
         self.table.add_epoch(epoch);
         self.join_all();
         self.note_wait();
-        self.registers = self.table.all().into_iter().map(|handle| (handle.serial(), handle)).collect();
+        self.registers = self
+            .table
+            .all()
+            .into_iter()
+            .map(|handle| (handle.serial(), handle))
+            .collect();
         for handle in self.registers.values() {
             handle.set_registering(epoch);
         }
-        for (_, handle) in self.registers.extract_if(.., |serial, _| self.table.successor(*serial).is_some()) {
+        for (_, handle) in self
+            .registers
+            .extract_if(.., |serial, _| self.table.successor(*serial).is_some())
+        {
             grant_unlisted(&handle, epoch);
         }
         if !self.registers.is_empty() {
@@ -536,7 +649,8 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     fn tell_idle(&mut self) {
-        let is_done = self.queued() == 0 && self.takeovers.held.is_empty() && self.under_way.is_empty();
+        let is_done =
+            self.queued() == 0 && self.takeovers.held.is_empty() && self.under_way.is_empty();
         if self.epoch.is_none() || is_done {
             for tell in self.idle.drain(..) {
                 let _ = tell.send(());
@@ -547,7 +661,13 @@ impl<A: DirectoryClient> Registrar<A> {
 
 /// Lets broadcasts of a session reach a connection that the directory lists under its alias.
 fn grant_unlisted(handle: &Handle, epoch: Epoch) {
-    handle.set_granted(ConnectionGrant { epoch, granted: epoch }, epoch);
+    handle.set_granted(
+        ConnectionGrant {
+            epoch,
+            granted: epoch,
+        },
+        epoch,
+    );
 }
 
 /// Close reason for a client whose registration is refused.
@@ -556,23 +676,29 @@ fn refusal(handle: &Handle, refused: &OpRefused) -> CloseReason {
         OpRefused::ConnectionLimit { max } => CloseReason::crowded("user", *max),
         OpRefused::Invalid(_) => CloseCode::BadProtocol.into(),
         // A live connection of another device is not one that this client has lost.
-        OpRefused::Conflict { owner } => {
-            CloseReason::refused((!owner.live || owner.device == handle.client.device).then_some(owner.id))
-        }
+        OpRefused::Conflict { owner } => CloseReason::refused(
+            (!owner.live || owner.device == handle.client.device).then_some(owner.id),
+        ),
         OpRefused::Superseded { .. } => CloseCode::Superseded.into(),
-        OpRefused::Banned(ban) => {
-            CloseReason::released(&Release { code: limits::CODE_BANNED, reason: ban.reason.clone() })
-        }
+        OpRefused::Banned(ban) => CloseReason::released(&Release {
+            code: limits::CODE_BANNED,
+            reason: ban.reason.clone(),
+        }),
         // The registration was repeated, and the connection no longer waits for ownership.
         OpRefused::SerialReused if handle.is_pending() => CloseCode::Superseded.into(),
-        OpRefused::TopicLimit | OpRefused::SerialReused | OpRefused::NotFound | OpRefused::VersionMismatch { .. } => {
-            unexpected_outcome(handle, refused)
-        }
+        OpRefused::TopicLimit
+        | OpRefused::SerialReused
+        | OpRefused::NotFound
+        | OpRefused::VersionMismatch { .. } => unexpected_outcome(handle, refused),
     }
 }
 
 fn unexpected_outcome(handle: &Handle, outcome: &dyn std::fmt::Debug) -> CloseReason {
-    tracing::error!(?outcome, serial = handle.serial(), "a registration has an outcome that it can't have");
+    tracing::error!(
+        ?outcome,
+        serial = handle.serial(),
+        "a registration has an outcome that it can't have"
+    );
     CloseCode::Overloaded.into()
 }
 

@@ -21,8 +21,16 @@ pub(crate) async fn confirmed(
     topics: &[Arc<str>],
 ) -> Result<Revision, SubscriptionError> {
     // Without an answer the registrar has ended, and the gateway is about to.
-    let revision = commit.await.unwrap_or_else(|_| Err(SubscriptionError::no_leader()))?;
-    Confirmation { revision, users: &[], topics }.until_reachable(view, VIEW_AGE_MAX).await;
+    let revision = commit
+        .await
+        .unwrap_or_else(|_| Err(SubscriptionError::no_leader()))?;
+    Confirmation {
+        revision,
+        users: &[],
+        topics,
+    }
+    .until_reachable(view, VIEW_AGE_MAX)
+    .await;
     Ok(revision)
 }
 
@@ -36,7 +44,9 @@ pub(crate) fn submit(
     if let Err(unsent) = commands.try_send(RegistrarCommand::Subscribe(Box::new(subscribe)))
         && let RegistrarCommand::Subscribe(subscribe) = unsent.into_inner()
     {
-        table.subscriptions().unsubscribe(subscribe.handle.serial(), &subscribe.added);
+        table
+            .subscriptions()
+            .unsubscribe(subscribe.handle.serial(), &subscribe.added);
         subscribe.answer(Err(SubscriptionError::overloaded()));
     }
 }

@@ -58,21 +58,43 @@ impl UnconfirmedSubscription {
         asker: Requester,
     ) -> Result<Self, SubscriptionError> {
         let max = handle.subscriptions_max();
-        match table.subscriptions().subscribe(handle.serial(), &topics, max) {
-            Ok(added) => Ok(Self { handle, topics, added, streams: None, asker, on_success: None }),
+        match table
+            .subscriptions()
+            .subscribe(handle.serial(), &topics, max)
+        {
+            Ok(added) => Ok(Self {
+                handle,
+                topics,
+                added,
+                streams: None,
+                asker,
+                on_success: None,
+            }),
             Err(TooManySubscriptions) => Err(SubscriptionError::too_many(&handle)),
         }
     }
 
     /// Calls `on_success` after the client got a positive answer.
-    pub(crate) fn then(self, on_success: impl FnOnce(&Handle, &[Arc<str>]) + Send + 'static) -> Self {
-        Self { on_success: Some(OnSuccess(Box::new(on_success))), ..self }
+    pub(crate) fn then(
+        self,
+        on_success: impl FnOnce(&Handle, &[Arc<str>]) + Send + 'static,
+    ) -> Self {
+        Self {
+            on_success: Some(OnSuccess(Box::new(on_success))),
+            ..self
+        }
     }
 
     /// Subscribes a new client to its first topics. If that fails, the client receives the error
     /// and stays connected without topics.
-    pub(crate) fn first(table: &ConnectionTable, handle: &Arc<Handle>, topics: Vec<Arc<str>>) -> Option<Self> {
-        Self::enter(table, Arc::clone(handle), topics, Requester::First).map_err(|why| refuse_first(handle, why)).ok()
+    pub(crate) fn first(
+        table: &ConnectionTable,
+        handle: &Arc<Handle>,
+        topics: Vec<Arc<str>>,
+    ) -> Option<Self> {
+        Self::enter(table, Arc::clone(handle), topics, Requester::First)
+            .map_err(|why| refuse_first(handle, why))
+            .ok()
     }
 
     /// Subscribes a connection for a service. The receiver yields the result.
@@ -80,9 +102,13 @@ impl UnconfirmedSubscription {
         table: &ConnectionTable,
         handle: Arc<Handle>,
         topics: Vec<Arc<str>>,
-    ) -> Result<(Self, oneshot::Receiver<Result<Revision, SubscriptionError>>), SubscriptionError> {
+    ) -> Result<(Self, oneshot::Receiver<Result<Revision, SubscriptionError>>), SubscriptionError>
+    {
         let (tell, told) = oneshot::channel();
-        Ok((Self::enter(table, handle, topics, Requester::Service(tell))?, told))
+        Ok((
+            Self::enter(table, handle, topics, Requester::Service(tell))?,
+            told,
+        ))
     }
 
     /// Sends the result to the client or service that made the request.
@@ -93,7 +119,11 @@ impl UnconfirmedSubscription {
             (Requester::First, Err(why)) => refuse_first(&self.handle, why),
             (Requester::First, Ok(_)) => {}
             (Requester::Client(re), Ok(revision)) => {
-                self.handle.reply(Reply::Subscribed(re, revision, self.topics.as_slice().into()));
+                self.handle.reply(Reply::Subscribed(
+                    re,
+                    revision,
+                    self.topics.as_slice().into(),
+                ));
             }
             // The service may have stopped waiting.
             (Requester::Service(tell), result) => drop(tell.send(result)),

@@ -20,8 +20,16 @@ pub struct GoimSettings {
 
 impl Default for GoimSettings {
     fn default() -> Self {
-        let GoimNodes { heartbeat, heartbeat_max, .. } = GoimNodes::default();
-        Self { listen: None, heartbeat, heartbeat_max }
+        let GoimNodes {
+            heartbeat,
+            heartbeat_max,
+            ..
+        } = GoimNodes::default();
+        Self {
+            listen: None,
+            heartbeat,
+            heartbeat_max,
+        }
     }
 }
 

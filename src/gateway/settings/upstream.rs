@@ -74,7 +74,9 @@ impl FromStr for UpstreamEvent {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let named = [Self::Send, Self::Connect, Self::Disconnect].into_iter().find(|event| event.to_string() == text);
+        let named = [Self::Send, Self::Connect, Self::Disconnect]
+            .into_iter()
+            .find(|event| event.to_string() == text);
         named.ok_or_else(|| String::from("it is a list of send, connect and disconnect"))
     }
 }

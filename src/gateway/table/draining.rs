@@ -92,17 +92,30 @@ impl DrainingClients {
     /// Waits until the gateway is draining.
     pub(crate) async fn begun(&self) {
         // The sender belongs to `self`, so the wait can't fail.
-        let _ = self.draining.subscribe().wait_for(|draining| *draining).await;
+        let _ = self
+            .draining
+            .subscribe()
+            .wait_for(|draining| *draining)
+            .await;
     }
 
     /// Adds a client that is about to be told to leave, and to reconnect elsewhere at `returns_at`.
     pub(crate) fn told(&self, handle: &Arc<Handle>, returns_at: Instant) {
         let serial = handle.serial();
         let mut state = self.state();
-        let departure = DrainingClient { handle: Arc::clone(handle), returns_at, over_at: None };
+        let departure = DrainingClient {
+            handle: Arc::clone(handle),
+            returns_at,
+            over_at: None,
+        };
         state.clients.insert(serial, departure);
         state.order.push_back(serial);
-        state.groups.entry(key(handle)).or_default().clients.push(serial);
+        state
+            .groups
+            .entry(key(handle))
+            .or_default()
+            .clients
+            .push(serial);
         self.count(&state);
     }
 
@@ -111,7 +124,10 @@ impl DrainingClients {
         let mut state = self.state();
         state.clients.remove(&handle.serial());
         if let Entry::Occupied(mut group) = state.groups.entry(key(handle)) {
-            group.get_mut().clients.retain(|serial| *serial != handle.serial());
+            group
+                .get_mut()
+                .clients
+                .retain(|serial| *serial != handle.serial());
             if group.get().clients.is_empty() {
                 group.remove();
             }
@@ -127,8 +143,11 @@ impl DrainingClients {
         }
         let now = Instant::now();
         let mut state = self.state();
-        let State { clients, groups, .. } = &mut *state;
-        let Entry::Occupied(mut group) = groups.entry((Arc::clone(user), Arc::clone(device))) else {
+        let State {
+            clients, groups, ..
+        } = &mut *state;
+        let Entry::Occupied(mut group) = groups.entry((Arc::clone(user), Arc::clone(device)))
+        else {
             return Vec::new();
         };
         group.get_mut().arrived += 1;
@@ -137,13 +156,19 @@ impl DrainingClients {
         }
         let mut arrived = Vec::new();
         for serial in group.remove().clients {
-            let Some(departure) = clients.get_mut(&serial) else { continue };
+            let Some(departure) = clients.get_mut(&serial) else {
+                continue;
+            };
             arrived.push(Arc::clone(&departure.handle));
             if !departure.handle.awaits_hand_over() {
                 // A connection that opens before `returns_at` may belong to another client with
                 // this user and device.
                 let is_early = now < departure.returns_at;
-                departure.over_at = Some(if is_early { departure.returns_at + RECONNECT_TIME } else { now });
+                departure.over_at = Some(if is_early {
+                    departure.returns_at + RECONNECT_TIME
+                } else {
+                    now
+                });
             }
         }
         self.count(&state);
@@ -175,7 +200,10 @@ impl DrainingClients {
     pub(crate) fn give_up(&self) -> Vec<Arc<Handle>> {
         let State { clients, .. } = std::mem::take(&mut *self.state());
         self.groups.store(0, Ordering::SeqCst);
-        clients.into_values().map(|departure| departure.handle).collect()
+        clients
+            .into_values()
+            .map(|departure| departure.handle)
+            .collect()
     }
 
     fn count(&self, state: &State) {
@@ -183,15 +211,27 @@ impl DrainingClients {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no code panics while holding this lock")
+        self.state
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
 impl State {
     fn forget_first(&mut self) {
-        let Some(departure) = self.order.pop_front().and_then(|serial| self.clients.remove(&serial)) else { return };
+        let Some(departure) = self
+            .order
+            .pop_front()
+            .and_then(|serial| self.clients.remove(&serial))
+        else {
+            return;
+        };
         if let Entry::Occupied(group) = self.groups.entry(key(&departure.handle))
-            && !group.get().clients.iter().any(|serial| self.clients.contains_key(serial))
+            && !group
+                .get()
+                .clients
+                .iter()
+                .any(|serial| self.clients.contains_key(serial))
         {
             group.remove();
         }
@@ -199,5 +239,8 @@ impl State {
 }
 
 fn key(handle: &Handle) -> Key {
-    (Arc::clone(&handle.client.user), Arc::clone(&handle.client.device))
+    (
+        Arc::clone(&handle.client.user),
+        Arc::clone(&handle.client.device),
+    )
 }

@@ -80,7 +80,10 @@ impl ConnectionTable {
 
     /// Serial under which the directory lists a connection.
     pub(super) fn listed(&self, serial: Serial) -> Serial {
-        self.successors.pin().get(&serial).map_or(serial, |alias| alias.serial())
+        self.successors
+            .pin()
+            .get(&serial)
+            .map_or(serial, |alias| alias.serial())
     }
 
     pub(super) fn has_successors(&self) -> bool {
@@ -99,7 +102,12 @@ impl ConnectionTable {
 
     /// Whether an id names the client with this serial, or did so in an earlier session.
     pub(super) fn names(&self, id: ConnectionId, serial: Serial) -> bool {
-        let is_successor = || self.successors.pin().get(&serial).is_some_and(|alias| alias.serial() == id.serial);
+        let is_successor = || {
+            self.successors
+                .pin()
+                .get(&serial)
+                .is_some_and(|alias| alias.serial() == id.serial)
+        };
         (id.serial == serial || is_successor()) && self.epochs.pin().contains(&id.epoch)
     }
 
@@ -125,12 +133,18 @@ impl ConnectionTable {
     }
 
     pub(super) fn profile(&self, serial: Serial) -> Profile {
-        self.profiles.pin().get(&serial).cloned().unwrap_or_default()
+        self.profiles
+            .pin()
+            .get(&serial)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Current metadata of a connection.
     pub(super) fn meta(&self, handle: &Handle) -> Option<Arc<str>> {
-        self.profile(handle.serial()).meta.or_else(|| handle.client.meta.clone())
+        self.profile(handle.serial())
+            .meta
+            .or_else(|| handle.client.meta.clone())
     }
 
     pub(super) fn get(&self, serial: Serial) -> Option<Arc<Handle>> {
@@ -178,7 +192,9 @@ impl ConnectionTable {
     /// The serials of all clients of an app, ascending: each client counts once.
     pub(super) fn serials(&self, app: Option<&str>) -> Vec<Serial> {
         let handles = self.handles.pin();
-        let of_app = handles.iter().filter(|(_, handle)| scope::app_of(&handle.client.user) == app);
+        let of_app = handles
+            .iter()
+            .filter(|(_, handle)| scope::app_of(&handle.client.user) == app);
         let mut serials: Vec<Serial> = of_app.map(|(serial, _)| *serial).collect();
         let aliases = self.aliases.pin();
         if !aliases.is_empty() {

@@ -77,7 +77,10 @@ impl Subscriptions {
         max: usize,
     ) -> Result<Vec<Arc<str>>, TooManySubscriptions> {
         let mut state = self.state();
-        let held = state.by_connection.get(&serial).map_or(&[][..], Vec::as_slice);
+        let held = state
+            .by_connection
+            .get(&serial)
+            .map_or(&[][..], Vec::as_slice);
         let (mut added, mut met): (Vec<Arc<str>>, HashSet<_, Hashing>) = Default::default();
         for topic in topics.iter().filter(|topic| !state.has(serial, topic)) {
             if met.insert(topic) {
@@ -112,7 +115,9 @@ impl Subscriptions {
     /// Ends subscriptions of a connection. Topics that it is not subscribed to are ignored.
     pub(crate) fn unsubscribe(&self, serial: Serial, topics: &[Arc<str>]) {
         let mut state = self.state();
-        let Some(held) = state.by_connection.get_mut(&serial) else { return };
+        let Some(held) = state.by_connection.get_mut(&serial) else {
+            return;
+        };
         let (mut gone, topics) = (Vec::new(), std::collections::BTreeSet::from_iter(topics));
         held.retain(|topic| {
             let ends = topics.contains(topic);
@@ -130,9 +135,17 @@ impl Subscriptions {
     /// Keeps the subscriptions of a client that is detached now.
     pub(super) fn depart(&self, serial: Serial) {
         let mut state = self.state();
-        let State { by_topic, by_connection, version, count, .. } = &mut *state;
+        let State {
+            by_topic,
+            by_connection,
+            version,
+            count,
+            ..
+        } = &mut *state;
         for name in by_connection.get(&serial).into_iter().flatten() {
-            let Some(topic) = by_topic.get_mut(name) else { continue };
+            let Some(topic) = by_topic.get_mut(name) else {
+                continue;
+            };
             if topic.subscribers.remove(serial) {
                 topic.detached.insert(serial);
                 *version += 1;
@@ -146,7 +159,9 @@ impl Subscriptions {
     /// Ends all subscriptions of a connection.
     pub(crate) fn leave(&self, serial: Serial) {
         let mut state = self.state();
-        let Some(held) = state.by_connection.remove(&serial) else { return };
+        let Some(held) = state.by_connection.remove(&serial) else {
+            return;
+        };
         let emptied = state.remove(serial, &held);
         drop(state);
         self.tell(&held, emptied);
@@ -154,13 +169,19 @@ impl Subscriptions {
 
     /// Adds a client to the topic of a membership. The registrar still has to join it.
     pub(crate) fn hold(&self, membership: &Arc<str>) {
-        *self.state().memberships.entry(Arc::clone(membership)).or_default() += 1;
+        *self
+            .state()
+            .memberships
+            .entry(Arc::clone(membership))
+            .or_default() += 1;
     }
 
     /// Removes a client from the topic of a membership.
     pub(crate) fn release(&self, membership: Arc<str>) {
         let mut state = self.state();
-        let Some(clients) = state.memberships.get_mut(&membership) else { return };
+        let Some(clients) = state.memberships.get_mut(&membership) else {
+            return;
+        };
         *clients -= 1;
         if *clients == 0 {
             state.memberships.remove(&membership);
@@ -171,31 +192,50 @@ impl Subscriptions {
 
     /// Current subscribers of a topic.
     pub(crate) fn of(&self, topic: &str) -> Subscribers {
-        self.state().by_topic.get(topic).map(|topic| topic.subscribers.clone()).unwrap_or_default()
+        self.state()
+            .by_topic
+            .get(topic)
+            .map(|topic| topic.subscribers.clone())
+            .unwrap_or_default()
     }
 
     /// Current subscribers of a topic, and its detached ones. No client is in both.
     pub(crate) fn of_and_detached(&self, topic: &str) -> (Subscribers, Subscribers) {
         let state = self.state();
-        state.by_topic.get(topic).map(|topic| (topic.subscribers.clone(), topic.detached.clone())).unwrap_or_default()
+        state
+            .by_topic
+            .get(topic)
+            .map(|topic| (topic.subscribers.clone(), topic.detached.clone()))
+            .unwrap_or_default()
     }
 
     /// Topics of a connection, or of a client that is detached.
     pub(crate) fn of_connection(&self, serial: Serial) -> Vec<Arc<str>> {
-        self.state().by_connection.get(&serial).cloned().unwrap_or_default()
+        self.state()
+            .by_connection
+            .get(&serial)
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Number of subscribers of a topic.
     pub(crate) fn count(&self, topic: &str) -> usize {
-        self.state().by_topic.get(topic).map_or(0, |topic| topic.subscribers.len())
+        self.state()
+            .by_topic
+            .get(topic)
+            .map_or(0, |topic| topic.subscribers.len())
     }
 
     /// Topics with this prefix and their numbers of subscribers, in no order.
     pub(crate) fn counts(&self, prefix: &str) -> Vec<(Arc<str>, u64)> {
         let state = self.state();
-        let topics =
-            state.by_topic.iter().filter(|(name, topic)| name.starts_with(prefix) && topic.subscribers.len() > 0);
-        topics.map(|(name, topic)| (Arc::clone(name), topic.subscribers.len() as u64)).collect()
+        let topics = state
+            .by_topic
+            .iter()
+            .filter(|(name, topic)| name.starts_with(prefix) && topic.subscribers.len() > 0);
+        topics
+            .map(|(name, topic)| (Arc::clone(name), topic.subscribers.len() as u64))
+            .collect()
     }
 
     /// Whether a connection is subscribed to a topic.
@@ -205,14 +245,24 @@ impl Subscriptions {
 
     /// The version of a topic's subscribers.
     pub(crate) fn version(&self, topic: &str) -> u64 {
-        self.state().by_topic.get(topic).map_or(0, |topic| topic.version)
+        self.state()
+            .by_topic
+            .get(topic)
+            .map_or(0, |topic| topic.version)
     }
 
     /// Gives new versions to the topics of a connection whose id or metadata has changed.
     pub(crate) fn renamed(&self, serial: Serial) {
         let mut state = self.state();
-        let State { by_topic, by_connection, version, .. } = &mut *state;
-        let Some(held) = by_connection.get(&serial) else { return };
+        let State {
+            by_topic,
+            by_connection,
+            version,
+            ..
+        } = &mut *state;
+        let Some(held) = by_connection.get(&serial) else {
+            return;
+        };
         for name in held {
             if let Some(topic) = by_topic.get_mut(name) {
                 *version += 1;
@@ -231,7 +281,12 @@ impl Subscriptions {
     /// All topics that this gateway has to join, in no order.
     pub(crate) fn topics(&self) -> Vec<Arc<str>> {
         let state = self.state();
-        state.by_topic.keys().chain(state.memberships.keys()).cloned().collect()
+        state
+            .by_topic
+            .keys()
+            .chain(state.memberships.keys())
+            .cloned()
+            .collect()
     }
 
     /// Number of topics, and of subscriptions to them.
@@ -254,22 +309,26 @@ impl Subscriptions {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no code panics while holding this lock")
+        self.state
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
 impl State {
     fn has(&self, serial: Serial, topic: &str) -> bool {
-        self.by_topic
-            .get(topic)
-            .is_some_and(|topic| topic.subscribers.contains(serial) || topic.detached.contains(serial))
+        self.by_topic.get(topic).is_some_and(|topic| {
+            topic.subscribers.contains(serial) || topic.detached.contains(serial)
+        })
     }
 
     /// Removes a connection from topics. Returns whether one of them has lost its last subscriber.
     fn remove(&mut self, serial: Serial, topics: &[Arc<str>]) -> bool {
         let mut emptied = false;
         for topic in topics {
-            let Some(held) = self.by_topic.get_mut(topic) else { continue };
+            let Some(held) = self.by_topic.get_mut(topic) else {
+                continue;
+            };
             if held.subscribers.remove(serial) {
                 self.version += 1;
                 held.version = self.version;
@@ -311,7 +370,11 @@ impl Subscribers {
     /// Serials from `from` on, ascending.
     pub(crate) fn from(&self, from: Serial) -> Box<dyn Iterator<Item = Serial> + Send + '_> {
         match self {
-            Self::Few(few) => Box::new(few[few.partition_point(|serial| *serial < from)..].iter().copied()),
+            Self::Few(few) => Box::new(
+                few[few.partition_point(|serial| *serial < from)..]
+                    .iter()
+                    .copied(),
+            ),
             Self::Many(many) => Box::new(many.range(from..).copied()),
         }
     }
@@ -340,7 +403,10 @@ impl Subscribers {
     /// Removes a serial. Returns whether it was there.
     fn remove(&mut self, serial: Serial) -> bool {
         match self {
-            Self::Few(few) => few.binary_search(&serial).map(|place| few.remove(place)).is_ok(),
+            Self::Few(few) => few
+                .binary_search(&serial)
+                .map(|place| few.remove(place))
+                .is_ok(),
             Self::Many(many) => {
                 let was_there = many.remove(&serial).is_some();
                 // Half of the limit, so that one subscriber who comes and goes does not rebuild the
@@ -367,9 +433,18 @@ mod tests {
     #[test]
     fn a_connection_has_each_topic_once_and_respects_its_limit() {
         let all = Subscriptions::default();
-        assert_eq!(all.subscribe(7, &topics(&["a", "b", "a"]), 3), Ok(topics(&["a", "b"])));
-        assert_eq!(all.subscribe(7, &topics(&["b", "c"]), 3), Ok(topics(&["c"])));
-        assert_eq!(all.subscribe(7, &topics(&["a", "d"]), 3), Err(TooManySubscriptions));
+        assert_eq!(
+            all.subscribe(7, &topics(&["a", "b", "a"]), 3),
+            Ok(topics(&["a", "b"]))
+        );
+        assert_eq!(
+            all.subscribe(7, &topics(&["b", "c"]), 3),
+            Ok(topics(&["c"]))
+        );
+        assert_eq!(
+            all.subscribe(7, &topics(&["a", "d"]), 3),
+            Err(TooManySubscriptions)
+        );
         assert!(!all.is_wanted("d"), "a refused request changes nothing");
         assert_eq!(all.subscribe(7, &topics(&["c"]), 3), Ok(Vec::new()));
         assert!(all.emptied().is_empty());
@@ -377,7 +452,10 @@ mod tests {
         assert_eq!((all.emptied(), all.figures()), (topics(&["a"]), (2, 2)));
         all.leave(7);
         assert_eq!((all.emptied().len(), all.figures()), (2, (0, 0)));
-        assert!(all.state().by_connection.is_empty(), "a connection without topics has no entry");
+        assert!(
+            all.state().by_connection.is_empty(),
+            "a connection without topics has no entry"
+        );
     }
 
     #[test]
@@ -387,11 +465,20 @@ mod tests {
         all.subscribe(8, &topics(&["a"]), 9).unwrap();
         let version = all.version("a");
         all.depart(7);
-        assert_eq!((all.count("a"), all.count("b"), all.figures()), (1, 0, (2, 1)));
+        assert_eq!(
+            (all.count("a"), all.count("b"), all.figures()),
+            (1, 0, (2, 1))
+        );
         assert!(all.is_wanted("b") && all.emptied().is_empty() && all.version("a") > version);
         let (there, detached) = all.of_and_detached("a");
-        assert_eq!([there, detached].map(|who| who.from(0).collect::<Vec<_>>()), [[8], [7]]);
-        assert_eq!((all.counts(""), all.of_connection(7)), (vec![("a".into(), 1)], topics(&["a", "b"])));
+        assert_eq!(
+            [there, detached].map(|who| who.from(0).collect::<Vec<_>>()),
+            [[8], [7]]
+        );
+        assert_eq!(
+            (all.counts(""), all.of_connection(7)),
+            (vec![("a".into(), 1)], topics(&["a", "b"]))
+        );
         all.leave(7);
         assert_eq!((all.emptied(), all.figures()), (topics(&["b"]), (1, 1)));
         all.leave(8);
@@ -422,9 +509,18 @@ mod tests {
             }
             let expected = model.get(&topic).cloned().unwrap_or_default();
             let subscribers = all.of(&topic);
-            assert_eq!(subscribers.from(0).collect::<Vec<_>>(), expected.iter().copied().collect::<Vec<_>>());
-            assert_eq!(subscribers.from(30).next(), expected.range(30..).next().copied());
-            assert_eq!((all.count(&topic), all.is_wanted(&topic)), (expected.len(), !expected.is_empty()));
+            assert_eq!(
+                subscribers.from(0).collect::<Vec<_>>(),
+                expected.iter().copied().collect::<Vec<_>>()
+            );
+            assert_eq!(
+                subscribers.from(30).next(),
+                expected.range(30..).next().copied()
+            );
+            assert_eq!(
+                (all.count(&topic), all.is_wanted(&topic)),
+                (expected.len(), !expected.is_empty())
+            );
         }
     }
 }

@@ -84,7 +84,8 @@ impl TokenRights {
     /// Whether the client may be subscribed to this topic: it is an initial topic, or matches
     /// `subscribe`.
     pub fn may_subscribe(&self, topic: &str) -> bool {
-        self.topics.iter().any(|own| **own == *topic) || self.subscribe.iter().any(|pattern| pattern.fits(topic))
+        self.topics.iter().any(|own| **own == *topic)
+            || self.subscribe.iter().any(|pattern| pattern.fits(topic))
     }
 
     /// Whether the client may publish to this topic.
@@ -159,12 +160,21 @@ impl Claims {
             return Err(wrong(user_claim, rule));
         }
         let device: Option<String> = self.take("device", "has to be a string")?;
-        if device.as_deref().is_some_and(|device| !is_optional_name(device)) {
-            return Err(wrong("device", "has to be at most 128 bytes without control characters"));
+        if device
+            .as_deref()
+            .is_some_and(|device| !is_optional_name(device))
+        {
+            return Err(wrong(
+                "device",
+                "has to be at most 128 bytes without control characters",
+            ));
         }
         let meta: Option<Map<String, Value>> = self.take("meta", "has to be an object")?;
         let meta = meta.map(|meta| Value::Object(meta).to_string());
-        if meta.as_ref().is_some_and(|meta| meta.len() > TEXT_BYTES_MAX) {
+        if meta
+            .as_ref()
+            .is_some_and(|meta| meta.len() > TEXT_BYTES_MAX)
+        {
             return Err(wrong("meta", "has to be at most 4096 bytes of JSON"));
         }
         // Ids of apps are often numbers, and other issuers may use the claim for anything.
@@ -172,15 +182,28 @@ impl Claims {
         let app = app.map(|app| app.as_str().map_or_else(|| app.to_string(), str::to_owned));
         // An `iat` that is no time counts as missing, and one in milliseconds as such, so that the
         // token escapes no logout.
-        let issued_ms = self.date_ms("iat").unwrap_or(None).map(|ms| if ms > TIME_MS_MAX { ms / 1000 } else { ms });
+        let issued_ms = self
+            .date_ms("iat")
+            .unwrap_or(None)
+            .map(|ms| if ms > TIME_MS_MAX { ms / 1000 } else { ms });
         let (policy, rights) = (self.policy()?, self.rights(app.as_deref(), &user)?);
         let shared = |text: String| Arc::from(text);
         let (device, meta) = (device.map(shared), meta.map(shared));
-        Ok(Grant { user: user.into(), app, device, meta, expires_ms, issued_ms, policy, rights })
+        Ok(Grant {
+            user: user.into(),
+            app,
+            device,
+            meta,
+            expires_ms,
+            issued_ms,
+            policy,
+            rights,
+        })
     }
 
     fn policy(&mut self) -> Result<Option<Policy>, TokenError> {
-        let word: Option<PolicyWord> = self.take("policy", "has to be multi, newest_wins or oldest_wins")?;
+        let word: Option<PolicyWord> =
+            self.take("policy", "has to be multi, newest_wins or oldest_wins")?;
         let per: Option<Per> = self.take("per", "has to be user or device")?;
         let handover: Option<Handover> = self.take("handover", "has to be wait or immediate")?;
         let max: Option<u32> = self.take("max", "has to be a number of connections")?;
@@ -189,33 +212,56 @@ impl Claims {
         }
         if word.is_none() && max.is_none() {
             let alone = per.map(|_| "per").or(handover.map(|_| "handover"));
-            return alone.map_or(Ok(None), |claim| Err(wrong(claim, "needs the claim `policy` beside it")));
+            return alone.map_or(Ok(None), |claim| {
+                Err(wrong(claim, "needs the claim `policy` beside it"))
+            });
         }
         let per = per.unwrap_or(Per::User);
         Ok(Some(match word.unwrap_or(PolicyWord::Multi) {
-            PolicyWord::Multi => Policy::Multi { max: max.unwrap_or(MAX_DEFAULT), per },
-            PolicyWord::NewestWins => Policy::NewestWins { per, handover: handover.unwrap_or(Handover::Wait) },
+            PolicyWord::Multi => Policy::Multi {
+                max: max.unwrap_or(MAX_DEFAULT),
+                per,
+            },
+            PolicyWord::NewestWins => Policy::NewestWins {
+                per,
+                handover: handover.unwrap_or(Handover::Wait),
+            },
             PolicyWord::OldestWins => Policy::OldestWins { per },
         }))
     }
 
     fn rights(&mut self, app: Option<&str>, user: &str) -> Result<Arc<TokenRights>, TokenError> {
-        let topics: Vec<String> = self.texts("topics")?.iter().map(|topic| topic.replace(USER, user)).collect();
+        let topics: Vec<String> = self
+            .texts("topics")?
+            .iter()
+            .map(|topic| topic.replace(USER, user))
+            .collect();
         if !topics.iter().all(|topic| scope::is_topic(app, topic)) {
             let max = scope::topic_bytes_max(app);
-            return Err(wrong("topics", format!("has to name topics of 1 to {max} bytes without control characters")));
+            return Err(wrong(
+                "topics",
+                format!("has to name topics of 1 to {max} bytes without control characters"),
+            ));
         }
         let subscribe = self.texts("subscribe")?;
         // Tokens for earlier releases may use these claims for something else.
-        let [publish, follow] = ["publish", "follow"].map(|claim| self.texts(claim).unwrap_or_default());
+        let [publish, follow] =
+            ["publish", "follow"].map(|claim| self.texts(claim).unwrap_or_default());
         let rights = TokenRights {
             topics: topics.into_iter().map(Arc::from).collect(),
-            subscribe: subscribe.iter().map(|text| pattern_of(text, user)).collect(),
+            subscribe: subscribe
+                .iter()
+                .map(|text| pattern_of(text, user))
+                .collect(),
             publish: publish.iter().map(|text| pattern_of(text, user)).collect(),
             follow: follow.iter().map(|text| pattern_of(text, user)).collect(),
             asks_on_subscribe: self.0.get("ask_on_subscribe") == Some(&Value::Bool(true)),
         };
-        Ok(if rights == TokenRights::default() { Arc::clone(&NO_RIGHTS) } else { Arc::new(rights) })
+        Ok(if rights == TokenRights::default() {
+            Arc::clone(&NO_RIGHTS)
+        } else {
+            Arc::new(rights)
+        })
     }
 
     fn texts(&mut self, claim: &'static str) -> Result<Vec<String>, TokenError> {
@@ -241,9 +287,17 @@ impl Claims {
         Ok(seconds.map(|seconds| (seconds * 1000.0) as u64))
     }
 
-    fn take<T: DeserializeOwned>(&mut self, claim: &str, rule: &'static str) -> Result<Option<T>, TokenError> {
-        let Some(value) = self.0.remove(claim).filter(|value| !value.is_null()) else { return Ok(None) };
-        serde_json::from_value(value).map(Some).map_err(|_| wrong(claim, rule))
+    fn take<T: DeserializeOwned>(
+        &mut self,
+        claim: &str,
+        rule: &'static str,
+    ) -> Result<Option<T>, TokenError> {
+        let Some(value) = self.0.remove(claim).filter(|value| !value.is_null()) else {
+            return Ok(None);
+        };
+        serde_json::from_value(value)
+            .map(Some)
+            .map_err(|_| wrong(claim, rule))
     }
 }
 
@@ -257,5 +311,8 @@ fn pattern_of(text: &str, user: &str) -> Pattern {
 }
 
 pub(super) fn wrong(claim: &str, rule: impl Into<Cow<'static, str>>) -> TokenError {
-    TokenError::Claim { claim: claim.to_owned(), rule: rule.into() }
+    TokenError::Claim {
+        claim: claim.to_owned(),
+        rule: rule.into(),
+    }
 }

@@ -13,27 +13,42 @@ const SECRET: &[u8] = b"0123456789abcdef0123456789abcdef";
 /// Fixed time, in ms since 1970.
 const NOW_MS: u64 = 1_900_000_000_000;
 
-static MINTER: LazyLock<Minter> = LazyLock::new(|| Minter::secret(SECRET, None).expect("the secret is long enough"));
+static MINTER: LazyLock<Minter> =
+    LazyLock::new(|| Minter::secret(SECRET, None).expect("the secret is long enough"));
 static VERIFIER: LazyLock<Verifier> =
     LazyLock::new(|| with(KeySet::secret(SECRET).expect("the secret is long enough")));
 
 fn with(keys: KeySet) -> Verifier {
-    Verifier::new(Settings { keys, ..Settings::default() }, &Arc::from("fuzz"))
+    Verifier::new(
+        Settings {
+            keys,
+            ..Settings::default()
+        },
+        &Arc::from("fuzz"),
+    )
 }
 
 /// Uses the same bytes as a token, as claims and as a key set.
 pub fn tokens(data: &[u8]) {
-    let Ok(text) = std::str::from_utf8(data) else { return };
+    let Ok(text) = std::str::from_utf8(data) else {
+        return;
+    };
     match VERIFIER.check(text, NOW_MS) {
         Ok(grant) => hold(&grant),
-        Err(refused) => assert!(text.len() < 16 || !refused.to_string().contains(text), "{refused}"),
+        Err(refused) => assert!(
+            text.len() < 16 || !refused.to_string().contains(text),
+            "{refused}"
+        ),
     }
     if let Ok(claims) = serde_json::from_str::<Map<String, Value>>(text) {
         let signed = VERIFIER.check(&MINTER.mint(&claims), NOW_MS);
         match (Grant::read(claims, "sub"), signed) {
             (Ok(read), Ok(granted)) => {
                 hold(&read);
-                assert_eq!((read.user, read.policy, read.rights), (granted.user, granted.policy, granted.rights));
+                assert_eq!(
+                    (read.user, read.policy, read.rights),
+                    (granted.user, granted.policy, granted.rights)
+                );
             }
             (Ok(_), Err(refused)) => {
                 // Errors of checks that reading a grant does not include.
@@ -61,7 +76,23 @@ pub fn tokens(data: &[u8]) {
 
 /// Checks that a grant is within the limits of the directory.
 fn hold(grant: &Grant) {
-    assert!(is_user(&grant.user) && grant.device.as_deref().is_none_or(is_optional_name), "{grant:?}");
-    assert!(grant.meta.as_ref().is_none_or(|meta| meta.starts_with('{') && meta.len() <= TEXT_BYTES_MAX), "{grant:?}");
-    assert!(grant.rights.topics.iter().all(|topic| scope::is_topic(grant.app.as_deref(), topic)), "{grant:?}");
+    assert!(
+        is_user(&grant.user) && grant.device.as_deref().is_none_or(is_optional_name),
+        "{grant:?}"
+    );
+    assert!(
+        grant
+            .meta
+            .as_ref()
+            .is_none_or(|meta| meta.starts_with('{') && meta.len() <= TEXT_BYTES_MAX),
+        "{grant:?}"
+    );
+    assert!(
+        grant
+            .rights
+            .topics
+            .iter()
+            .all(|topic| scope::is_topic(grant.app.as_deref(), topic)),
+        "{grant:?}"
+    );
 }

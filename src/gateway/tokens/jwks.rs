@@ -96,9 +96,15 @@ impl JwksCache {
             self.read.send_replace(Some(Instant::now()));
             sleep(self.pause_min).await;
             let rest = if is_read { self.source.refresh } else { retry };
-            retry = if is_read { self.pause_min } else { (retry * 2).min(RETRY_MAX) };
+            retry = if is_read {
+                self.pause_min
+            } else {
+                (retry * 2).min(RETRY_MAX)
+            };
             // The set is read again in both cases.
-            let _ = Deadline::after(random::jittered(rest, 0.1)).limit(self.wanted.notified()).await;
+            let _ = Deadline::after(random::jittered(rest, 0.1))
+                .limit(self.wanted.notified())
+                .await;
         }
     }
 
@@ -106,11 +112,17 @@ impl JwksCache {
     /// one does not end in time.
     pub(super) async fn renewed(&self) -> bool {
         let mut read = self.read.subscribe();
-        if read.borrow_and_update().is_some_and(|last| last.elapsed() < self.pause_min) {
+        if read
+            .borrow_and_update()
+            .is_some_and(|last| last.elapsed() < self.pause_min)
+        {
             return false;
         }
         self.wanted.notify_one();
-        matches!(Deadline::after(FETCH_TIMEOUT).limit(read.changed()).await, Ok(Ok(())))
+        matches!(
+            Deadline::after(FETCH_TIMEOUT).limit(read.changed()).await,
+            Ok(Ok(()))
+        )
     }
 
     /// Reads the key set. After a failure the previous keys stay valid.
@@ -155,7 +167,8 @@ impl JwksLocation {
     /// # Errors
     /// The reason why there is none.
     pub async fn load(&self) -> Result<KeySet, String> {
-        self.read(&Client::new().answer_bytes_max(SET_BYTES_MAX)).await
+        self.read(&Client::new().answer_bytes_max(SET_BYTES_MAX))
+            .await
     }
 
     async fn read(&self, http: &Client) -> Result<KeySet, String> {
@@ -166,12 +179,19 @@ impl JwksLocation {
             }
             Self::Url(url) => {
                 let accept = [(header::ACCEPT, HeaderValue::from_static("application/json"))];
-                let asked = http.request(Method::GET, url, HeaderMap::from_iter(accept), Bytes::new(), FETCH_TIMEOUT);
+                let asked = http.request(
+                    Method::GET,
+                    url,
+                    HeaderMap::from_iter(accept),
+                    Bytes::new(),
+                    FETCH_TIMEOUT,
+                );
                 let answer = asked.await.map_err(|error| error.to_string())?;
                 if answer.status != StatusCode::OK {
                     return Err(format!("the answer was {}", answer.status));
                 }
-                let text = decode_text(&answer.body).ok_or("the answer is no text in UTF-8 or UTF-16")?;
+                let text =
+                    decode_text(&answer.body).ok_or("the answer is no text in UTF-8 or UTF-16")?;
                 KeySet::jwks(text.as_bytes(), false).map_err(|error| error.to_string())
             }
         }

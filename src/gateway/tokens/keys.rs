@@ -36,19 +36,31 @@ const ED25519_BYTES: usize = 32;
 const ED25519: &str = "Ed25519";
 
 /// Algorithms of an RSA key, the usual one first.
-pub(super) const RSA_ALGORITHMS: [Algorithm; 6] =
-    [Algorithm::RS256, Algorithm::RS384, Algorithm::RS512, Algorithm::PS256, Algorithm::PS384, Algorithm::PS512];
+pub(super) const RSA_ALGORITHMS: [Algorithm; 6] = [
+    Algorithm::RS256,
+    Algorithm::RS384,
+    Algorithm::RS512,
+    Algorithm::PS256,
+    Algorithm::PS384,
+    Algorithm::PS512,
+];
 
 /// Algorithm with this name.
 pub(super) fn algorithm_named(name: &str) -> Option<Algorithm> {
-    if name == ED25519 { Some(Algorithm::EdDSA) } else { name.parse().ok() }
+    if name == ED25519 {
+        Some(Algorithm::EdDSA)
+    } else {
+        name.parse().ok()
+    }
 }
 
 /// Reason why a key can't check tokens.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum KeyError {
     /// The secret is short enough to be guessed.
-    #[error("the secret has {0} bytes; at least {SECRET_BYTES_MIN} are needed, or it can be guessed from any token")]
+    #[error(
+        "the secret has {0} bytes; at least {SECRET_BYTES_MIN} are needed, or it can be guessed from any token"
+    )]
     ShortSecret(usize),
     /// The secret is a public key or certificate, which anybody may know.
     #[error(
@@ -63,7 +75,9 @@ pub enum KeyError {
     )]
     Jwk,
     /// The key is private, and a public one is needed.
-    #[error("it holds a private key; tokens are checked with the public one (`openssl pkey -in FILE -pubout`)")]
+    #[error(
+        "it holds a private key; tokens are checked with the public one (`openssl pkey -in FILE -pubout`)"
+    )]
     Private,
     /// The text is not PEM, or the key has an unsupported type.
     #[error("it holds no public key in PEM that is RSA, P-256, P-384 or Ed25519")]
@@ -100,8 +114,13 @@ impl Secret {
     pub fn read(path: &Path) -> Result<Self, SecretFileError> {
         let mut secret = Self::new(&read_bytes(path)?);
         if let Ok(text) = std::str::from_utf8(secret.as_bytes()) {
-            let rest = without_filler(text).ok_or_else(|| SecretFileError::OnlyFiller { path: path.to_owned() })?;
-            let readings = Self::new(rest.as_bytes()).0.into_iter().filter(|reading| !secret.0.contains(reading));
+            let rest = without_filler(text).ok_or_else(|| SecretFileError::OnlyFiller {
+                path: path.to_owned(),
+            })?;
+            let readings = Self::new(rest.as_bytes())
+                .0
+                .into_iter()
+                .filter(|reading| !secret.0.contains(reading));
             secret.0.extend(readings.collect::<Vec<_>>());
         }
         Ok(secret)
@@ -114,7 +133,9 @@ impl Secret {
             line.pop_if(|last| *last == end);
         }
         let bare = line.trim_ascii();
-        let quoted = [b'"', b'\''].iter().find_map(|quote| bare.strip_prefix(&[*quote])?.strip_suffix(&[*quote]));
+        let quoted = [b'"', b'\'']
+            .iter()
+            .find_map(|quote| bare.strip_prefix(&[*quote])?.strip_suffix(&[*quote]));
         let mut readings = vec![line.clone()];
         for reading in [quoted.unwrap_or(bare), bytes] {
             if !readings.iter().any(|known| known == reading) {
@@ -164,7 +185,10 @@ impl KeySet {
     /// If the secret is too short, or a public key.
     pub fn shared(secret: &Secret) -> Result<Self, KeyError> {
         let mut keys = Self::secret(secret.as_bytes())?;
-        secret.0[1..].iter().filter_map(|reading| Self::secret(reading).ok()).for_each(|other| keys.add(other));
+        secret.0[1..]
+            .iter()
+            .filter_map(|reading| Self::secret(reading).ok())
+            .for_each(|other| keys.add(other));
         Ok(keys)
     }
 
@@ -178,7 +202,11 @@ impl KeySet {
             return Err(KeyError::ShortSecret(secret.len()));
         }
         let algorithms = vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512];
-        Ok(Self(vec![Key { id: None, algorithms, key: DecodingKey::from_secret(secret) }]))
+        Ok(Self(vec![Key {
+            id: None,
+            algorithms,
+            key: DecodingKey::from_secret(secret),
+        }]))
     }
 
     /// Reads a public key in PEM (`PUBLIC KEY` or `RSA PUBLIC KEY`). Its type determines the
@@ -197,7 +225,11 @@ impl KeySet {
             .and_then(with_rsa_numbers)
             .ok_or(KeyError::Pem)?;
         let algorithms = algorithms_of(&key).unwrap_or(Err(KeyError::Pem))?;
-        Ok(Self(vec![Key { id: None, algorithms, key }]))
+        Ok(Self(vec![Key {
+            id: None,
+            algorithms,
+            key,
+        }]))
     }
 
     /// Reads a JSON Web Key Set. Skips keys with another purpose or an unknown type. Also skips
@@ -210,7 +242,8 @@ impl KeySet {
         struct Set {
             keys: Vec<Value>,
         }
-        let set: Set = serde_json::from_slice(text).map_err(|error| KeyError::Jwks(error.to_string()))?;
+        let set: Set =
+            serde_json::from_slice(text).map_err(|error| KeyError::Jwks(error.to_string()))?;
         if set.keys.len() > KEYS_MAX {
             return Err(KeyError::TooMany(set.keys.len()));
         }
@@ -221,8 +254,14 @@ impl KeySet {
             }
             serde_json::from_value::<Jwk>(key).ok()
         });
-        let usable: Vec<Key> = read.filter_map(|jwk| Key::new(&jwk, may_hold_secrets)?.ok()).collect();
-        if usable.is_empty() { Err(KeyError::NoneUsable(count)) } else { Ok(Self(usable)) }
+        let usable: Vec<Key> = read
+            .filter_map(|jwk| Key::new(&jwk, may_hold_secrets)?.ok())
+            .collect();
+        if usable.is_empty() {
+            Err(KeyError::NoneUsable(count))
+        } else {
+            Ok(Self(usable))
+        }
     }
 
     /// Adds the keys of another set.
@@ -243,28 +282,45 @@ impl KeySet {
     /// Keys that may have signed a token with this header: those with the id from the header, and
     /// those without an id.
     pub(super) fn for_header<'a>(&'a self, id: Option<&'a str>) -> impl Iterator<Item = &'a Key> {
-        self.0.iter().filter(move |key| match (id, key.id.as_deref()) {
-            (Some(asked), Some(own)) => asked == own,
-            _ => true,
-        })
+        self.0
+            .iter()
+            .filter(move |key| match (id, key.id.as_deref()) {
+                (Some(asked), Some(own)) => asked == own,
+                _ => true,
+            })
     }
 }
 
 impl Key {
     /// Reads a key that can check signatures. `None` if it has another purpose or an unknown type.
     fn new(jwk: &Jwk, may_be_secret: bool) -> Option<Result<Self, KeyError>> {
-        if jwk.common.public_key_use.as_ref().is_some_and(|meant| *meant != PublicKeyUse::Signature) {
+        if jwk
+            .common
+            .public_key_use
+            .as_ref()
+            .is_some_and(|meant| *meant != PublicKeyUse::Signature)
+        {
             return None;
         }
         // Some issuers publish the operation of the private half.
-        let is_for_signatures =
-            |operation: &KeyOperations| matches!(operation, KeyOperations::Verify | KeyOperations::Sign);
-        if jwk.common.key_operations.as_ref().is_some_and(|all| !all.is_empty() && !all.iter().any(is_for_signatures)) {
+        let is_for_signatures = |operation: &KeyOperations| {
+            matches!(operation, KeyOperations::Verify | KeyOperations::Sign)
+        };
+        if jwk
+            .common
+            .key_operations
+            .as_ref()
+            .is_some_and(|all| !all.is_empty() && !all.iter().any(is_for_signatures))
+        {
             return None;
         }
         match &jwk.algorithm {
             AlgorithmParameters::OctetKey(_) if !may_be_secret => return None,
-            AlgorithmParameters::OctetKeyPair(parameters) if parameters.curve != EllipticCurve::Ed25519 => return None,
+            AlgorithmParameters::OctetKeyPair(parameters)
+                if parameters.curve != EllipticCurve::Ed25519 =>
+            {
+                return None;
+            }
             _ => {}
         }
         let key = DecodingKey::from_jwk(jwk).ok()?;
@@ -278,14 +334,22 @@ impl Key {
             algorithms.retain(|algorithm| *algorithm == meant);
         }
         algorithms.first()?;
-        Some(Ok(Self { id: jwk.common.key_id.clone(), algorithms, key }))
+        Some(Ok(Self {
+            id: jwk.common.key_id.clone(),
+            algorithms,
+            key,
+        }))
     }
 }
 
 /// Refuses public keys as a secret: everybody who knows the key could sign tokens.
 fn check_not_public(secret: &[u8]) -> Result<(), KeyError> {
-    let Ok(text) = std::str::from_utf8(secret) else { return Ok(()) };
-    let is_pem = ["PUBLIC KEY-----", "CERTIFICATE-----"].iter().any(|kind| text.contains(kind));
+    let Ok(text) = std::str::from_utf8(secret) else {
+        return Ok(());
+    };
+    let is_pem = ["PUBLIC KEY-----", "CERTIFICATE-----"]
+        .iter()
+        .any(|kind| text.contains(kind));
     let is_jwk = || {
         let read = serde_json::from_str::<Value>(text);
         read.is_ok_and(|json| json.get("kty").is_some() || json.get("keys").is_some())
@@ -311,10 +375,20 @@ fn algorithms_of(key: &DecodingKey) -> Option<Result<Vec<Algorithm>, KeyError>> 
         DecodingKeyKind::SecretOrDer(bytes) => bytes,
     };
     match key.family() {
-        AlgorithmFamily::Hmac if bytes.len() < SECRET_BYTES_MIN => Some(Err(KeyError::ShortSecret(bytes.len()))),
-        AlgorithmFamily::Hmac => Some(Ok(vec![Algorithm::HS256, Algorithm::HS384, Algorithm::HS512])),
-        AlgorithmFamily::Ec if p256::PublicKey::from_sec1_bytes(bytes).is_ok() => Some(Ok(vec![Algorithm::ES256])),
-        AlgorithmFamily::Ec if p384::PublicKey::from_sec1_bytes(bytes).is_ok() => Some(Ok(vec![Algorithm::ES384])),
+        AlgorithmFamily::Hmac if bytes.len() < SECRET_BYTES_MIN => {
+            Some(Err(KeyError::ShortSecret(bytes.len())))
+        }
+        AlgorithmFamily::Hmac => Some(Ok(vec![
+            Algorithm::HS256,
+            Algorithm::HS384,
+            Algorithm::HS512,
+        ])),
+        AlgorithmFamily::Ec if p256::PublicKey::from_sec1_bytes(bytes).is_ok() => {
+            Some(Ok(vec![Algorithm::ES256]))
+        }
+        AlgorithmFamily::Ec if p384::PublicKey::from_sec1_bytes(bytes).is_ok() => {
+            Some(Ok(vec![Algorithm::ES384]))
+        }
         AlgorithmFamily::Ed if bytes.len() == ED25519_BYTES => Some(Ok(vec![Algorithm::EdDSA])),
         _ => None,
     }
@@ -327,8 +401,12 @@ fn with_rsa_numbers(key: DecodingKey) -> Option<DecodingKey> {
     }
     let mut reader = SliceReader::new(key.try_get_as_bytes().ok()?).ok()?;
     let numbers = reader.sequence(|numbers| {
-        let (modulus, exponent): (UintRef<'_>, UintRef<'_>) = (numbers.decode()?, numbers.decode()?);
-        Ok(DecodingKey::from_rsa_raw_components(modulus.as_bytes(), exponent.as_bytes()))
+        let (modulus, exponent): (UintRef<'_>, UintRef<'_>) =
+            (numbers.decode()?, numbers.decode()?);
+        Ok(DecodingKey::from_rsa_raw_components(
+            modulus.as_bytes(),
+            exponent.as_bytes(),
+        ))
     });
     numbers.ok()
 }

@@ -69,15 +69,25 @@ impl Minter {
             AlgorithmFamily::Ed => &[Algorithm::EdDSA],
         };
         let asked = match algorithm {
-            Some(name) => vec![algorithm_named(name).ok_or_else(|| MintError::UnknownAlgorithm(name.to_owned()))?],
+            Some(name) => vec![
+                algorithm_named(name)
+                    .ok_or_else(|| MintError::UnknownAlgorithm(name.to_owned()))?,
+            ],
             None => possible.to_vec(),
         };
         // Only a signature shows whether the algorithm fits the curve.
-        let fits = |algorithm: &Algorithm| possible.contains(algorithm) && sign(b"", &key, *algorithm).is_some();
-        let Some(algorithm) = asked.into_iter().find(fits) else {
-            return Err(algorithm.map_or(MintError::Pem, |name| MintError::Algorithm(name.to_owned())));
+        let fits = |algorithm: &Algorithm| {
+            possible.contains(algorithm) && sign(b"", &key, *algorithm).is_some()
         };
-        Ok(Self { key, header: Header::new(algorithm) })
+        let Some(algorithm) = asked.into_iter().find(fits) else {
+            return Err(
+                algorithm.map_or(MintError::Pem, |name| MintError::Algorithm(name.to_owned()))
+            );
+        };
+        Ok(Self {
+            key,
+            header: Header::new(algorithm),
+        })
     }
 
     /// Sets the key id in the header of the tokens.
@@ -96,7 +106,10 @@ impl Minter {
     pub fn mint(&self, claims: &Map<String, Value>) -> String {
         let signed = format!("{}.{}", part(&self.header), part(claims));
         let signature = sign(signed.as_bytes(), &self.key, self.header.alg);
-        format!("{signed}.{}", signature.expect("a key that signed once signs again"))
+        format!(
+            "{signed}.{}",
+            signature.expect("a key that signed once signs again")
+        )
     }
 }
 

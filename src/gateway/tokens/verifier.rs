@@ -131,7 +131,9 @@ pub enum TokenError {
     )]
     Missing,
     /// No client authentication is configured.
-    #[error("no client authentication is configured on this gateway, so it can't check a token; connect with ?user=")]
+    #[error(
+        "no client authentication is configured on this gateway, so it can't check a token; connect with ?user="
+    )]
     NotConfigured,
     /// The user was logged out since the token was issued.
     #[error(
@@ -186,8 +188,16 @@ impl Verifier {
     /// Creates a verifier; `process` is its label in metrics. Keys from `jwks` are available once
     /// [`Self::keep_keys`] runs.
     pub fn new(settings: Settings, process: &Arc<str>) -> Self {
-        let jwks = settings.jwks.clone().map(|source| JwksCache::new(source, process));
-        Self { settings, jwks, no_audience: LogThrottle::default(), endless: LogThrottle::default() }
+        let jwks = settings
+            .jwks
+            .clone()
+            .map(|source| JwksCache::new(source, process));
+        Self {
+            settings,
+            jwks,
+            no_audience: LogThrottle::default(),
+            endless: LogThrottle::default(),
+        }
     }
 
     /// Sets the minimum pause between two reads of the key set.
@@ -230,13 +240,20 @@ impl Verifier {
         let changing = self.jwks.as_ref().and_then(JwksCache::keys);
         let is_waiting = self.jwks.is_some() && changing.is_none();
         let keys = [Some(&self.settings.keys), changing.as_deref()];
-        let named: Vec<_> = keys.into_iter().flatten().flat_map(|keys| keys.for_header(head.kid.as_deref())).collect();
+        let named: Vec<_> = keys
+            .into_iter()
+            .flatten()
+            .flat_map(|keys| keys.for_header(head.kid.as_deref()))
+            .collect();
         let mut refused = match (named.is_empty(), is_waiting) {
             (_, true) => TokenError::NoKeys,
             (true, false) => TokenError::UnknownKey,
             (false, false) => TokenError::Algorithm,
         };
-        for key in named.into_iter().filter(|key| key.algorithms.contains(&algorithm)) {
+        for key in named
+            .into_iter()
+            .filter(|key| key.algorithms.contains(&algorithm))
+        {
             match claims(token, algorithm, &key.key) {
                 Ok(claims) => return self.grant(claims, now_ms),
                 Err(TokenError::Signature) if is_waiting => {}
@@ -294,24 +311,45 @@ impl Verifier {
         self.check_issuer(&claims)?;
         self.check_audience(&claims)?;
         let leeway_ms = clock::millis(self.settings.leeway);
-        let early_ms = claims.not_before_ms()?.unwrap_or(0).saturating_sub(now_ms.saturating_add(leeway_ms));
+        let early_ms = claims
+            .not_before_ms()?
+            .unwrap_or(0)
+            .saturating_sub(now_ms.saturating_add(leeway_ms));
         if early_ms > 0 {
-            return Err(if early_ms <= SOON_MS { TokenError::ValidSoon } else { TokenError::NotYetValid });
+            return Err(if early_ms <= SOON_MS {
+                TokenError::ValidSoon
+            } else {
+                TokenError::NotYetValid
+            });
         }
         // A client that connects within the leeway gets all of it, and is not disconnected at once.
-        let expires_ms = claims.expires_ms()?.map(|exp| if now_ms < exp { exp } else { exp.saturating_add(leeway_ms) });
+        let expires_ms = claims.expires_ms()?.map(|exp| {
+            if now_ms < exp {
+                exp
+            } else {
+                exp.saturating_add(leeway_ms)
+            }
+        });
         if expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms) {
             return Err(TokenError::Expired);
         }
         if expires_ms.is_some_and(|expires_ms| expires_ms > TIME_MS_MAX) && self.endless.is_due() {
-            tracing::warn!("a token never expires: its `exp` seems to be in milliseconds, and has to be in seconds");
+            tracing::warn!(
+                "a token never expires: its `exp` seems to be in milliseconds, and has to be in seconds"
+            );
         }
-        claims.grant(&self.settings.user_claim, &self.settings.app_claim, expires_ms)
+        claims.grant(
+            &self.settings.user_claim,
+            &self.settings.app_claim,
+            expires_ms,
+        )
     }
 }
 
 fn is_any_of(named: &[&str], known: &[String]) -> bool {
-    named.iter().any(|name| known.iter().any(|known| known == name))
+    named
+        .iter()
+        .any(|name| known.iter().any(|known| known == name))
 }
 
 /// Claims of a token, if this key signed it. The caller has checked that the algorithm fits the
@@ -322,16 +360,28 @@ fn claims(token: &str, algorithm: Algorithm, key: &DecodingKey) -> Result<Claims
         return Err(TokenError::Signature);
     }
     let (_, claims) = signed.split_once('.').ok_or(TokenError::Malformed)?;
-    let claims = URL_SAFE_NO_PAD.decode(claims).map_err(|_| TokenError::Malformed)?;
-    serde_json::from_slice(&claims).map(Claims).map_err(|_| TokenError::Malformed)
+    let claims = URL_SAFE_NO_PAD
+        .decode(claims)
+        .map_err(|_| TokenError::Malformed)?;
+    serde_json::from_slice(&claims)
+        .map(Claims)
+        .map_err(|_| TokenError::Malformed)
 }
 
 fn head(token: &str) -> Result<TokenHeader, TokenError> {
     let mut parts = token.split('.');
-    let (Some(head), Some(_), Some(_), None) = (parts.next(), parts.next(), parts.next(), parts.next()) else {
+    let (Some(head), Some(_), Some(_), None) =
+        (parts.next(), parts.next(), parts.next(), parts.next())
+    else {
         return Err(TokenError::Malformed);
     };
-    let head = URL_SAFE_NO_PAD.decode(head).map_err(|_| TokenError::Malformed)?;
+    let head = URL_SAFE_NO_PAD
+        .decode(head)
+        .map_err(|_| TokenError::Malformed)?;
     let head: TokenHeader = serde_json::from_slice(&head).map_err(|_| TokenError::Malformed)?;
-    if head.crit.is_some() { Err(TokenError::Algorithm) } else { Ok(head) }
+    if head.crit.is_some() {
+        Err(TokenError::Algorithm)
+    } else {
+        Ok(head)
+    }
 }

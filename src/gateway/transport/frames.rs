@@ -61,7 +61,12 @@ impl Drop for Frames {
 
 impl Frames {
     pub(crate) fn new(framing: Framing) -> Self {
-        Self { bytes: Vec::new(), framing, written: 0, labels: None }
+        Self {
+            bytes: Vec::new(),
+            framing,
+            written: 0,
+            labels: None,
+        }
     }
 
     /// Empty buffer for the same transport.
@@ -71,7 +76,10 @@ impl Frames {
 
     /// Labels the last frame. Without a frame, the label shows with the next labelled one.
     pub(crate) fn label(&mut self, label: FrameLabel) {
-        self.labels.get_or_insert_default().0.push((self.bytes.len(), label));
+        self.labels
+            .get_or_insert_default()
+            .0
+            .push((self.bytes.len(), label));
     }
 
     /// Labels in order, each with the end of its frame.
@@ -108,7 +116,10 @@ impl Frames {
             return;
         }
         if let Some(labels) = others.labels.take() {
-            let moved = labels.0.into_iter().map(|(end, label)| (self.bytes.len() + end, label));
+            let moved = labels
+                .0
+                .into_iter()
+                .map(|(end, label)| (self.bytes.len() + end, label));
             self.labels.get_or_insert_default().0.extend(moved);
         }
         self.bytes.extend_from_slice(&others.bytes);
@@ -136,7 +147,9 @@ impl Frames {
 
     /// Adds bytes that get no framing.
     pub(crate) fn raw(&mut self, parts: &[&[u8]]) {
-        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+        parts
+            .iter()
+            .for_each(|part| self.bytes.extend_from_slice(part));
     }
 
     /// All bytes.
@@ -180,7 +193,8 @@ impl Frames {
     }
 
     fn frame(&mut self, kind: FrameKind, payload: &[&[u8]]) {
-        self.bytes.reserve(payload.iter().map(|part| part.len()).sum::<usize>() + HEADER_BYTES);
+        self.bytes
+            .reserve(payload.iter().map(|part| part.len()).sum::<usize>() + HEADER_BYTES);
         (self.framing)(&mut self.bytes, kind, payload);
     }
 }

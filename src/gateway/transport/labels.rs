@@ -35,12 +35,17 @@ impl StreamKey {
     /// because all gateways and releases have to agree on it.
     pub(crate) fn of(topic: Option<&str>) -> Self {
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-        let Some(hash) = topic.map(|topic| topic.bytes().fold(0xcbf2_9ce4_8422_2325, step)) else { return Self::INBOX };
+        let Some(hash) = topic.map(|topic| topic.bytes().fold(0xcbf2_9ce4_8422_2325, step)) else {
+            return Self::INBOX;
+        };
         Self(((hash ^ (hash >> KEY_BITS)) % (1 << KEY_BITS)).max(1))
     }
 
     /// Reads the hexadecimal form.
     pub(super) fn read(text: &str) -> Option<Self> {
-        u64::from_str_radix(text, 16).ok().filter(|key| *key < 1 << KEY_BITS).map(Self)
+        u64::from_str_radix(text, 16)
+            .ok()
+            .filter(|key| *key < 1 << KEY_BITS)
+            .map(Self)
     }
 }

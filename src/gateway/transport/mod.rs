@@ -99,7 +99,11 @@ pub(crate) trait Transport: Send {
     fn receive(&mut self) -> impl Future<Output = SocketEvent> + Send;
 
     /// Writes as many bytes as the socket takes now. Ready when all of them are written.
-    fn poll_write(&mut self, frames: &mut Frames, context: &mut Context<'_>) -> Poll<io::Result<()>>;
+    fn poll_write(
+        &mut self,
+        frames: &mut Frames,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>>;
 
     /// Whether the last frames are in the socket only in part, so that no others can be written.
     fn is_torn(&self) -> bool;
@@ -117,8 +121,14 @@ pub(crate) trait Transport: Send {
 }
 
 /// Writes frames in one piece, within a time.
-pub(crate) async fn write_within(socket: &mut impl Transport, mut frames: Frames, within: Duration) -> io::Result<()> {
-    Deadline::after(within).limit(poll_fn(|context| socket.poll_write(&mut frames, context))).await?
+pub(crate) async fn write_within(
+    socket: &mut impl Transport,
+    mut frames: Frames,
+    within: Duration,
+) -> io::Result<()> {
+    Deadline::after(within)
+        .limit(poll_fn(|context| socket.poll_write(&mut frames, context)))
+        .await?
 }
 
 /// Writes the last frames of the server, and ends the connection.

@@ -24,12 +24,19 @@ pub(super) struct ReadAhead<S> {
 
 impl<S> ReadAhead<S> {
     pub(super) fn new(stream: S) -> Self {
-        Self { stream, ahead: None }
+        Self {
+            stream,
+            ahead: None,
+        }
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
-    fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, to: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let Self { stream, ahead } = self.get_mut();
         let Some(mut bytes) = ahead.take() else {
             ready!(Pin::new(stream).poll_read(context, to))?;
@@ -54,7 +61,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadAhead<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for ReadAhead<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
@@ -76,15 +87,29 @@ mod tests {
 
     #[tokio::test]
     async fn small_reads_get_every_byte_and_leave_no_buffer() {
-        for length in [1, 255, 256, 257, 512, AHEAD_BYTES, AHEAD_BYTES + 256, 5 * AHEAD_BYTES + 7] {
+        for length in [
+            1,
+            255,
+            256,
+            257,
+            512,
+            AHEAD_BYTES,
+            AHEAD_BYTES + 256,
+            5 * AHEAD_BYTES + 7,
+        ] {
             let sent: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
             let (mut client, server) = tokio::io::duplex(1 << 20);
             client.write_all(&sent).await.unwrap();
             let (mut stream, mut small, mut got) = (ReadAhead::new(server), [0; 256], Vec::new());
-            while let Some(count) = tokio::task::unconstrained(stream.read(&mut small)).now_or_never() {
+            while let Some(count) =
+                tokio::task::unconstrained(stream.read(&mut small)).now_or_never()
+            {
                 got.extend_from_slice(&small[..count.unwrap()]);
                 let ahead = stream.ahead.as_ref().map_or(0, |bytes| bytes.len());
-                assert!(got.len() != 512 || ahead == (length - 256).min(AHEAD_BYTES) - 256, "{ahead} of {length}");
+                assert!(
+                    got.len() != 512 || ahead == (length - 256).min(AHEAD_BYTES) - 256,
+                    "{ahead} of {length}"
+                );
             }
             assert_eq!(got, sent);
             assert!(stream.ahead.is_none(), "after {length} bytes");

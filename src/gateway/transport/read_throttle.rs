@@ -33,12 +33,21 @@ impl<S> ReadThrottle<S> {
     pub(crate) fn new(inner: S, limits: &ClientLimits) -> Self {
         let bytes = (limits.messages_per_second as usize).saturating_mul(limits.frame_bytes_max);
         let allowance = u32::try_from(bytes).unwrap_or(u32::MAX);
-        Self { inner, allowance, left: allowance, next: None }
+        Self {
+            inner,
+            allowance,
+            left: allowance,
+            next: None,
+        }
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for ReadThrottle<S> {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if self.left == 0 {
             match &mut self.next {
                 Some(next) => {
@@ -58,7 +67,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for ReadThrottle<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for ReadThrottle<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.inner).poll_write(context, bytes)
     }
 
@@ -91,7 +104,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn bytes_above_the_limit_wait_and_all_of_them_arrive() {
-        let limits = ClientLimits { messages_per_second: 2, frame_bytes_max: 500, ..ClientLimits::default() };
+        let limits = ClientLimits {
+            messages_per_second: 2,
+            frame_bytes_max: 500,
+            ..ClientLimits::default()
+        };
         let mut paced = ReadThrottle::new(&[b'x'; 5000][..], &limits);
         let (began, mut read) = (Instant::now(), [0; 1000]);
         let mut seconds = Vec::new();

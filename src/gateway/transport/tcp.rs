@@ -29,9 +29,20 @@ pub(crate) struct TcpTransport<S> {
 
 impl<S> TcpTransport<S> {
     /// Creates the socket. `first` is a byte that was read already.
-    pub(crate) fn new(stream: S, first: Option<u8>, first_length: LengthFn, limits: &ClientLimits) -> Self {
+    pub(crate) fn new(
+        stream: S,
+        first: Option<u8>,
+        first_length: LengthFn,
+        limits: &ClientLimits,
+    ) -> Self {
         let read = first.iter().copied().collect();
-        Self { stream, read, read_buffer_bytes: limits.read_buffer_bytes, first_length, is_torn: false }
+        Self {
+            stream,
+            read,
+            read_buffer_bytes: limits.read_buffer_bytes,
+            first_length,
+            is_torn: false,
+        }
     }
 }
 
@@ -49,7 +60,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for TcpTransport<S> {
     async fn receive(&mut self) -> SocketEvent {
         loop {
             if let Some(length) = (self.first_length)(&self.read) {
-                return SocketEvent::Message(ClientMessage::Binary(self.read.split_to(length).freeze()));
+                return SocketEvent::Message(ClientMessage::Binary(
+                    self.read.split_to(length).freeze(),
+                ));
             }
             self.read.reserve(self.read_buffer_bytes);
             if !matches!(self.stream.read_buf(&mut self.read).await, Ok(1..)) {
@@ -58,7 +71,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for TcpTransport<S> {
         }
     }
 
-    fn poll_write(&mut self, frames: &mut Frames, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_write(
+        &mut self,
+        frames: &mut Frames,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
         let written = frames.poll_write_to(Pin::new(&mut self.stream), context);
         self.is_torn = frames.is_torn();
         written

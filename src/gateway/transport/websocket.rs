@@ -43,8 +43,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
             .max_write_buffer_size(64 << 10)
             .max_message_size(Some(limits.frame_bytes_max))
             .max_frame_size(Some(limits.frame_bytes_max));
-        let inner = WebSocketStream::from_raw_socket(ReadAhead::new(stream), Role::Server, Some(config)).now_or_never();
-        Self { inner: inner.expect("there is no handshake to wait for"), torn: false }
+        let inner =
+            WebSocketStream::from_raw_socket(ReadAhead::new(stream), Role::Server, Some(config))
+                .now_or_never();
+        Self {
+            inner: inner.expect("there is no handshake to wait for"),
+            torn: false,
+        }
     }
 }
 
@@ -92,13 +97,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for WebSocket<S> {
             Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => SocketEvent::Life,
             Some(Err(Error::Capacity(_))) => invalid(FrameError::TooLarge),
             Some(Err(Error::Utf8(_))) => invalid(FrameError::Utf8),
-            Some(Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) | None => SocketEvent::Closed(None),
+            Some(Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) | None => {
+                SocketEvent::Closed(None)
+            }
             Some(Err(Error::Protocol(_))) => invalid(FrameError::Protocol),
             Some(Err(_)) => SocketEvent::Closed(None),
         }
     }
 
-    fn poll_write(&mut self, frames: &mut Frames, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_write(
+        &mut self,
+        frames: &mut Frames,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
         if frames.is_empty() {
             return Poll::Ready(Ok(()));
         }

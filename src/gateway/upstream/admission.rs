@@ -93,49 +93,89 @@ pub(crate) enum AdmissionErrorKind {
 
 impl From<TokenError> for AdmissionError {
     fn from(refused: TokenError) -> Self {
-        let kind = if refused.is_temporary() { AdmissionErrorKind::ForNow } else { AdmissionErrorKind::Unauthorized };
-        Self { kind, reason: refused.reason(), message: refused.to_string() }
+        let kind = if refused.is_temporary() {
+            AdmissionErrorKind::ForNow
+        } else {
+            AdmissionErrorKind::Unauthorized
+        };
+        Self {
+            kind,
+            reason: refused.reason(),
+            message: refused.to_string(),
+        }
     }
 }
 
 impl AdmissionError {
     /// Refusal of a client whose app does not admit it.
     pub(crate) fn of_app(message: String) -> Self {
-        Self { kind: AdmissionErrorKind::Forbidden, reason: "app", message }
+        Self {
+            kind: AdmissionErrorKind::Forbidden,
+            reason: "app",
+            message,
+        }
     }
 
     pub(crate) fn for_now(reason: &'static str, message: &str) -> Self {
-        Self { kind: AdmissionErrorKind::ForNow, reason, message: message.to_owned() }
+        Self {
+            kind: AdmissionErrorKind::ForNow,
+            reason,
+            message: message.to_owned(),
+        }
     }
 }
 
 impl From<Option<Arc<str>>> for RequestAttributes {
     /// Attributes of a client without headers.
     fn from(remote: Option<Arc<str>>) -> Self {
-        Self { remote, ..Self::default() }
+        Self {
+            remote,
+            ..Self::default()
+        }
     }
 }
 
 impl RequestAttributes {
     /// Selects the headers that the service receives.
-    pub(crate) fn of(headers: &HeaderMap, remote: Option<Arc<str>>, trace: Option<Arc<Trace>>) -> Self {
+    pub(crate) fn of(
+        headers: &HeaderMap,
+        remote: Option<Arc<str>>,
+        trace: Option<Arc<Trace>>,
+    ) -> Self {
         let text = |name, between: &str| {
-            let values: Vec<&str> = headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).collect();
+            let values: Vec<&str> = headers
+                .get_all(name)
+                .iter()
+                .filter_map(|value| value.to_str().ok())
+                .collect();
             (!values.is_empty()).then(|| values.join(between))
         };
         let (origin, user_agent) = (text(header::ORIGIN, ", "), text(header::USER_AGENT, " "));
-        Self { remote, origin, user_agent, cookie: text(header::COOKIE, "; "), trace }
+        Self {
+            remote,
+            origin,
+            user_agent,
+            cookie: text(header::COOKIE, "; "),
+            trace,
+        }
     }
 
     /// Attributes of a connected client, whose headers are no longer known.
     pub(crate) fn of_connected(handle: &Handle) -> Self {
-        Self { trace: handle.trace.clone(), ..handle.client.remote.clone().into() }
+        Self {
+            trace: handle.trace.clone(),
+            ..handle.client.remote.clone().into()
+        }
     }
 }
 
 impl Admission {
     /// Creates the connection, if an authorization service is configured.
-    pub(crate) fn new(settings: &UpstreamSettings, gateway: &str, metrics: &GatewayMetrics) -> Option<Self> {
+    pub(crate) fn new(
+        settings: &UpstreamSettings,
+        gateway: &str,
+        metrics: &GatewayMetrics,
+    ) -> Option<Self> {
         Some(Self {
             service: Service::new(settings.connect_url.clone()?, settings.signer.clone()),
             gateway: gateway.to_owned(),
@@ -163,12 +203,25 @@ impl Admission {
         attributes: &RequestAttributes,
         grant: impl Fn(Map<String, Value>) -> Decision<T>,
     ) -> Result<T, AdmissionError> {
-        let (began, post) = (Instant::now(), PostContext::new(attributes.trace.as_deref()));
+        let (began, post) = (
+            Instant::now(),
+            PostContext::new(attributes.trace.as_deref()),
+        );
         let decided = self.decide(claimed, attributes, &post, grant).await;
-        let result = decided.as_ref().map_or_else(|denied| denied.reason, |_| "ok");
-        self.metrics.upstream_asked("authorize", result, Some(began.elapsed()));
+        let result = decided
+            .as_ref()
+            .map_or_else(|denied| denied.reason, |_| "ok");
+        self.metrics
+            .upstream_asked("authorize", result, Some(began.elapsed()));
         let connection = claimed.connection.as_deref();
-        log_hop!(UPSTREAM_LOG, &post.trace, kind = "authorize", connection, result, "asked the upstream");
+        log_hop!(
+            UPSTREAM_LOG,
+            &post.trace,
+            kind = "authorize",
+            connection,
+            result,
+            "asked the upstream"
+        );
         decided
     }
 
@@ -180,11 +233,19 @@ impl Admission {
         grant: impl Fn(Map<String, Value>) -> Decision<T>,
     ) -> Result<T, AdmissionError> {
         let Ok(_place) = self.places.try_acquire() else {
-            return Err(AdmissionError::for_now("overloaded", "too many clients connect at once; try again"));
+            return Err(AdmissionError::for_now(
+                "overloaded",
+                "too many clients connect at once; try again",
+            ));
         };
         // A message that is no text is encoded.
-        let text = claimed.foreign.and_then(|(_, body)| std::str::from_utf8(body).ok());
-        let encoded = claimed.foreign.filter(|_| text.is_none()).map(|(_, body)| STANDARD.encode(body));
+        let text = claimed
+            .foreign
+            .and_then(|(_, body)| std::str::from_utf8(body).ok());
+        let encoded = claimed
+            .foreign
+            .filter(|_| text.is_none())
+            .map(|(_, body)| STANDARD.encode(body));
         let body = AdmissionBody {
             protocol: claimed.foreign.map(|(protocol, _)| protocol),
             body: text,
@@ -202,12 +263,25 @@ impl Admission {
             cookie: attributes.cookie.as_deref(),
         };
         let body = json(&InApp::new(claimed.app, body));
-        let no_answer =
-            || AdmissionError::for_now("no_answer", "whether you may connect can't be found out now; try again");
+        let no_answer = || {
+            AdmissionError::for_now(
+                "no_answer",
+                "whether you may connect can't be found out now; try again",
+            )
+        };
         let deadline = Deadline::after(self.within);
-        let _turn = deadline.limit(self.turns.acquire()).await.map_err(|_| no_answer())?;
+        let _turn = deadline
+            .limit(self.turns.acquire())
+            .await
+            .map_err(|_| no_answer())?;
         let left = deadline.left();
-        read(self.service.post(post, body, left).await, &post.trace, no_answer, grant, &self.invalid_responses)
+        read(
+            self.service.post(post, body, left).await,
+            &post.trace,
+            no_answer,
+            grant,
+            &self.invalid_responses,
+        )
     }
 }
 
@@ -221,7 +295,11 @@ fn read<T>(
     let answer = answered.map_err(|_| no_answer())?;
     let denied = |kind, reason, usual: &str| {
         let told = verdict::message(&answer.body);
-        AdmissionError { kind, reason, message: told.unwrap_or_else(|| usual.to_owned()) }
+        AdmissionError {
+            kind,
+            reason,
+            message: told.unwrap_or_else(|| usual.to_owned()),
+        }
     };
     match answer.status {
         StatusCode::OK => claims(&answer.body).and_then(grant).map_err(|why| {
@@ -248,15 +326,25 @@ fn claims(body: &[u8]) -> Result<Map<String, Value>, String> {
 /// Reads the permissions of a client from the claims in a response.
 pub(crate) fn granted(mut claims: Map<String, Value>) -> Decision<Grant> {
     // Services that issue no tokens call this claim `user`.
-    let user_claim = if claims.contains_key("user") { "user" } else { "sub" };
+    let user_claim = if claims.contains_key("user") {
+        "user"
+    } else {
+        "sub"
+    };
     if user_claim == "user" {
         claims.remove("sub");
     }
     let mut grant = Grant::read(claims, user_claim).map_err(|refused| refused.to_string())?;
     // The decision is new, so earlier revocations do not apply to it.
     grant.issued_ms = Some(clock::wall_ms());
-    let is_over = grant.expires_ms.is_some_and(|expires_ms| expires_ms <= clock::wall_ms());
-    Ok(if is_over { Err(TokenError::Expired.into()) } else { Ok(grant) })
+    let is_over = grant
+        .expires_ms
+        .is_some_and(|expires_ms| expires_ms <= clock::wall_ms());
+    Ok(if is_over {
+        Err(TokenError::Expired.into())
+    } else {
+        Ok(grant)
+    })
 }
 
 #[cfg(test)]
@@ -265,7 +353,11 @@ mod tests {
 
     fn decided(status: u16, body: &str) -> Result<Grant, AdmissionError> {
         let status = StatusCode::from_u16(status).unwrap();
-        let answer = Response { status, headers: HeaderMap::new(), body: body.to_owned().into() };
+        let answer = Response {
+            status,
+            headers: HeaderMap::new(),
+            body: body.to_owned().into(),
+        };
         read(
             Ok(answer),
             &Trace::default(),
@@ -277,24 +369,65 @@ mod tests {
 
     #[test]
     fn claims_let_in_a_no_is_one_and_everything_else_is_no_answer() {
-        for body in [r#"{"sub":"alice","device":"tv"}"#, r#"{"user":"alice","device":"tv","exp":99999999999}"#] {
+        for body in [
+            r#"{"sub":"alice","device":"tv"}"#,
+            r#"{"user":"alice","device":"tv","exp":99999999999}"#,
+        ] {
             let grant = decided(200, body).unwrap();
-            assert_eq!((&*grant.user, grant.device.as_deref()), ("alice", Some("tv")), "{body}");
+            assert_eq!(
+                (&*grant.user, grant.device.as_deref()),
+                ("alice", Some("tv")),
+                "{body}"
+            );
         }
         for (status, body, kind, message) in [
-            (401, r#"{"error":{"message":"log in first"}}"#, AdmissionErrorKind::Unauthorized, "log in first"),
-            (401, "", AdmissionErrorKind::Unauthorized, "you may not connect with these credentials"),
-            (403, "{}", AdmissionErrorKind::Forbidden, "you may not connect"),
-            (200, r#"{"sub":"alice","exp":1000}"#, AdmissionErrorKind::Unauthorized, "the token has expired"),
-            (200, r#"{"device":"tv"}"#, AdmissionErrorKind::ForNow, "later"),
+            (
+                401,
+                r#"{"error":{"message":"log in first"}}"#,
+                AdmissionErrorKind::Unauthorized,
+                "log in first",
+            ),
+            (
+                401,
+                "",
+                AdmissionErrorKind::Unauthorized,
+                "you may not connect with these credentials",
+            ),
+            (
+                403,
+                "{}",
+                AdmissionErrorKind::Forbidden,
+                "you may not connect",
+            ),
+            (
+                200,
+                r#"{"sub":"alice","exp":1000}"#,
+                AdmissionErrorKind::Unauthorized,
+                "the token has expired",
+            ),
+            (
+                200,
+                r#"{"device":"tv"}"#,
+                AdmissionErrorKind::ForNow,
+                "later",
+            ),
             (200, "yes", AdmissionErrorKind::ForNow, "later"),
             (204, "", AdmissionErrorKind::ForNow, "later"),
             (302, "", AdmissionErrorKind::ForNow, "later"),
-            (404, r#"{"error":{"message":"no such page"}}"#, AdmissionErrorKind::ForNow, "later"),
+            (
+                404,
+                r#"{"error":{"message":"no such page"}}"#,
+                AdmissionErrorKind::ForNow,
+                "later",
+            ),
             (500, "", AdmissionErrorKind::ForNow, "later"),
         ] {
             let denied = decided(status, body).unwrap_err();
-            assert_eq!((denied.kind, denied.message.as_str()), (kind, message), "{status} {body}");
+            assert_eq!(
+                (denied.kind, denied.message.as_str()),
+                (kind, message),
+                "{status} {body}"
+            );
         }
     }
 }

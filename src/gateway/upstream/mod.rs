@@ -40,7 +40,8 @@ use crate::metrics::GatewayMetrics;
 use crate::replica::Replica;
 use crate::settings::{Settings, UpstreamEvent, UpstreamSettings};
 pub(super) use admission::{
-    Admission, AdmissionError, AdmissionErrorKind, ClientClaims, Decision, RequestAttributes, granted,
+    Admission, AdmissionError, AdmissionErrorKind, ClientClaims, Decision, RequestAttributes,
+    granted,
 };
 use notices::Notice;
 pub(super) use notices::{announced, disconnected};
@@ -73,7 +74,9 @@ pub(super) struct Upstream {
 
 impl fmt::Debug for Upstream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Upstream").field("waiting", &self.waiting()).finish_non_exhaustive()
+        f.debug_struct("Upstream")
+            .field("waiting", &self.waiting())
+            .finish_non_exhaustive()
     }
 }
 
@@ -116,19 +119,42 @@ impl Upstream {
     }
 
     /// Builds the fields that all posts about a connection have.
-    fn body<'a>(&'a self, handle: &'a Handle, bound: ConnectionGrant, kind: UpstreamKind) -> UpstreamBody<'a> {
-        let connection = ConnectionId { epoch: bound.epoch, serial: handle.serial() }.to_string();
+    fn body<'a>(
+        &'a self,
+        handle: &'a Handle,
+        bound: ConnectionGrant,
+        kind: UpstreamKind,
+    ) -> UpstreamBody<'a> {
+        let connection = ConnectionId {
+            epoch: bound.epoch,
+            serial: handle.serial(),
+        }
+        .to_string();
         let device = Some(&*handle.client.device).filter(|device| !device.is_empty());
-        UpstreamBody::new(kind, scope::bare(&handle.client.user), device, connection, bound.granted, &self.gateway)
+        UpstreamBody::new(
+            kind,
+            scope::bare(&handle.client.user),
+            device,
+            connection,
+            bound.granted,
+            &self.gateway,
+        )
     }
 
     fn queue(&self) -> MutexGuard<'_, OrderedQueue<PendingPost>> {
-        self.queue.lock().expect("no code panics while holding this lock")
+        self.queue
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
 /// Adds a post to the queue, and starts a worker if one is needed.
-fn enqueue(upstream: &Arc<Upstream>, serial: Serial, post: PendingPost, kind: PostKind) -> Result<(), QueueFull> {
+fn enqueue(
+    upstream: &Arc<Upstream>,
+    serial: Serial,
+    post: PendingPost,
+    kind: PostKind,
+) -> Result<(), QueueFull> {
     let needs_worker = upstream.queue().add(serial, post, kind)?;
     if needs_worker {
         upstream.workers.run(send_posts(Arc::clone(upstream)));
@@ -154,7 +180,11 @@ fn send_posts(upstream: Arc<Upstream>) -> BoxFuture<'static, ()> {
                 None => upstream.queue().complete(serial),
                 Some((notice, pause)) => {
                     upstream.queue().pause(serial, PendingPost::Notice(notice));
-                    upstream.workers.run(notices::resume_after(pause, Arc::clone(&upstream), serial));
+                    upstream.workers.run(notices::resume_after(
+                        pause,
+                        Arc::clone(&upstream),
+                        serial,
+                    ));
                 }
             }
         }

@@ -44,14 +44,25 @@ pub(super) struct Notice {
 /// Notifies the service before a client receives its `welcome` or a new connection id. `former` is
 /// the session of the old id.
 pub(crate) fn announced(upstream: Option<&Arc<Upstream>>, handle: &Handle, former: Option<Epoch>) {
-    let Some(upstream) = upstream.filter(|upstream| upstream.hears_of(UpstreamEvent::Connect)) else {
+    let Some(upstream) = upstream.filter(|upstream| upstream.hears_of(UpstreamEvent::Connect))
+    else {
         return;
     };
     let Some(bound) = handle.grant() else { return };
-    let kind = if former.is_some() { UpstreamKind::Rebound } else { UpstreamKind::Connect };
+    let kind = if former.is_some() {
+        UpstreamKind::Rebound
+    } else {
+        UpstreamKind::Connect
+    };
     let meta = handle.client.meta.as_deref().filter(|_| former.is_none());
     let body = UpstreamBody {
-        former: former.map(|epoch| ConnectionId { epoch, serial: handle.serial() }.to_string()),
+        former: former.map(|epoch| {
+            ConnectionId {
+                epoch,
+                serial: handle.serial(),
+            }
+            .to_string()
+        }),
         remote: handle.client.remote.as_deref().filter(|_| former.is_none()),
         // The metadata came from JSON, so this succeeds.
         meta: meta.and_then(|meta| serde_json::from_str::<&RawValue>(meta).ok()),
@@ -68,10 +79,13 @@ pub(crate) fn disconnected(
     reason: Reason,
     code: impl FnOnce() -> u16,
 ) {
-    let Some(upstream) = upstream.filter(|upstream| upstream.hears_of(UpstreamEvent::Disconnect)) else {
+    let Some(upstream) = upstream.filter(|upstream| upstream.hears_of(UpstreamEvent::Disconnect))
+    else {
         return;
     };
-    let Some(bound) = handle.grant().filter(|_| handle.is_welcomed()) else { return };
+    let Some(bound) = handle.grant().filter(|_| handle.is_welcomed()) else {
+        return;
+    };
     let body = UpstreamBody {
         reason: Some(reason),
         code: Some(code()),
@@ -81,12 +95,35 @@ pub(crate) fn disconnected(
 }
 
 fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
-    let body = UpstreamBody { at: Some(clock::rfc3339(clock::wall_ms())), ..body };
-    let (post, connection, kind) = (PostContext::new(handle.trace.as_deref()), body.connection.clone(), body.kind);
+    let body = UpstreamBody {
+        at: Some(clock::rfc3339(clock::wall_ms())),
+        ..body
+    };
+    let (post, connection, kind) = (
+        PostContext::new(handle.trace.as_deref()),
+        body.connection.clone(),
+        body.kind,
+    );
     let body = json(&InApp::new(scope::app_of(&handle.client.user), body));
-    let notice = Notice { post, connection, kind, body, happened: Instant::now(), attempts: 0 };
-    if enqueue(upstream, handle.serial(), PendingPost::Notice(notice), PostKind::Notice).is_err() {
-        upstream.metrics.upstream_asked(kind.word(), "dropped", None);
+    let notice = Notice {
+        post,
+        connection,
+        kind,
+        body,
+        happened: Instant::now(),
+        attempts: 0,
+    };
+    if enqueue(
+        upstream,
+        handle.serial(),
+        PendingPost::Notice(notice),
+        PostKind::Notice,
+    )
+    .is_err()
+    {
+        upstream
+            .metrics
+            .upstream_asked(kind.word(), "dropped", None);
     }
 }
 
@@ -102,9 +139,26 @@ pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice,
         _ => "dropped",
     };
     let (kind, connection) = (notice.kind.word(), &*notice.connection);
-    upstream.metrics.upstream_asked(kind, result, answered.map(|_| began.elapsed()));
-    log_hop!(UPSTREAM_LOG, &notice.post.trace, kind, connection, result, "asked the upstream");
-    (result == "repeated").then(|| (Notice { attempts: notice.attempts + 1, ..notice }, pause))
+    upstream
+        .metrics
+        .upstream_asked(kind, result, answered.map(|_| began.elapsed()));
+    log_hop!(
+        UPSTREAM_LOG,
+        &notice.post.trace,
+        kind,
+        connection,
+        result,
+        "asked the upstream"
+    );
+    (result == "repeated").then(|| {
+        (
+            Notice {
+                attempts: notice.attempts + 1,
+                ..notice
+            },
+            pause,
+        )
+    })
 }
 
 /// Posts a notice, unless notices keep failing and the last one has just left.
@@ -112,7 +166,10 @@ async fn attempt(upstream: &Upstream, notice: &Notice) -> Option<Result<Response
     if !upstream.notice_pace.lock().try_begin(Instant::now()) {
         return None;
     }
-    let answered = upstream.service.post(&notice.post, notice.body.clone(), upstream.settings.timeout).await;
+    let answered = upstream
+        .service
+        .post(&notice.post, notice.body.clone(), upstream.settings.timeout)
+        .await;
     let mut pace = upstream.notice_pace.lock();
     match is_retryable(&answered) {
         true => pace.fail(Instant::now()),
@@ -125,7 +182,9 @@ async fn attempt(upstream: &Upstream, notice: &Notice) -> Option<Result<Response
 /// request again.
 fn is_retryable(answered: &Result<Response, ClientError>) -> bool {
     match answered {
-        Ok(answer) => answer.status.is_server_error() || matches!(answer.status.as_u16(), 408 | 429),
+        Ok(answer) => {
+            answer.status.is_server_error() || matches!(answer.status.as_u16(), 408 | 429)
+        }
         Err(_) => true,
     }
 }

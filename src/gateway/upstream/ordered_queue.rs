@@ -45,7 +45,13 @@ pub(super) enum QueueFull {
 
 impl<T> OrderedQueue<T> {
     pub(super) fn new(limits: UpstreamLimits) -> Self {
-        Self { limits, posts: KeyedQueue::default(), messages: 0, bytes: 0, workers: 0 }
+        Self {
+            limits,
+            posts: KeyedQueue::default(),
+            messages: 0,
+            bytes: 0,
+            workers: 0,
+        }
     }
 
     /// Number of waiting posts.
@@ -60,10 +66,17 @@ impl<T> OrderedQueue<T> {
 
     /// Adds a post. Returns whether to start another worker, which then calls [`Self::next`] until
     /// there is no post.
-    pub(super) fn add(&mut self, serial: Serial, post: T, kind: PostKind) -> Result<bool, QueueFull> {
+    pub(super) fn add(
+        &mut self,
+        serial: Serial,
+        post: T,
+        kind: PostKind,
+    ) -> Result<bool, QueueFull> {
         match kind {
             PostKind::Message { bytes } => {
-                if self.messages >= self.limits.waiting_max || self.bytes + bytes > self.limits.bytes_max {
+                if self.messages >= self.limits.waiting_max
+                    || self.bytes + bytes > self.limits.bytes_max
+                {
                     return Err(QueueFull::Gateway);
                 }
                 if self.posts.items(&serial).len() >= self.limits.of_connection_max {
@@ -104,7 +117,13 @@ impl<T> OrderedQueue<T> {
     /// Returns the current notice of a connection to the front of its queue, and pauses the queue
     /// until [`Self::resume`].
     pub(super) fn pause(&mut self, serial: Serial, notice: T) {
-        self.posts.push_front(&serial, QueueEntry { post: notice, kind: PostKind::Notice });
+        self.posts.push_front(
+            &serial,
+            QueueEntry {
+                post: notice,
+                kind: PostKind::Notice,
+            },
+        );
     }
 
     /// Resumes a paused queue. Returns whether to start another worker.
@@ -136,17 +155,29 @@ mod tests {
     #[test]
     fn each_connection_has_its_order_and_none_waits_for_another() {
         let mut queue = queue(|_| {});
-        let wanted = [(1, 10), (1, 11), (2, 20), (1, 12)].map(|(serial, post)| queue.add(serial, post, MESSAGE));
-        assert_eq!(wanted, [Ok(true), Ok(false), Ok(true), Ok(false)], "a worker for each connection");
+        let wanted = [(1, 10), (1, 11), (2, 20), (1, 12)]
+            .map(|(serial, post)| queue.add(serial, post, MESSAGE));
+        assert_eq!(
+            wanted,
+            [Ok(true), Ok(false), Ok(true), Ok(false)],
+            "a worker for each connection"
+        );
         assert_eq!((queue.next(), queue.next()), (Some((1, 10)), Some((2, 20))));
         queue.complete(2);
-        assert_eq!(queue.next(), None, "the next post waits for the current one");
+        assert_eq!(
+            queue.next(),
+            None,
+            "the next post waits for the current one"
+        );
         queue.complete(1);
         assert_eq!(queue.next(), Some((1, 11)));
         queue.complete(1);
         assert_eq!(queue.next(), Some((1, 12)));
         queue.complete(1);
-        assert_eq!((queue.next(), queue.waiting(), queue.bytes, queue.workers), (None, 0, 0, 0));
+        assert_eq!(
+            (queue.next(), queue.waiting(), queue.bytes, queue.workers),
+            (None, 0, 0, 0)
+        );
         assert!(queue.is_empty(), "no entry is left");
         assert_eq!(queue.add(1, 13, MESSAGE), Ok(true));
     }
@@ -154,7 +185,13 @@ mod tests {
     #[test]
     fn a_post_that_is_repeated_keeps_its_place_and_occupies_no_worker() {
         let mut queue = queue(|_| {});
-        assert_eq!((queue.add(1, 10, PostKind::Notice), queue.add(1, 11, MESSAGE)), (Ok(true), Ok(false)));
+        assert_eq!(
+            (
+                queue.add(1, 10, PostKind::Notice),
+                queue.add(1, 11, MESSAGE)
+            ),
+            (Ok(true), Ok(false))
+        );
         assert_eq!(queue.next(), Some((1, 10)));
         queue.pause(1, 10);
         assert_eq!((queue.next(), queue.workers, queue.waiting()), (None, 0, 2));
@@ -171,20 +208,40 @@ mod tests {
     fn waiting_posts_are_limited_per_connection_in_total_and_in_bytes() {
         let mut few = queue(|limits| (limits.of_connection_max, limits.waiting_max) = (2, 3));
         let added = [1, 1, 1, 2, 3].map(|serial| few.add(serial, 0, MESSAGE).err());
-        assert_eq!(added, [None, None, Some(QueueFull::Connection), None, Some(QueueFull::Gateway)]);
-        assert!(few.add(1, 0, PostKind::Notice).is_ok(), "notices have their own limit");
+        assert_eq!(
+            added,
+            [
+                None,
+                None,
+                Some(QueueFull::Connection),
+                None,
+                Some(QueueFull::Gateway)
+            ]
+        );
+        assert!(
+            few.add(1, 0, PostKind::Notice).is_ok(),
+            "notices have their own limit"
+        );
         assert!(few.next().is_some());
-        assert!(few.add(3, 0, MESSAGE).is_ok(), "a post under way does not count as waiting");
+        assert!(
+            few.add(3, 0, MESSAGE).is_ok(),
+            "a post under way does not count as waiting"
+        );
         let mut small = queue(|limits| (limits.bytes_max, limits.notices_max) = (100, 1));
         let added = [60, 60, 40].map(|bytes| small.add(1, 0, PostKind::Message { bytes }).err());
         assert_eq!(added, [None, Some(QueueFull::Gateway), None]);
-        assert_eq!([1, 2].map(|serial| small.add(serial, 0, PostKind::Notice).err()), [None, Some(QueueFull::Gateway)]);
+        assert_eq!(
+            [1, 2].map(|serial| small.add(serial, 0, PostKind::Notice).err()),
+            [None, Some(QueueFull::Gateway)]
+        );
     }
 
     #[test]
     fn workers_are_limited_and_send_all_posts() {
         let mut queue = queue(|limits| limits.under_way_max = 2);
-        let wanted = (0..10).filter(|serial| queue.add(*serial, 0, MESSAGE) == Ok(true)).count();
+        let wanted = (0..10)
+            .filter(|serial| queue.add(*serial, 0, MESSAGE) == Ok(true))
+            .count();
         assert_eq!(wanted, 2);
         let mut done = 0;
         while let Some((serial, _)) = queue.next() {

@@ -44,24 +44,50 @@ pub(super) struct Message {
 }
 
 /// Queues a message. Returns the refusal, if there is one; otherwise the answer follows later.
-pub(crate) fn take(upstream: Option<&Arc<Upstream>>, handle: &Arc<Handle>, sent: SendRequest) -> Option<ServerFrame> {
+pub(crate) fn take(
+    upstream: Option<&Arc<Upstream>>,
+    handle: &Arc<Handle>,
+    sent: SendRequest,
+) -> Option<ServerFrame> {
     let Some(upstream) = upstream.filter(|upstream| upstream.hears_of(UpstreamEvent::Send)) else {
-        let message =
-            "this gateway has no upstream that takes it; --upstream-url names one, and --upstream-events what it takes";
+        let message = "this gateway has no upstream that takes it; --upstream-url names one, and --upstream-events what it takes";
         return Some(error(sent.id, "not_implemented", message, false));
     };
     if !handle.is_welcomed() {
-        return Some(error(sent.id, "unavailable", "the connection is not registered yet; wait for welcome", true));
+        return Some(error(
+            sent.id,
+            "unavailable",
+            "the connection is not registered yet; wait for welcome",
+            true,
+        ));
     }
     let text = |part: &Option<RawValueEq>| part.as_ref().map_or(0, |part| part.0.get().len());
-    let bytes = text(&sent.id) + text(&sent.data) + sent.event.as_ref().map_or(0, String::len) + OVERHEAD_BYTES;
+    let bytes = text(&sent.id)
+        + text(&sent.data)
+        + sent.event.as_ref().map_or(0, String::len)
+        + OVERHEAD_BYTES;
     let bytes = bytes + sent.trace.as_deref().map_or(0, Trace::bytes);
     let id = sent.id.clone();
-    let message = PendingPost::Message(Message { handle: Arc::clone(handle), sent, taken: Instant::now() });
-    let full = enqueue(upstream, handle.serial(), message, PostKind::Message { bytes }).err()?;
+    let message = PendingPost::Message(Message {
+        handle: Arc::clone(handle),
+        sent,
+        taken: Instant::now(),
+    });
+    let full = enqueue(
+        upstream,
+        handle.serial(),
+        message,
+        PostKind::Message { bytes },
+    )
+    .err()?;
     upstream.metrics.upstream_asked("send", "overloaded", None);
-    let owner = if full == QueueFull::Connection { "this connection" } else { "this gateway" };
-    let message = format!("the queue of {owner} for the upstream is full; wait for answers and try again");
+    let owner = if full == QueueFull::Connection {
+        "this connection"
+    } else {
+        "this gateway"
+    };
+    let message =
+        format!("the queue of {owner} for the upstream is full; wait for answers and try again");
     Some(error(id, "overloaded", message, true))
 }
 
@@ -73,19 +99,52 @@ pub(super) async fn post(upstream: &Upstream, message: Message) {
         post.trace = post.trace.with_parent_of(of_frame);
     }
     let outcome = pass_on(upstream, &message, &post).await;
-    let result = outcome.as_ref().map_or_else(|refused| refused.result, |_| "ok");
-    upstream.metrics.upstream_asked("send", result, Some(began.elapsed()));
-    let connection = || Some(ConnectionId { epoch: handle.grant()?.epoch, serial: handle.serial() }.to_string());
-    log_hop!(UPSTREAM_LOG, &post.trace, kind = "send", connection = connection(), result, "asked the upstream");
+    let result = outcome
+        .as_ref()
+        .map_or_else(|refused| refused.result, |_| "ok");
+    upstream
+        .metrics
+        .upstream_asked("send", result, Some(began.elapsed()));
+    let connection = || {
+        Some(
+            ConnectionId {
+                epoch: handle.grant()?.epoch,
+                serial: handle.serial(),
+            }
+            .to_string(),
+        )
+    };
+    log_hop!(
+        UPSTREAM_LOG,
+        &post.trace,
+        kind = "send",
+        connection = connection(),
+        result,
+        "asked the upstream"
+    );
     let answer = match (outcome, message.sent.id) {
         (Ok(_), None) => return,
         (Ok(data), Some(re)) => {
             let data = data.map(|data| Box::new(RawValueEq(data)));
-            ServerFrame::Ok { re: Box::new(re), revision: upstream.replica.revision(), data }
+            ServerFrame::Ok {
+                re: Box::new(re),
+                revision: upstream.replica.revision(),
+                data,
+            }
         }
-        (Err(SendFailure { code, message, temporary, .. }), id) => error(id, &code, message, temporary),
+        (
+            Err(SendFailure {
+                code,
+                message,
+                temporary,
+                ..
+            }),
+            id,
+        ) => error(id, &code, message, temporary),
     };
-    message.handle.notice(Notice::Frame(answer.to_json().into()));
+    message
+        .handle
+        .notice(Notice::Frame(answer.to_json().into()));
 }
 
 async fn pass_on(
@@ -93,10 +152,15 @@ async fn pass_on(
     message: &Message,
     post: &PostContext,
 ) -> Result<Option<Box<RawValue>>, SendFailure> {
-    let Message { handle, sent, taken } = message;
+    let Message {
+        handle,
+        sent,
+        taken,
+    } = message;
     let left = upstream.settings.timeout.saturating_sub(taken.elapsed());
     if left.is_zero() {
-        let message = "the upstream is slow, and the message waited too long; the upstream did not get it";
+        let message =
+            "the upstream is slow, and the message waited too long; the upstream did not get it";
         return Err(SendFailure::for_now("timeout", message, "late"));
     }
     let Some(bound) = handle.grant().filter(|_| handle.may_forward()) else {
@@ -112,14 +176,25 @@ async fn pass_on(
     match while_served(handle, upstream.service.post(post, json(&body), left)).await {
         Some(answered) => verdict::of(answered),
         None => {
-            let message = "the connection was not served for a moment; the upstream may have got it";
+            let message =
+                "the connection was not served for a moment; the upstream may have got it";
             Err(SendFailure::for_now("unavailable", message, "fenced"))
         }
     }
 }
 
-fn error(re: Option<RawValueEq>, code: &str, message: impl Into<String>, temporary: bool) -> ServerFrame {
-    ServerFrame::Error { re: re.map(Box::new), code: code.to_owned(), message: message.into(), temporary }
+fn error(
+    re: Option<RawValueEq>,
+    code: &str,
+    message: impl Into<String>,
+    temporary: bool,
+) -> ServerFrame {
+    ServerFrame::Error {
+        re: re.map(Box::new),
+        code: code.to_owned(),
+        message: message.into(),
+        temporary,
+    }
 }
 
 /// Polls a request only while messages of this connection may be posted. Connecting to the service

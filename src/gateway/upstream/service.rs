@@ -29,7 +29,10 @@ impl PostContext {
     /// the id of the post serves as one.
     pub(super) fn new(of_client: Option<&Trace>) -> Self {
         let id = random::nonce();
-        Self { trace: of_client.cloned().unwrap_or_default().or_request_id(&id), id }
+        Self {
+            trace: of_client.cloned().unwrap_or_default().or_request_id(&id),
+            id,
+        }
     }
 }
 
@@ -45,8 +48,15 @@ pub(super) struct Service {
 impl Service {
     /// Without a `signer` the requests are not signed.
     pub(super) fn new(url: String, signer: Option<Signer>) -> Self {
-        let http = Client::new().answer_bytes_max(ANSWER_BYTES_MAX).limit_attempts(PeerKind::Upstream);
-        Self { url, signed: signer.map(SignedPosts::new), http, warnings: LogThrottle::default() }
+        let http = Client::new()
+            .answer_bytes_max(ANSWER_BYTES_MAX)
+            .limit_attempts(PeerKind::Upstream);
+        Self {
+            url,
+            signed: signer.map(SignedPosts::new),
+            http,
+            warnings: LogThrottle::default(),
+        }
     }
 
     /// Posts JSON and waits for the whole response.
@@ -60,11 +70,19 @@ impl Service {
         let send = |mut headers: HeaderMap, within| {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             trace::add_headers(trace, &mut headers);
-            self.http.request(Method::POST, &self.url, headers, json.clone(), within)
+            self.http
+                .request(Method::POST, &self.url, headers, json.clone(), within)
         };
         let answered = match &self.signed {
             Some(signed) => {
-                signed.post((id, clock::wall_ms() / 1000, &json), within, send, |answer| answer.status).await
+                signed
+                    .post(
+                        (id, clock::wall_ms() / 1000, &json),
+                        within,
+                        send,
+                        |answer| answer.status,
+                    )
+                    .await
             }
             None => send(HeaderMap::new(), within).await,
         };
@@ -84,5 +102,7 @@ impl Service {
 
 /// Serializes a body.
 pub(super) fn json(body: &impl Serialize) -> Bytes {
-    serde_json::to_vec(body).expect("a body of ours has a JSON form").into()
+    serde_json::to_vec(body)
+        .expect("a body of ours has a JSON form")
+        .into()
 }

@@ -22,26 +22,42 @@ pub(super) struct SendFailure {
 
 impl SendFailure {
     fn new(code: &str, message: impl Into<String>, result: &'static str) -> Self {
-        Self { code: code.to_owned(), message: message.into(), temporary: false, result }
+        Self {
+            code: code.to_owned(),
+            message: message.into(),
+            temporary: false,
+            result,
+        }
     }
 
     /// Failure before the request was sent, or without a response.
     pub(super) fn for_now(code: &str, message: impl Into<String>, result: &'static str) -> Self {
-        Self { temporary: true, ..Self::new(code, message, result) }
+        Self {
+            temporary: true,
+            ..Self::new(code, message, result)
+        }
     }
 }
 
 /// Returns the data for the client, if the response has some, or the error.
-pub(super) fn of(answered: Result<Response, ClientError>) -> Result<Option<Box<RawValue>>, SendFailure> {
+pub(super) fn of(
+    answered: Result<Response, ClientError>,
+) -> Result<Option<Box<RawValue>>, SendFailure> {
     match answered {
         Ok(answer) if answer.status.is_success() => Ok(read::<UpstreamAnswer>(&answer.body).data),
-        Ok(answer) => Err(refusal(answer.status, read::<UpstreamRefusal>(&answer.body).error)),
+        Ok(answer) => Err(refusal(
+            answer.status,
+            read::<UpstreamRefusal>(&answer.body).error,
+        )),
         Err(ClientError::Timeout { within, .. }) => {
-            let message = format!("the upstream did not answer within {within:.1?}; it may have got it");
+            let message =
+                format!("the upstream did not answer within {within:.1?}; it may have got it");
             Err(SendFailure::for_now("timeout", message, "timeout"))
         }
         Err(ClientError::TooLarge { limit, .. }) => {
-            let message = format!("the upstream has answered, with more than {limit} bytes, which are left out");
+            let message = format!(
+                "the upstream has answered, with more than {limit} bytes, which are left out"
+            );
             Err(SendFailure::new("too_large", message, "too_large"))
         }
         // Clients must not see the address of the service.
@@ -60,7 +76,10 @@ pub(super) fn of(answered: Result<Response, ClientError>) -> Result<Option<Box<R
 /// answer anything. The deserializer alone would also accept arrays.
 fn read<T: DeserializeOwned + Default>(body: &[u8]) -> T {
     let is_object = body.trim_ascii_start().starts_with(b"{");
-    serde_json::from_slice(body).ok().filter(|_| is_object).unwrap_or_default()
+    serde_json::from_slice(body)
+        .ok()
+        .filter(|_| is_object)
+        .unwrap_or_default()
 }
 
 /// Returns the message in an error response.
@@ -82,10 +101,14 @@ fn refusal(status: StatusCode, error: UpstreamError) -> SendFailure {
         // Redirects are not followed: the configured URL should be the final one.
         _ => ("unavailable", true),
     };
-    let given = error.code.filter(|code| !code.is_empty() && code.len() <= CODE_BYTES_MAX);
+    let given = error
+        .code
+        .filter(|code| !code.is_empty() && code.len() <= CODE_BYTES_MAX);
     SendFailure {
         code: given.unwrap_or_else(|| code.to_owned()),
-        message: error.message.unwrap_or_else(|| format!("the upstream refused it with status {}", status.as_u16())),
+        message: error
+            .message
+            .unwrap_or_else(|| format!("the upstream refused it with status {}", status.as_u16())),
         temporary: error.temporary.unwrap_or(temporary),
         result: "refused",
     }
@@ -101,7 +124,11 @@ mod tests {
 
     fn answered(status: u16, body: &str) -> Result<Option<String>, SendFailure> {
         let status = StatusCode::from_u16(status).unwrap();
-        let answer = Response { status, headers: HeaderMap::new(), body: body.to_owned().into() };
+        let answer = Response {
+            status,
+            headers: HeaderMap::new(),
+            body: body.to_owned().into(),
+        };
         of(Ok(answer)).map(|data| data.map(|data| data.get().to_owned()))
     }
 
@@ -122,9 +149,15 @@ mod tests {
 
     #[test]
     fn a_refusal_has_the_words_of_the_upstream_or_those_of_its_status() {
-        let told =
-            answered(422, r#"{"error":{"code":"muted","message":"you are muted","temporary":true}}"#).unwrap_err();
-        assert_eq!((told.code.as_str(), told.message.as_str(), told.temporary), ("muted", "you are muted", true));
+        let told = answered(
+            422,
+            r#"{"error":{"code":"muted","message":"you are muted","temporary":true}}"#,
+        )
+        .unwrap_err();
+        assert_eq!(
+            (told.code.as_str(), told.message.as_str(), told.temporary),
+            ("muted", "you are muted", true)
+        );
         for (status, body, code, temporary) in [
             (400, r#"{"error":"no"}"#, "bad_request", false),
             (403, r#"{"error":{"code":""}}"#, "forbidden", false),
@@ -133,7 +166,11 @@ mod tests {
             (302, "", "unavailable", true),
         ] {
             let refused = answered(status, body).unwrap_err();
-            assert_eq!((refused.code.as_str(), refused.temporary), (code, temporary), "{refused:?}");
+            assert_eq!(
+                (refused.code.as_str(), refused.temporary),
+                (code, temporary),
+                "{refused:?}"
+            );
             assert!(refused.message.contains(&status.to_string()), "{refused:?}");
         }
     }
@@ -143,13 +180,44 @@ mod tests {
         let address = || String::from("internal:80");
         let within = Duration::from_secs(5);
         for (error, code, words) in [
-            (ClientError::Timeout { address: address(), within }, "timeout", "within 5.0s; it may have got it"),
-            (ClientError::Connect { address: address(), why: String::new() }, "unavailable", "it did not get it"),
-            (ClientError::Broken { address: address(), why: String::new() }, "unavailable", "it may have got it"),
-            (ClientError::TooLarge { address: address(), limit: 7 }, "too_large", "more than 7 bytes"),
+            (
+                ClientError::Timeout {
+                    address: address(),
+                    within,
+                },
+                "timeout",
+                "within 5.0s; it may have got it",
+            ),
+            (
+                ClientError::Connect {
+                    address: address(),
+                    why: String::new(),
+                },
+                "unavailable",
+                "it did not get it",
+            ),
+            (
+                ClientError::Broken {
+                    address: address(),
+                    why: String::new(),
+                },
+                "unavailable",
+                "it may have got it",
+            ),
+            (
+                ClientError::TooLarge {
+                    address: address(),
+                    limit: 7,
+                },
+                "too_large",
+                "more than 7 bytes",
+            ),
         ] {
             let refused = of(Err(error)).unwrap_err();
-            assert!(refused.code == code && refused.message.contains(words), "{refused:?}");
+            assert!(
+                refused.code == code && refused.message.contains(words),
+                "{refused:?}"
+            );
             assert!(!refused.message.contains("internal"), "{refused:?}");
         }
     }

@@ -6,14 +6,16 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
-    Backend, Backup, Feed, FeedError, FeedRequest, History, StateError, StateHashRequest, TopicsRequest,
+    Backend, Backup, Feed, FeedError, FeedRequest, History, StateError, StateHashRequest,
+    TopicsRequest,
 };
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
 use switchboard_peer as client;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{
-    CallRequest, CallResult, Local, PushRequest, PushResult, PushTally, QueryLinks, Router, SearchResult,
+    CallRequest, CallResult, Local, PushRequest, PushResult, PushTally, QueryLinks, Router,
+    SearchResult,
 };
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
@@ -76,7 +78,11 @@ impl NodeBackend {
     fn check_keys_are_known(&self) -> Result<(), String> {
         match self.view.staleness() {
             Some(_) => Ok(()),
-            None => Err(self.readiness.check().err().unwrap_or_else(|| String::from("this node is catching up"))),
+            None => Err(self
+                .readiness
+                .check()
+                .err()
+                .unwrap_or_else(|| String::from("this node is catching up"))),
         }
     }
 }
@@ -89,7 +95,11 @@ impl Backend for NodeBackend {
     fn info(&self) -> Info {
         let uptime_ms = millis(self.started.elapsed());
         let cluster_id = self.requests.raft.status().cluster_id.map(cluster_id);
-        Info { uptime_ms, cluster_id, ..self.info.clone() }
+        Info {
+            uptime_ms,
+            cluster_id,
+            ..self.info.clone()
+        }
     }
 
     fn ready(&self) -> Result<(), String> {
@@ -97,9 +107,18 @@ impl Backend for NodeBackend {
     }
 
     fn warning(&self) -> Option<String> {
-        let Space { dir, free, reserve, short } = self.requests.raft.space();
+        let Space {
+            dir,
+            free,
+            reserve,
+            short,
+        } = self.requests.raft.space();
         let dir = dir.display();
-        short.then(|| format!("{free} bytes are free in {dir}, {reserve} are kept free: new writes are refused"))
+        short.then(|| {
+            format!(
+                "{free} bytes are free in {dir}, {reserve} are kept free: new writes are refused"
+            )
+        })
     }
 
     fn shut_out(&self) -> Option<String> {
@@ -112,7 +131,9 @@ impl Backend for NodeBackend {
     }
 
     fn stored_key(&self, hash: &KeyHash) -> Option<Arc<ApiKey>> {
-        self.readiness.can_not_catch_up().then(|| self.requests.state.read().key(hash).cloned())?
+        self.readiness
+            .can_not_catch_up()
+            .then(|| self.requests.state.read().key(hash).cloned())?
     }
 
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
@@ -173,13 +194,20 @@ impl Backend for NodeBackend {
     fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {
         Box::pin(async move {
             // A feed from now on needs this, too: a node that lags would show old changes.
-            self.view.linearize().await.map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
+            self.view
+                .linearize()
+                .await
+                .map_err(|stale| FeedError::Unavailable(stale.to_string()))?;
             self.feeds.hub.reached(self.view.revision()).await;
             self.feeds.open(request)
         })
     }
 
-    fn history<'a>(&'a self, user: &'a str, revision: Revision) -> BoxFuture<'a, Result<History, FeedError>> {
+    fn history<'a>(
+        &'a self,
+        user: &'a str,
+        revision: Revision,
+    ) -> BoxFuture<'a, Result<History, FeedError>> {
         Box::pin(async move { Ok(history::of(&self.feeds.hub, user, revision).await) })
     }
 
@@ -209,7 +237,10 @@ impl Backend for NodeBackend {
         Box::pin(self.asks.ask_session(epoch, session, ask, within))
     }
 
-    fn topics(&self, ask: TopicsRequest) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
+    fn topics(
+        &self,
+        ask: TopicsRequest,
+    ) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {
         Box::pin(self.topics.most(ask))
     }
 

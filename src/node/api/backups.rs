@@ -21,34 +21,57 @@ pub(crate) struct Backups {
 
 impl Backups {
     pub(crate) fn new(raft: Raft) -> Self {
-        Self { raft, permits: Arc::new(Semaphore::new(AT_ONCE)) }
+        Self {
+            raft,
+            permits: Arc::new(Semaphore::new(AT_ONCE)),
+        }
     }
 
     /// Takes a snapshot of the applied state.
     pub(crate) async fn snapshot(&self) -> Result<SnapshotTaken, StateError> {
-        let revision = self.raft.trigger_snapshot().await.map_err(|error| unavailable(&error))?;
+        let revision = self
+            .raft
+            .trigger_snapshot()
+            .await
+            .map_err(|error| unavailable(&error))?;
         Ok(SnapshotTaken { revision })
     }
 
     /// Opens a backup for a caller of the API.
     pub(crate) async fn backup(&self) -> Result<Backup, StateError> {
         let backup = self.open().await?;
-        tracing::info!(revision = backup.revision, bytes = backup.bytes, "a backup is being sent");
+        tracing::info!(
+            revision = backup.revision,
+            bytes = backup.bytes,
+            "a backup is being sent"
+        );
         Ok(backup)
     }
 
     /// Takes a snapshot of the applied state and opens its file.
     pub(crate) async fn open(&self) -> Result<Backup, StateError> {
-        let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| StateError::Busy)?;
-        let backup = self.raft.backup().await.map_err(|error| unavailable(&error))?;
+        let permit = Arc::clone(&self.permits)
+            .try_acquire_owned()
+            .map_err(|_| StateError::Busy)?;
+        let backup = self
+            .raft
+            .backup()
+            .await
+            .map_err(|error| unavailable(&error))?;
         let revision = backup.about().index;
-        let bytes = backup.bytes().map_err(|error| StateError::Unavailable(format!("the snapshot: {error}")))?;
+        let bytes = backup
+            .bytes()
+            .map_err(|error| StateError::Unavailable(format!("the snapshot: {error}")))?;
         // When a reader disconnects, the parts are dropped, and the permit with them.
         let parts = backup.parts().map(move |part| {
             let _held = &permit;
             part
         });
-        Ok(Backup { revision, bytes, parts: Box::pin(parts) })
+        Ok(Backup {
+            revision,
+            bytes,
+            parts: Box::pin(parts),
+        })
     }
 }
 

@@ -27,17 +27,26 @@ pub(crate) struct Topics {
 
 impl Topics {
     pub(crate) fn new(state: Arc<ReplicatedDirectory>) -> Self {
-        Self { state, waiting: Semaphore::new(WAITING_MAX), at_work: tokio::sync::Mutex::default() }
+        Self {
+            state,
+            waiting: Semaphore::new(WAITING_MAX),
+            at_work: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Returns the topics with subscribers on the most gateways, as of a moment after the call.
-    pub(crate) async fn most(&self, ask: TopicsRequest) -> Result<AtRevision<Vec<Topic>>, StateError> {
+    pub(crate) async fn most(
+        &self,
+        ask: TopicsRequest,
+    ) -> Result<AtRevision<Vec<Topic>>, StateError> {
         let _one_of_few = self.waiting.try_acquire().map_err(|_| StateError::Busy)?;
         let _alone = self.at_work.lock().await;
         let frozen = self.state.frozen();
         // The copy is dropped on that thread as well, which takes milliseconds.
         let listed = threads::apart(move || most(&frozen, &ask)).await;
-        listed.map_err(|error| StateError::Unavailable(format!("the topics could not be listed: {error}")))
+        listed.map_err(|error| {
+            StateError::Unavailable(format!("the topics could not be listed: {error}"))
+        })
     }
 }
 
@@ -45,8 +54,9 @@ impl Topics {
 /// `ask.also`. Beside the copy, memory holds only as many topics as were requested.
 fn most(frozen: &Directory, ask: &TopicsRequest) -> AtRevision<Vec<Topic>> {
     let mut most = BinaryHeap::with_capacity(ask.limit + 1);
-    for Topic { topic, sessions } in
-        frozen.topics(&ask.prefix).filter(|found| scope::has_prefix(&found.topic, &ask.prefix))
+    for Topic { topic, sessions } in frozen
+        .topics(&ask.prefix)
+        .filter(|found| scope::has_prefix(&found.topic, &ask.prefix))
     {
         // The top of the heap is the last of the list: fewest gateways, then last by name.
         most.push((Reverse(sessions.len()), topic, sessions));
@@ -55,15 +65,23 @@ fn most(frozen: &Directory, ask: &TopicsRequest) -> AtRevision<Vec<Topic>> {
         }
     }
     let sorted = most.into_sorted_vec().into_iter();
-    let mut value: Vec<Topic> = sorted.map(|(_, topic, sessions)| Topic { topic, sessions }).collect();
+    let mut value: Vec<Topic> = sorted
+        .map(|(_, topic, sessions)| Topic { topic, sessions })
+        .collect();
     let listed: HashSet<Arc<str>> = value.iter().map(|topic| Arc::clone(&topic.topic)).collect();
     for topic in ask.also.iter().filter(|topic| !listed.contains(*topic)) {
         let sessions = frozen.sessions_of(topic);
         if !sessions.is_empty() {
-            value.push(Topic { topic: Arc::clone(topic), sessions });
+            value.push(Topic {
+                topic: Arc::clone(topic),
+                sessions,
+            });
         }
     }
-    AtRevision { value, revision: frozen.revision() }
+    AtRevision {
+        value,
+        revision: frozen.revision(),
+    }
 }
 
 #[cfg(test)]
@@ -72,13 +90,22 @@ mod tests {
     use switchboard_directory::{Batch, Command, Entry, GatewayAddresses, Op, OpenSession};
 
     fn apply(directory: &mut Directory, command: Command) {
-        directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands: vec![command] });
+        directory.apply(
+            directory.revision() + 1,
+            &Entry {
+                at_ms: 0,
+                commands: vec![command],
+            },
+        );
     }
 
     #[test]
     fn most_come_first_and_ties_go_by_name() {
         let mut directory = Directory::new();
-        for (gateway, topics) in [("a", vec!["x", "room:2", "room:1"]), ("b", vec!["room:2", "room:3"])] {
+        for (gateway, topics) in [
+            ("a", vec!["x", "room:2", "room:1"]),
+            ("b", vec!["room:2", "room:3"]),
+        ] {
             let open = OpenSession {
                 gateway: gateway.into(),
                 nonce: "n".into(),
@@ -88,22 +115,47 @@ mod tests {
             };
             apply(&mut directory, Command::OpenSession(open));
             let epoch = directory.revision();
-            let ops = vec![Op::Join { topics: topics.into_iter().map(Arc::from).collect() }];
-            apply(&mut directory, Command::Batch(Batch { epoch, seq: None, ops }));
+            let ops = vec![Op::Join {
+                topics: topics.into_iter().map(Arc::from).collect(),
+            }];
+            apply(
+                &mut directory,
+                Command::Batch(Batch {
+                    epoch,
+                    seq: None,
+                    ops,
+                }),
+            );
         }
         let names = |prefix: &str, limit| {
             let AtRevision { value, revision } = most(
                 &directory,
-                &TopicsRequest { prefix: prefix.to_owned(), limit, also: vec!["x".into(), "none".into()] },
+                &TopicsRequest {
+                    prefix: prefix.to_owned(),
+                    limit,
+                    also: vec!["x".into(), "none".into()],
+                },
             );
             assert_eq!(revision, 4);
-            value.into_iter().map(|topic| (topic.topic.to_string(), topic.sessions.len())).collect::<Vec<_>>()
+            value
+                .into_iter()
+                .map(|topic| (topic.topic.to_string(), topic.sessions.len()))
+                .collect::<Vec<_>>()
         };
         let named = |expected: &[(&str, usize)]| {
-            expected.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect::<Vec<_>>()
+            expected
+                .iter()
+                .map(|(name, count)| ((*name).to_owned(), *count))
+                .collect::<Vec<_>>()
         };
-        assert_eq!(names("", 9), named(&[("room:2", 2), ("room:1", 1), ("room:3", 1), ("x", 1)]));
-        assert_eq!(names("room", 2), named(&[("room:2", 2), ("room:1", 1), ("x", 1)]));
+        assert_eq!(
+            names("", 9),
+            named(&[("room:2", 2), ("room:1", 1), ("room:3", 1), ("x", 1)])
+        );
+        assert_eq!(
+            names("room", 2),
+            named(&[("room:2", 2), ("room:1", 1), ("x", 1)])
+        );
         assert_eq!(names("y", 2), named(&[("x", 1)]));
     }
 }

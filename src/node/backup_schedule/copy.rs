@@ -30,7 +30,12 @@ pub(super) fn check_reserve(space: &Space, bytes: u64) -> io::Result<()> {
 }
 
 /// Writes a backup to a file, and syncs the file. Blocks.
-pub(super) fn write(mut backup: Backup, mut file: File, raft: &Raft, runtime: &Handle) -> io::Result<()> {
+pub(super) fn write(
+    mut backup: Backup,
+    mut file: File,
+    raft: &Raft,
+    runtime: &Handle,
+) -> io::Result<()> {
     let space = raft.space();
     if file.metadata()?.dev() == space.dir.metadata()?.dev() {
         // The next snapshot needs as much space as the backup.

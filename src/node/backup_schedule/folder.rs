@@ -35,13 +35,21 @@ impl fmt::Display for BackupName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Some network volumes allow no colon.
         let time = clock::rfc3339(self.wall_ms).replace(['-', ':'], "");
-        write!(f, "switchboard-{}-{time}-{}.backup", cluster_id(self.cluster_id), self.revision)
+        write!(
+            f,
+            "switchboard-{}-{time}-{}.backup",
+            cluster_id(self.cluster_id),
+            self.revision
+        )
     }
 }
 
 impl BackupName {
     fn parse(text: &str) -> Option<Self> {
-        let mut parts = text.strip_prefix("switchboard-")?.strip_suffix(".backup")?.split('-');
+        let mut parts = text
+            .strip_prefix("switchboard-")?
+            .strip_suffix(".backup")?
+            .split('-');
         let name = Self {
             cluster_id: u64::from_str_radix(parts.next()?, 16).ok()?,
             wall_ms: clock::wall_ms_of(parts.next()?)?,
@@ -59,13 +67,22 @@ impl BackupName {
 
 /// Sorts the backups of one cluster. Revisions decide, because they grow whatever the clocks do.
 pub(crate) fn newest_first(mut backups: Vec<BackupName>, now_ms: u64) -> Vec<BackupName> {
-    backups.sort_by_key(|backup| Reverse((backup.revision, backup.age(now_ms).is_some(), backup.wall_ms)));
+    backups.sort_by_key(|backup| {
+        Reverse((
+            backup.revision,
+            backup.age(now_ms).is_some(),
+            backup.wall_ms,
+        ))
+    });
     backups
 }
 
 /// Backups of all clusters in a directory.
 pub(crate) fn list(dir: &Path) -> io::Result<Vec<BackupName>> {
-    Ok(files(dir)?.iter().filter_map(|name| BackupName::parse(name)).collect())
+    Ok(files(dir)?
+        .iter()
+        .filter_map(|name| BackupName::parse(name))
+        .collect())
 }
 
 /// Names of the regular files in a directory.
@@ -86,8 +103,14 @@ fn partial_name(cluster: u64, node: u64) -> String {
 
 fn is_partial(name: &str) -> bool {
     let parsed = || {
-        let (cluster, node) = name.strip_prefix(".switchboard-")?.strip_suffix(".partial")?.split_once('-')?;
-        Some(partial_name(u64::from_str_radix(cluster, 16).ok()?, node.parse().ok()?))
+        let (cluster, node) = name
+            .strip_prefix(".switchboard-")?
+            .strip_suffix(".partial")?
+            .split_once('-')?;
+        Some(partial_name(
+            u64::from_str_radix(cluster, 16).ok()?,
+            node.parse().ok()?,
+        ))
     };
     parsed().is_some_and(|own| own == name)
 }
@@ -95,9 +118,10 @@ fn is_partial(name: &str) -> bool {
 /// Removes a file, which another node may have removed just before.
 fn remove(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(io::Error::new(error.kind(), format!("{} can't be removed: {error}", path.display())))
-        }
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(io::Error::new(
+            error.kind(),
+            format!("{} can't be removed: {error}", path.display()),
+        )),
         _ => Ok(()),
     }
 }
@@ -134,12 +158,20 @@ impl Folder {
             Err(error) if !self.dir.is_dir() => return Err(error),
             _ => {}
         }
-        let (own, now_s) = (partial_name(self.cluster_id, self.node), clock::wall_ms() / 1000);
-        for name in files(&self.dir)?.into_iter().filter(|name| is_partial(name)) {
+        let (own, now_s) = (
+            partial_name(self.cluster_id, self.node),
+            clock::wall_ms() / 1000,
+        );
+        for name in files(&self.dir)?
+            .into_iter()
+            .filter(|name| is_partial(name))
+        {
             let path = self.dir.join(&name);
             if name == own {
                 remove(&path)?;
-            } else if path.metadata().is_ok_and(|file| now_s.saturating_sub(file.mtime().unsigned_abs()) > ABANDONED_S)
+            } else if path
+                .metadata()
+                .is_ok_and(|file| now_s.saturating_sub(file.mtime().unsigned_abs()) > ABANDONED_S)
             {
                 // The file of another user is no reason to omit a backup.
                 drop(remove(&path));
@@ -149,13 +181,20 @@ impl Folder {
     }
 
     fn backups(&self) -> io::Result<Vec<BackupName>> {
-        Ok(list(&self.dir)?.into_iter().filter(|backup| backup.cluster_id == self.cluster_id).collect())
+        Ok(list(&self.dir)?
+            .into_iter()
+            .filter(|backup| backup.cluster_id == self.cluster_id)
+            .collect())
     }
 
     /// Creates the file of the next backup, for its owner alone.
     pub(super) fn begin(&self) -> io::Result<(PartialFile, File)> {
         let path = self.dir.join(partial_name(self.cluster_id, self.node));
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        let file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)?;
         Ok((PartialFile(path), file))
     }
 
@@ -172,7 +211,10 @@ impl Folder {
         // Only backups from before the rename are removed, so two nodes never remove each other's.
         let now_ms = clock::wall_ms();
         let others = newest_first(self.backups()?, now_ms);
-        if let Some(other) = others.first().filter(|other| !found.contains(other) && other.age(now_ms).is_some()) {
+        if let Some(other) = others
+            .first()
+            .filter(|other| !found.contains(other) && other.age(now_ms).is_some())
+        {
             return Ok(*other);
         }
         let path = self.dir.join(name.to_string());
@@ -180,15 +222,30 @@ impl Folder {
         drop(partial);
         match File::open(&self.dir)?.sync_all() {
             // Some network volumes can't sync a directory.
-            Err(error) if !matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => {
+            Err(error)
+                if !matches!(
+                    error.kind(),
+                    ErrorKind::InvalidInput | ErrorKind::Unsupported
+                ) =>
+            {
                 return Err(error);
             }
-            _ => tracing::info!(file = ?path, revision = name.revision, "a scheduled backup is saved"),
+            _ => {
+                tracing::info!(file = ?path, revision = name.revision, "a scheduled backup is saved")
+            }
         }
-        let old = others.iter().filter(|other| **other != name).skip(keep.saturating_sub(1));
+        let old = others
+            .iter()
+            .filter(|other| **other != name)
+            .skip(keep.saturating_sub(1));
         // One file that can't be removed does not keep the others.
-        let removals: Vec<_> = old.map(|old| remove(&self.dir.join(old.to_string()))).collect();
-        removals.into_iter().collect::<io::Result<()>>().map(|()| name)
+        let removals: Vec<_> = old
+            .map(|old| remove(&self.dir.join(old.to_string())))
+            .collect();
+        removals
+            .into_iter()
+            .collect::<io::Result<()>>()
+            .map(|()| name)
     }
 }
 
@@ -201,16 +258,29 @@ mod tests {
     const HOUR_MS: u64 = 3_600_000;
 
     fn folder(dir: &tempfile::TempDir, node: u64) -> Folder {
-        Folder { dir: dir.path().join("backups"), cluster_id: 0xab, node }
+        Folder {
+            dir: dir.path().join("backups"),
+            cluster_id: 0xab,
+            node,
+        }
     }
 
     fn name(wall_ms: u64, revision: Revision) -> BackupName {
-        BackupName { cluster_id: 0xab, wall_ms, revision }
+        BackupName {
+            cluster_id: 0xab,
+            wall_ms,
+            revision,
+        }
     }
 
     fn save(folder: &Folder, name: BackupName, keep: usize) {
         let found = folder.prepare().unwrap();
-        assert_eq!(folder.publish(folder.begin().unwrap().0, name, &found, keep).unwrap(), name);
+        assert_eq!(
+            folder
+                .publish(folder.begin().unwrap().0, name, &found, keep)
+                .unwrap(),
+            name
+        );
     }
 
     fn kept(folder: &Folder) -> Vec<BackupName> {
@@ -221,9 +291,16 @@ mod tests {
     fn the_300th_backup_leaves_the_newest_ones_and_all_foreign_files() {
         let dir = tempfile::tempdir().unwrap();
         let own = name(1_700_000_000_123, 7).to_string();
-        assert_eq!(own, "switchboard-00000000000000ab-20231114T221320.123Z-7.backup");
+        assert_eq!(
+            own,
+            "switchboard-00000000000000ab-20231114T221320.123Z-7.backup"
+        );
         let foreign = [
-            BackupName { cluster_id: 0xac, ..name(0, 1) }.to_string(),
+            BackupName {
+                cluster_id: 0xac,
+                ..name(0, 1)
+            }
+            .to_string(),
             format!("{own}.gz"),
             format!("keep-{own}"),
             own.replace("-7.", "-07."),
@@ -232,12 +309,22 @@ mod tests {
         ];
         let first = folder(&dir, 1);
         first.prepare().unwrap();
-        foreign.iter().for_each(|name| fs::write(first.dir.join(name), "").unwrap());
+        foreign
+            .iter()
+            .for_each(|name| fs::write(first.dir.join(name), "").unwrap());
         fs::create_dir(first.dir.join(&own)).unwrap();
         // The id of the node changes on the way, as after lost volumes.
         (1..=300).for_each(|nth| save(&folder(&dir, nth / 100), name(nth * HOUR_MS, nth), 3));
-        assert_eq!(kept(&first), [300, 299, 298].map(|nth| name(nth * HOUR_MS, nth)));
-        assert!(foreign.iter().chain([&own]).all(|name| first.dir.join(name).exists()));
+        assert_eq!(
+            kept(&first),
+            [300, 299, 298].map(|nth| name(nth * HOUR_MS, nth))
+        );
+        assert!(
+            foreign
+                .iter()
+                .chain([&own])
+                .all(|name| first.dir.join(name).exists())
+        );
         assert_eq!(files(&first.dir).unwrap().len(), foreign.len() + 3);
     }
 
@@ -245,9 +332,19 @@ mod tests {
     fn a_clock_that_was_ahead_neither_protects_old_backups_nor_removes_new_ones() {
         let (dir, now) = (tempfile::tempdir().unwrap(), clock::wall_ms());
         let folder = folder(&dir, 1);
-        let (ahead, corrected, idle, unset) = (name(now + HOUR_MS, 5), name(now - 9, 5), name(now, 5), name(1000, 6));
-        assert_eq!((ahead.age(now), corrected.age(now)), (None, Some(Duration::from_millis(9))));
-        [ahead, corrected, idle].into_iter().for_each(|name| save(&folder, name, 2));
+        let (ahead, corrected, idle, unset) = (
+            name(now + HOUR_MS, 5),
+            name(now - 9, 5),
+            name(now, 5),
+            name(1000, 6),
+        );
+        assert_eq!(
+            (ahead.age(now), corrected.age(now)),
+            (None, Some(Duration::from_millis(9)))
+        );
+        [ahead, corrected, idle]
+            .into_iter()
+            .for_each(|name| save(&folder, name, 2));
         assert_eq!(kept(&folder), [idle, corrected]);
         save(&folder, unset, 2);
         assert_eq!(kept(&folder), [unset, idle]);
@@ -260,7 +357,10 @@ mod tests {
         let (found, (partial, _)) = (slow.prepare().unwrap(), slow.begin().unwrap());
         save(&fast, name(2000, 8), 1);
         assert!(partial.path().exists());
-        assert_eq!(slow.publish(partial, name(1000, 7), &found, 1).unwrap(), name(2000, 8));
+        assert_eq!(
+            slow.publish(partial, name(1000, 7), &found, 1).unwrap(),
+            name(2000, 8)
+        );
         assert_eq!(files(&slow.dir).unwrap(), [name(2000, 8).to_string()]);
     }
 
@@ -269,8 +369,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let folder = folder(&dir, 1);
         folder.prepare().unwrap();
-        let [_, _, abandoned] = [1, 2, 3].map(|node| File::create(folder.dir.join(partial_name(0xab, node))).unwrap());
-        abandoned.set_modified(SystemTime::now() - Duration::from_secs(2 * ABANDONED_S)).unwrap();
+        let [_, _, abandoned] =
+            [1, 2, 3].map(|node| File::create(folder.dir.join(partial_name(0xab, node))).unwrap());
+        abandoned
+            .set_modified(SystemTime::now() - Duration::from_secs(2 * ABANDONED_S))
+            .unwrap();
         assert_eq!(folder.prepare().unwrap(), []);
         assert_eq!(files(&folder.dir).unwrap(), [partial_name(0xab, 2)]);
     }

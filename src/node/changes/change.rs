@@ -47,12 +47,26 @@ impl Change {
         events: Vec<Event>,
         ends: Vec<SessionEnd>,
     ) -> (Arc<Self>, Arc<Vec<Event>>) {
-        let message = WatchMessage::from(WatchFrame::Events { revision, at_ms, events });
+        let message = WatchMessage::from(WatchFrame::Events {
+            revision,
+            at_ms,
+            events,
+        });
         let frame = Lock::new(StoredFrame::Plain(framed::encode(&message).fitted()));
         let events = Arc::new(events_of(message));
         let ends = ends.into_iter().map(RetainedSessionEnd::new).collect();
         let (len, shared) = (events.len(), Lock::new(Arc::downgrade(&events)));
-        (Arc::new(Self { revision, at_ms, ends, frame, len, events: shared }), events)
+        (
+            Arc::new(Self {
+                revision,
+                at_ms,
+                ends,
+                frame,
+                len,
+                events: shared,
+            }),
+            events,
+        )
     }
 
     /// Frame for watchers.
@@ -61,7 +75,8 @@ impl Change {
         match stored {
             StoredFrame::Plain(frame) => frame,
             StoredFrame::Compressed(bytes) => {
-                let plain = lz4_flex::decompress_size_prepended(&bytes).expect("this process has compressed it");
+                let plain = lz4_flex::decompress_size_prepended(&bytes)
+                    .expect("this process has compressed it");
                 Encoded::from_encoded(plain.into())
             }
         }
@@ -71,7 +86,8 @@ impl Change {
     pub(super) fn compress(&self) {
         let frame = self.frame();
         if frame.len() >= COMPRESSED_FROM_BYTES {
-            *self.frame.lock() = StoredFrame::Compressed(lz4_flex::compress_prepend_size(&frame).into());
+            *self.frame.lock() =
+                StoredFrame::Compressed(lz4_flex::compress_prepend_size(&frame).into());
         }
     }
 
@@ -99,7 +115,11 @@ impl Change {
     /// listed.
     pub(crate) fn number(&self, before: &[Event]) -> u32 {
         let lines: u32 = before.iter().map(event_json::count).sum();
-        let ends = self.ends.iter().filter(|end| end.event < before.len()).filter_map(RetainedSessionEnd::listed);
+        let ends = self
+            .ends
+            .iter()
+            .filter(|end| end.event < before.len())
+            .filter_map(RetainedSessionEnd::listed);
         lines + ends.map(|listed| listed.lines()).sum::<u32>()
     }
 

@@ -7,7 +7,9 @@
 
 use std::sync::{Arc, Mutex};
 
-use switchboard_directory::{ConnectionId, Directory, Epoch, Event, Reason, Revision, Serial, SessionEnd};
+use switchboard_directory::{
+    ConnectionId, Directory, Epoch, Event, Reason, Revision, Serial, SessionEnd,
+};
 use switchboard_runtime::threads;
 use tokio::sync::OnceCell;
 use tokio::task::JoinError;
@@ -63,10 +65,19 @@ impl RetainedSessionEnd {
         let SessionEnd { n, epoch, frozen } = end;
         // Most sessions that end in an orderly way have nothing left: nothing to list, and no copy
         // to keep.
-        let expected = frozen.ended_sessions().find(|ended| ended.epoch == epoch).map_or(0, |ended| ended.held.max(1));
+        let expected = frozen
+            .ended_sessions()
+            .find(|ended| ended.epoch == epoch)
+            .map_or(0, |ended| ended.held.max(1));
         let listed = OnceCell::new_with((expected == 0).then(|| Arc::new(list(&frozen, epoch))));
         let frozen = (expected > 0).then(|| Arc::new(frozen));
-        Self { event: n, epoch, expected, frozen: Mutex::new(frozen), listed }
+        Self {
+            event: n,
+            epoch,
+            expected,
+            frozen: Mutex::new(frozen),
+            listed,
+        }
     }
 
     /// Returns the list, which the first call makes.
@@ -76,8 +87,10 @@ impl RetainedSessionEnd {
     pub(crate) async fn closings(&self) -> Result<Arc<ClosedConnections>, JoinError> {
         let listed = self.listed.get_or_try_init(async || {
             let (frozen, epoch) = (self.frozen(), self.epoch);
-            threads::apart(move || Arc::new(frozen.map_or_else(ClosedConnections::none, |frozen| list(&frozen, epoch))))
-                .await
+            threads::apart(move || {
+                Arc::new(frozen.map_or_else(ClosedConnections::none, |frozen| list(&frozen, epoch)))
+            })
+            .await
         });
         listed.await.map(Arc::clone)
     }
@@ -94,7 +107,8 @@ impl RetainedSessionEnd {
 
     /// Whether the end closed a connection of the user. Always `false` after [`Self::release`].
     pub(super) fn closed_one_of(&self, user: &str) -> bool {
-        self.frozen().is_some_and(|frozen| frozen.has_ended(self.epoch, user))
+        self.frozen()
+            .is_some_and(|frozen| frozen.has_ended(self.epoch, user))
     }
 
     /// Takes the frozen copy out. Dropping the last reference to it takes milliseconds. The list
@@ -106,7 +120,10 @@ impl RetainedSessionEnd {
 
     /// Memory in bytes, estimated until the list exists.
     pub(crate) fn bytes(&self) -> usize {
-        self.listed().map_or(self.expected().saturating_mul(ROW_BYTES + NAME_BYTES), |listed| listed.bytes)
+        self.listed().map_or(
+            self.expected().saturating_mul(ROW_BYTES + NAME_BYTES),
+            |listed| listed.bytes,
+        )
     }
 
     fn frozen(&self) -> Option<Arc<Directory>> {
@@ -114,14 +131,24 @@ impl RetainedSessionEnd {
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<Arc<Directory>>> {
-        self.frozen.lock().expect("no code panics while holding this lock")
+        self.frozen
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
 impl ClosedConnections {
     fn none() -> Self {
         let (rows, topics) = (Box::default(), Box::default());
-        Self { epoch: 0, gateway: "".into(), reason: Reason::Closed, rows, topics, lines: 0, bytes: 0 }
+        Self {
+            epoch: 0,
+            gateway: "".into(),
+            reason: Reason::Closed,
+            rows,
+            topics,
+            lines: 0,
+            bytes: 0,
+        }
     }
 
     /// Number of events.
@@ -146,12 +173,29 @@ impl ClosedConnections {
 
     /// Event of one connection or topic, as the state machine would have reported it.
     pub(crate) fn event(&self, row: usize) -> Event {
-        let Some(ClosedConnection { user, serial, granted, last, .. }) = self.rows.get(row) else {
-            let (topic, gateway) = (Arc::clone(&self.topics[row - self.rows.len()]), Arc::clone(&self.gateway));
-            return Event::TopicLeft { topic, epoch: self.epoch, gateway };
+        let Some(ClosedConnection {
+            user,
+            serial,
+            granted,
+            last,
+            ..
+        }) = self.rows.get(row)
+        else {
+            let (topic, gateway) = (
+                Arc::clone(&self.topics[row - self.rows.len()]),
+                Arc::clone(&self.gateway),
+            );
+            return Event::TopicLeft {
+                topic,
+                epoch: self.epoch,
+                gateway,
+            };
         };
         Event::Closed {
-            id: ConnectionId { epoch: self.epoch, serial: *serial },
+            id: ConnectionId {
+                epoch: self.epoch,
+                serial: *serial,
+            },
             user: Arc::clone(user),
             gateway: Arc::clone(&self.gateway),
             granted: *granted,
@@ -162,21 +206,42 @@ impl ClosedConnections {
 }
 
 fn list(frozen: &Directory, epoch: Epoch) -> ClosedConnections {
-    let mut of = ClosedConnections { epoch, ..ClosedConnections::none() };
+    let mut of = ClosedConnections {
+        epoch,
+        ..ClosedConnections::none()
+    };
     let mut rows = Vec::new();
     for event in frozen.closed_by(epoch, None) {
         let lines_before = of.lines;
         of.lines += event_json::count(&event);
-        let Event::Closed { id, user, gateway, granted, reason, last } = event else { continue };
+        let Event::Closed {
+            id,
+            user,
+            gateway,
+            granted,
+            reason,
+            last,
+        } = event
+        else {
+            continue;
+        };
         of.bytes += ROW_BYTES + user.len();
         (of.gateway, of.reason) = (gateway, reason);
-        rows.push(ClosedConnection { user, serial: id.serial, granted, lines_before, last });
+        rows.push(ClosedConnection {
+            user,
+            serial: id.serial,
+            granted,
+            lines_before,
+            last,
+        });
     }
     of.rows = rows.into();
     let mut topics = Vec::new();
     for event in frozen.left_by(epoch, None) {
         of.lines += event_json::count(&event);
-        let Event::TopicLeft { topic, gateway, .. } = event else { continue };
+        let Event::TopicLeft { topic, gateway, .. } = event else {
+            continue;
+        };
         of.bytes += size_of::<Arc<str>>() + topic.len();
         of.gateway = gateway;
         topics.push(topic);

@@ -13,17 +13,27 @@ pub(crate) const OFFLINE: &str = "user.offline";
 
 /// Encodes a line.
 pub(crate) fn encode(line: &EventLine<'_>) -> Bytes {
-    serde_json::to_vec(line).expect("a line has a JSON form").into()
+    serde_json::to_vec(line)
+        .expect("a line has a JSON form")
+        .into()
 }
 
 /// Progress line: everything up to `revision` was read.
 pub(crate) fn progress(revision: Revision) -> EventLine<'static> {
-    EventLine { kind: "progress", ..blank(revision) }
+    EventLine {
+        kind: "progress",
+        ..blank(revision)
+    }
 }
 
 /// Offline line of a user who left at this time, in this revision.
 pub(crate) fn offline<'a>(user: &'a str, revision: Revision, at: &'a str) -> EventLine<'a> {
-    EventLine { kind: OFFLINE, user: Some(bare(user)), at: Some(at), ..blank(revision) }
+    EventLine {
+        kind: OFFLINE,
+        user: Some(bare(user)),
+        at: Some(at),
+        ..blank(revision)
+    }
 }
 
 /// Whether the event closes a connection.
@@ -34,15 +44,20 @@ pub(super) fn is_close(event: &Event) -> bool {
 /// Number of lines that [`lines`] returns, at a much lower cost.
 pub(crate) fn count(event: &Event) -> u32 {
     match event {
-        Event::Opened { first: both, .. } | Event::Closed { last: both, .. } => 1 + u32::from(*both),
+        Event::Opened { first: both, .. } | Event::Closed { last: both, .. } => {
+            1 + u32::from(*both)
+        }
         Event::ReleaseAsked { .. } | Event::Attached { .. } => 0,
-        Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => Membership::of(topic).is_none().into(),
+        Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => {
+            Membership::of(topic).is_none().into()
+        }
         _ => 1,
     }
 }
 
 /// Lines of one event, in order. The end of a session has one line; the lines of its connections
 /// follow separately.
+#[expect(clippy::too_many_lines, reason = "one arm for each variant")]
 pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Vec<EventLine<'a>> {
     let of = |kind, gateway: &'a str, epoch| EventLine {
         kind,
@@ -51,19 +66,37 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         at: Some(at),
         ..blank(revision)
     };
-    let of_connection = |kind, id: &ConnectionId, user: &'a str, gateway: &'a str, granted| EventLine {
+    let of_connection =
+        |kind, id: &ConnectionId, user: &'a str, gateway: &'a str, granted| EventLine {
+            user: Some(bare(user)),
+            connection: Some(id.to_string()),
+            granted: Some(granted),
+            ..of(kind, gateway, id.epoch)
+        };
+    let of_user = |kind, user: &'a str| EventLine {
+        kind,
         user: Some(bare(user)),
-        connection: Some(id.to_string()),
-        granted: Some(granted),
-        ..of(kind, gateway, id.epoch)
+        at: Some(at),
+        ..blank(revision)
     };
-    let of_user = |kind, user: &'a str| EventLine { kind, user: Some(bare(user)), at: Some(at), ..blank(revision) };
     match event {
         Event::SessionOpened { epoch, session } => vec![of("gateway.up", &session.gateway, *epoch)],
-        Event::SessionEnded { epoch, gateway, reason } => {
-            vec![EventLine { reason: Some(*reason), ..of("gateway.down", gateway, *epoch) }]
+        Event::SessionEnded {
+            epoch,
+            gateway,
+            reason,
+        } => {
+            vec![EventLine {
+                reason: Some(*reason),
+                ..of("gateway.down", gateway, *epoch)
+            }]
         }
-        Event::Opened { id, connection, gateway, first } => {
+        Event::Opened {
+            id,
+            connection,
+            gateway,
+            first,
+        } => {
             let user = &connection.user;
             let device = Some(&*connection.device).filter(|device| !device.is_empty());
             let opened = of_connection("connection.opened", id, user, gateway, connection.granted);
@@ -71,9 +104,19 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
             lines.extend(first.then(|| of_user(ONLINE, user)));
             lines
         }
-        Event::Closed { id, user, gateway, granted, reason, last } => {
+        Event::Closed {
+            id,
+            user,
+            gateway,
+            granted,
+            reason,
+            last,
+        } => {
             let closed = of_connection("connection.closed", id, user, gateway, *granted);
-            let mut lines = vec![EventLine { reason: Some(*reason), ..closed }];
+            let mut lines = vec![EventLine {
+                reason: Some(*reason),
+                ..closed
+            }];
             lines.extend(last.then(|| of_user(OFFLINE, user)));
             lines
         }
@@ -81,22 +124,63 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         Event::ReleaseAsked { .. } => Vec::new(),
         // No connection changes with its carrier.
         Event::Attached { .. } => Vec::new(),
-        Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } if Membership::of(topic).is_some() => {
+        Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. }
+            if Membership::of(topic).is_some() =>
+        {
             Vec::new()
         }
-        Event::TopicJoined { topic, epoch, gateway } => {
-            vec![EventLine { topic: Some(bare(topic)), ..of("topic.joined", gateway, *epoch) }]
+        Event::TopicJoined {
+            topic,
+            epoch,
+            gateway,
+        } => {
+            vec![EventLine {
+                topic: Some(bare(topic)),
+                ..of("topic.joined", gateway, *epoch)
+            }]
         }
-        Event::TopicLeft { topic, epoch, gateway } => {
-            vec![EventLine { topic: Some(bare(topic)), ..of("topic.left", gateway, *epoch) }]
+        Event::TopicLeft {
+            topic,
+            epoch,
+            gateway,
+        } => {
+            vec![EventLine {
+                topic: Some(bare(topic)),
+                ..of("topic.left", gateway, *epoch)
+            }]
         }
-        Event::Drained { gateway, epoch, mark } => {
-            let kind = if mark.is_some() { "gateway.draining" } else { "gateway.undrained" };
-            vec![EventLine { kind, gateway: Some(gateway), epoch: *epoch, at: Some(at), ..blank(revision) }]
+        Event::Drained {
+            gateway,
+            epoch,
+            mark,
+        } => {
+            let kind = if mark.is_some() {
+                "gateway.draining"
+            } else {
+                "gateway.undrained"
+            };
+            vec![EventLine {
+                kind,
+                gateway: Some(gateway),
+                epoch: *epoch,
+                at: Some(at),
+                ..blank(revision)
+            }]
         }
-        Event::MetaChanged { id, user, gateway, granted, meta, version } => {
+        Event::MetaChanged {
+            id,
+            user,
+            gateway,
+            granted,
+            meta,
+            version,
+        } => {
             let changed = of_connection("meta.changed", id, user, gateway, *granted);
-            vec![EventLine { meta: serde_json::from_str(meta).ok(), meta_version: Some(*version), ..changed }]
+            vec![EventLine {
+                meta: serde_json::from_str(meta).ok(),
+                meta_version: Some(*version),
+                ..changed
+            }]
         }
     }
 }

@@ -123,7 +123,13 @@ impl WatchHub {
     }
 
     /// Retains the changes of a revision and wakes the watchers.
-    pub(crate) fn publish(&self, revision: Revision, at_ms: u64, events: Vec<Event>, ends: Vec<SessionEnd>) {
+    pub(crate) fn publish(
+        &self,
+        revision: Revision,
+        at_ms: u64,
+        events: Vec<Event>,
+        ends: Vec<SessionEnd>,
+    ) {
         if self.retention.events == 0 {
             self.held().floor = revision;
         } else if !events.is_empty() {
@@ -137,13 +143,20 @@ impl WatchHub {
                 held.unsettled.push_back(Arc::clone(&change));
                 self.work.notify_one();
             }
-            held.changes.push_back(RetainedChange { change: Arc::clone(&change), bytes });
+            held.changes.push_back(RetainedChange {
+                change: Arc::clone(&change),
+                bytes,
+            });
             self.shrink(&mut held);
             self.tell_unsettled(&held);
             drop(held);
             self.interests.route(&change, &events);
-            if events.iter().any(|event| matches!(event, Event::ReleaseAsked { .. })) {
-                self.release.send_modify(|oldest| *oldest = oldest.or(Some(revision)));
+            if events
+                .iter()
+                .any(|event| matches!(event, Event::ReleaseAsked { .. }))
+            {
+                self.release
+                    .send_modify(|oldest| *oldest = oldest.or(Some(revision)));
             }
         }
         self.advance(revision);
@@ -155,12 +168,14 @@ impl WatchHub {
         let Retention { events, bytes } = self.retention;
         let (mut freed, mut later) = (0, Vec::new());
         while (held.events > events || held.bytes > bytes) && held.changes.len() > 1 {
-            let RetainedChange { change, bytes } = held.changes.pop_front().expect("there is more than one");
+            let RetainedChange { change, bytes } =
+                held.changes.pop_front().expect("there is more than one");
             held.floor = change.revision;
             held.events -= change.len();
             held.bytes -= bytes;
             freed += 1;
-            held.unsettled.pop_front_if(|front| Arc::ptr_eq(front, &change));
+            held.unsettled
+                .pop_front_if(|front| Arc::ptr_eq(front, &change));
             if !change.ends.is_empty() || freed > FREED_AT_ONCE {
                 later.push(change);
             }
@@ -173,20 +188,27 @@ impl WatchHub {
 
     /// Moves the position to a revision whose changes, if any, are published.
     pub(crate) fn advance(&self, revision: Revision) {
-        self.applied.send_modify(|position| position.applied = revision);
+        self.applied
+            .send_modify(|position| position.applied = revision);
     }
 
     /// Starts over after a snapshot replaced the state. Earlier changes are no longer retained.
     pub(crate) fn restart(&self, revision: Revision) {
         let former = {
             let mut held = self.held();
-            let former = std::mem::replace(&mut *held, RetainedChanges::new(revision, self.retention));
+            let former =
+                std::mem::replace(&mut *held, RetainedChanges::new(revision, self.retention));
             self.tell_unsettled(&held);
             former
         };
-        self.free_later(Garbage::All { _held: Box::new(former) });
+        self.free_later(Garbage::All {
+            _held: Box::new(former),
+        });
         self.applied.send_modify(|position| {
-            *position = Position { applied: revision, restarts: position.restarts + 1 };
+            *position = Position {
+                applied: revision,
+                restarts: position.restarts + 1,
+            };
         });
         self.interests.restart(revision);
     }
@@ -205,23 +227,41 @@ impl WatchHub {
     }
 
     /// The changes after `cursor`, at most `limit` of them.
-    pub(crate) fn after(&self, cursor: Revision, limit: usize) -> Result<Vec<Arc<Change>>, CompactedError> {
+    pub(crate) fn after(
+        &self,
+        cursor: Revision,
+        limit: usize,
+    ) -> Result<Vec<Arc<Change>>, CompactedError> {
         let held = self.held();
         if cursor < held.floor {
             return Err(CompactedError { floor: held.floor });
         }
-        let start = held.changes.partition_point(|kept| kept.change.revision <= cursor);
-        Ok(held.changes.range(start..).take(limit).map(|kept| Arc::clone(&kept.change)).collect())
+        let start = held
+            .changes
+            .partition_point(|kept| kept.change.revision <= cursor);
+        Ok(held
+            .changes
+            .range(start..)
+            .take(limit)
+            .map(|kept| Arc::clone(&kept.change))
+            .collect())
     }
 
     /// Revision after which all changes happened that are at most `age_ms` older than the latest
     /// change up to `revision`, as far as they are retained.
     pub(crate) fn since(&self, revision: Revision, age_ms: u64) -> Revision {
         let held = self.held();
-        let until = held.changes.partition_point(|kept| kept.change.revision <= revision);
-        let Some(last) = until.checked_sub(1).map(|last| &held.changes[last].change) else { return revision };
+        let until = held
+            .changes
+            .partition_point(|kept| kept.change.revision <= revision);
+        let Some(last) = until.checked_sub(1).map(|last| &held.changes[last].change) else {
+            return revision;
+        };
         let from_ms = last.at_ms.saturating_sub(age_ms);
-        let first = held.changes.partition_point(|kept| kept.change.at_ms <= from_ms).min(until - 1);
+        let first = held
+            .changes
+            .partition_point(|kept| kept.change.at_ms <= from_ms)
+            .min(until - 1);
         held.changes[first].change.revision - 1
     }
 
@@ -254,7 +294,11 @@ impl WatchHub {
     /// Size of the retained changes.
     pub(crate) fn retained(&self) -> RetentionStats {
         let held = self.held();
-        RetentionStats { events: held.events, bytes: held.bytes, floor: held.floor }
+        RetentionStats {
+            events: held.events,
+            bytes: held.bytes,
+            floor: held.floor,
+        }
     }
 
     /// Time at which the latest connection of each user was closed, in milliseconds since 1970, as
@@ -272,13 +316,21 @@ impl WatchHub {
     /// after applying them.
     pub(crate) async fn reached(&self, revision: Revision) {
         // The sender lives as long as this hub.
-        let _ = self.applied.subscribe().wait_for(|position| position.applied >= revision).await;
+        let _ = self
+            .applied
+            .subscribe()
+            .wait_for(|position| position.applied >= revision)
+            .await;
     }
 
     /// Waits until the changes up to `revision` are published and indexed.
     pub(crate) async fn settled(&self, revision: Revision) {
         self.reached(revision).await;
-        let _ = self.unsettled.subscribe().wait_for(|oldest| *oldest > revision).await;
+        let _ = self
+            .unsettled
+            .subscribe()
+            .wait_for(|oldest| *oldest > revision)
+            .await;
     }
 
     /// Places of the retained events about a user, in order.
@@ -295,7 +347,8 @@ impl WatchHub {
     /// The change of a revision, if it is retained.
     pub(crate) fn change(&self, revision: Revision) -> Option<Arc<Change>> {
         let held = self.held();
-        held.position(revision).map(|at| Arc::clone(&held.changes[at].change))
+        held.position(revision)
+            .map(|at| Arc::clone(&held.changes[at].change))
     }
 
     /// Does the work that is too slow for the apply path: lists and indexes the connections of
@@ -331,16 +384,25 @@ impl WatchHub {
             self.settled_one(&change);
         }
         let dropped = std::mem::take(&mut *self.dropped());
-        if dropped.is_empty() { Ok(()) } else { threads::apart(move || drop(dropped)).await }
+        if dropped.is_empty() {
+            Ok(())
+        } else {
+            threads::apart(move || drop(dropped)).await
+        }
     }
 
     fn settled_one(&self, change: &Arc<Change>) {
         let mut held = self.held();
         // An installed snapshot may have emptied the queue.
-        held.unsettled.pop_front_if(|front| Arc::ptr_eq(front, change));
+        held.unsettled
+            .pop_front_if(|front| Arc::ptr_eq(front, change));
         // From now on the index knows everything that the copies knew.
         self.free_later(Garbage::Frozen {
-            _copies: change.ends.iter().filter_map(RetainedSessionEnd::release).collect(),
+            _copies: change
+                .ends
+                .iter()
+                .filter_map(RetainedSessionEnd::release)
+                .collect(),
         });
         if let Some(at) = held.position(change.revision) {
             held.recount(at);
@@ -350,8 +412,12 @@ impl WatchHub {
     }
 
     fn tell_unsettled(&self, held: &RetainedChanges) {
-        let oldest = held.unsettled.front().map_or(Revision::MAX, |change| change.revision);
-        self.unsettled.send_if_modified(|told| std::mem::replace(told, oldest) != oldest);
+        let oldest = held
+            .unsettled
+            .front()
+            .map_or(Revision::MAX, |change| change.revision);
+        self.unsettled
+            .send_if_modified(|told| std::mem::replace(told, oldest) != oldest);
     }
 
     fn free_later(&self, dropped: Garbage) {
@@ -360,11 +426,15 @@ impl WatchHub {
     }
 
     fn dropped(&self) -> std::sync::MutexGuard<'_, Vec<Garbage>> {
-        self.dropped.lock().expect("no code panics while holding this lock")
+        self.dropped
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 
     fn held(&self) -> std::sync::MutexGuard<'_, RetainedChanges> {
-        self.held.lock().expect("no code panics while holding this lock")
+        self.held
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
@@ -384,14 +454,25 @@ impl RetainedChanges {
     }
 
     fn position(&self, revision: Revision) -> Option<usize> {
-        self.changes.binary_search_by_key(&revision, |kept| kept.change.revision).ok()
+        self.changes
+            .binary_search_by_key(&revision, |kept| kept.change.revision)
+            .ok()
     }
 
     /// Indexes the events of a change. The connections of ended sessions follow once they are
     /// listed.
     fn index(&mut self, change: &Change, events: &Arc<Vec<Event>>) {
-        let first = EventPlace { revision: change.revision, event: 0, row: None };
-        self.trail.add(first, events.iter().map(|event| Some((&**event.user()?, event_json::is_close(event)))));
+        let first = EventPlace {
+            revision: change.revision,
+            event: 0,
+            row: None,
+        };
+        self.trail.add(
+            first,
+            events
+                .iter()
+                .map(|event| Some((&**event.user()?, event_json::is_close(event)))),
+        );
         self.decoded_events += events.len();
         while self.decoded_events > DECODED_MAX
             && let Some((revision, events)) = self.decoded.pop_front()
@@ -402,7 +483,8 @@ impl RetainedChanges {
                 self.recount(at);
             }
         }
-        self.decoded.push_back((change.revision, Arc::clone(events)));
+        self.decoded
+            .push_back((change.revision, Arc::clone(events)));
     }
 
     /// Counts the bytes of the change at this position anew.
@@ -414,26 +496,44 @@ impl RetainedChanges {
     /// Indexes some of the connections that the end of a session closed. Returns `false` if the
     /// change is no longer retained.
     fn index_rows(&mut self, change: &Change, event: usize, rows: std::ops::Range<usize>) -> bool {
-        let Some(listed) = change.end(event).and_then(RetainedSessionEnd::listed) else { return false };
+        let Some(listed) = change.end(event).and_then(RetainedSessionEnd::listed) else {
+            return false;
+        };
         if change.revision <= self.floor {
             return false;
         }
-        let narrow = |number: usize| u32::try_from(number).expect("an entry changes far less than 2^32 connections");
-        let first = EventPlace { revision: change.revision, event: narrow(event), row: Some(narrow(rows.start)) };
-        self.trail.add(first, rows.map(|row| Some((&**listed.row(row).0, true))));
+        let narrow = |number: usize| {
+            u32::try_from(number).expect("an entry changes far less than 2^32 connections")
+        };
+        let first = EventPlace {
+            revision: change.revision,
+            event: narrow(event),
+            row: Some(narrow(rows.start)),
+        };
+        self.trail
+            .add(first, rows.map(|row| Some((&**listed.row(row).0, true))));
         true
     }
 
     fn last_close(&self, user: &str) -> Option<u64> {
         let in_end = |change: &&Arc<Change>| change.ends.iter().any(|end| end.closed_one_of(user));
-        let unsettled = self.unsettled.iter().rev().find(in_end).map(|change| change.revision);
+        let unsettled = self
+            .unsettled
+            .iter()
+            .rev()
+            .find(in_end)
+            .map(|change| change.revision);
         let revision = self.trail.closed(user).max(unsettled)?;
-        let at = self.position(revision).filter(|_| revision > self.start_of(scope::app_of(user)))?;
+        let at = self
+            .position(revision)
+            .filter(|_| revision > self.start_of(scope::app_of(user)))?;
         Some(self.changes[at].change.at_ms)
     }
 
     fn start_of(&self, app: Option<&str>) -> Revision {
-        app.and_then(|app| self.app_starts.get(app)).copied().unwrap_or(0)
+        app.and_then(|app| self.app_starts.get(app))
+            .copied()
+            .unwrap_or(0)
     }
 }
 
@@ -443,32 +543,53 @@ mod tests {
     use switchboard_directory::Reason;
 
     fn publish(hub: &WatchHub, revision: Revision) {
-        let event = Event::SessionEnded { epoch: 1, gateway: "g".into(), reason: Reason::Closed };
+        let event = Event::SessionEnded {
+            epoch: 1,
+            gateway: "g".into(),
+            reason: Reason::Closed,
+        };
         hub.publish(revision, 0, vec![event], Vec::new());
     }
 
     fn revisions(hub: &WatchHub, cursor: Revision) -> Result<Vec<Revision>, CompactedError> {
-        hub.after(cursor, 10).map(|changes| changes.iter().map(|change| change.revision).collect())
+        hub.after(cursor, 10)
+            .map(|changes| changes.iter().map(|change| change.revision).collect())
     }
 
     #[test]
     fn older_changes_take_less_memory_and_read_the_same() {
-        let hub = WatchHub::new(Retention { events: usize::MAX, bytes: usize::MAX });
-        let joined =
-            |n| Event::TopicJoined { topic: format!("room:{n}").into(), epoch: 1, gateway: "gateway-1".into() };
+        let hub = WatchHub::new(Retention {
+            events: usize::MAX,
+            bytes: usize::MAX,
+        });
+        let joined = |n| Event::TopicJoined {
+            topic: format!("room:{n}").into(),
+            epoch: 1,
+            gateway: "gateway-1".into(),
+        };
         let events: Vec<Event> = (0..DECODED_MAX).map(joined).collect();
         hub.publish(1, 0, events.clone(), Vec::new());
         let (change, bytes) = (hub.change(1).unwrap(), hub.retained().bytes);
         let frame = change.frame();
         publish(&hub, 2);
-        assert!(hub.retained().bytes < bytes - frame.len() / 2, "{} of {bytes}", hub.retained().bytes);
-        assert_eq!(hub.retained().bytes, change.bytes() + hub.change(2).unwrap().bytes());
+        assert!(
+            hub.retained().bytes < bytes - frame.len() / 2,
+            "{} of {bytes}",
+            hub.retained().bytes
+        );
+        assert_eq!(
+            hub.retained().bytes,
+            change.bytes() + hub.change(2).unwrap().bytes()
+        );
         assert_eq!((&*change.frame(), &*change.events()), (&*frame, &events));
     }
 
     #[test]
     fn a_watcher_gets_what_comes_after_its_cursor_or_is_told_that_it_is_gone() {
-        let hub = WatchHub::new(Retention { events: 3, bytes: usize::MAX });
+        let hub = WatchHub::new(Retention {
+            events: 3,
+            bytes: usize::MAX,
+        });
         assert_eq!(revisions(&hub, 0), Ok(vec![]));
         for revision in [2, 5, 6] {
             publish(&hub, revision);
@@ -480,6 +601,12 @@ mod tests {
         assert_eq!(revisions(&hub, 2), Ok(vec![5, 6, 9]));
         hub.restart(20);
         assert_eq!(revisions(&hub, 9), Err(CompactedError { floor: 20 }));
-        assert_eq!(*hub.follow().borrow(), Position { applied: 20, restarts: 1 });
+        assert_eq!(
+            *hub.follow().borrow(),
+            Position {
+                applied: 20,
+                restarts: 1
+            }
+        );
     }
 }

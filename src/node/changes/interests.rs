@@ -71,8 +71,17 @@ impl RoutedChange {
     }
 
     pub(crate) fn into_frame(self) -> Encoded<WatchMessage> {
-        let Some(events) = self.events else { return self.change.frame() };
-        framed::encode(&WatchFrame::Events { revision: self.change.revision, at_ms: self.change.at_ms, events }.into())
+        let Some(events) = self.events else {
+            return self.change.frame();
+        };
+        framed::encode(
+            &WatchFrame::Events {
+                revision: self.change.revision,
+                at_ms: self.change.at_ms,
+                events,
+            }
+            .into(),
+        )
     }
 
     fn len(&self) -> usize {
@@ -84,7 +93,10 @@ impl RoutedChange {
 fn gateway_of(event: &Event) -> Option<&str> {
     match event {
         // A confirmation waits while an older view may lead to a connection that was taken over.
-        Event::Closed { reason: Reason::Superseded, .. } => None,
+        Event::Closed {
+            reason: Reason::Superseded,
+            ..
+        } => None,
         Event::Opened { gateway, .. }
         | Event::Closed { gateway, .. }
         | Event::MetaChanged { gateway, .. }
@@ -92,23 +104,38 @@ fn gateway_of(event: &Event) -> Option<&str> {
         | Event::TopicLeft { gateway, .. } => Some(gateway),
         // Any gateway may carry the stream of the connection's session.
         Event::ReleaseAsked { .. } => None,
-        Event::SessionOpened { .. } | Event::SessionEnded { .. } | Event::Drained { .. } | Event::Attached { .. } => {
-            None
-        }
+        Event::SessionOpened { .. }
+        | Event::SessionEnded { .. }
+        | Event::Drained { .. }
+        | Event::Attached { .. } => None,
     }
 }
 
 impl Interests {
     /// Routes a change that is retained already.
     pub(super) fn route(&self, change: &Arc<Change>, events: &[Event]) {
-        let Routes { latest, inboxes, by_gateway, by_name, of_all_topics, .. } = &mut *self.routes.lock();
+        let Routes {
+            latest,
+            inboxes,
+            by_gateway,
+            by_name,
+            of_all_topics,
+            ..
+        } = &mut *self.routes.lock();
         *latest = change.revision;
         if inboxes.is_empty() {
             return;
         }
         // A shared frame costs less than a copy of most events for each watcher.
-        if 2 * events.iter().filter(|event| gateway_of(event).is_none()).count() >= events.len() {
-            return inboxes.values_mut().for_each(|inbox| inbox.add(change, None));
+        if 2 * events
+            .iter()
+            .filter(|event| gateway_of(event).is_none())
+            .count()
+            >= events.len()
+        {
+            return inboxes
+                .values_mut()
+                .for_each(|inbox| inbox.add(change, None));
         }
         let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
         for (position, event) in events.iter().enumerate() {
@@ -120,15 +147,36 @@ impl Interests {
             if topic.is_some() {
                 wanted.extend(of_all_topics.iter().map(|id| (*id, position)));
             }
-            let hash = self.hashing.hash_one(topic.as_ref().or_else(|| event.user()).map_or("", |name| name));
-            let keepers = by_name.range((hash, 0)..=(hash, WatcherId::MAX)).map(|(_, id)| id);
-            wanted.extend(by_gateway.get(gateway).into_iter().flatten().chain(keepers).map(|id| (*id, position)));
+            let hash = self.hashing.hash_one(
+                topic
+                    .as_ref()
+                    .or_else(|| event.user())
+                    .map_or("", |name| name),
+            );
+            let keepers = by_name
+                .range((hash, 0)..=(hash, WatcherId::MAX))
+                .map(|(_, id)| id);
+            wanted.extend(
+                by_gateway
+                    .get(gateway)
+                    .into_iter()
+                    .flatten()
+                    .chain(keepers)
+                    .map(|id| (*id, position)),
+            );
         }
         wanted.sort_unstable();
         wanted.dedup();
         for of_one in wanted.chunk_by(|one, next| one.0 == next.0) {
-            let Some(inbox) = inboxes.get_mut(&of_one[0].0) else { continue };
-            let part = || of_one.iter().map(|(_, position)| events[*position].clone()).collect();
+            let Some(inbox) = inboxes.get_mut(&of_one[0].0) else {
+                continue;
+            };
+            let part = || {
+                of_one
+                    .iter()
+                    .map(|(_, position)| events[*position].clone())
+                    .collect()
+            };
             inbox.add(change, (of_one.len() < events.len()).then(part));
         }
     }
@@ -146,13 +194,20 @@ impl Interests {
 
     /// Wakes all watchers with a filter.
     pub(crate) fn wake_all(&self) {
-        self.routes.lock().inboxes.values().for_each(|inbox| inbox.wake.notify_one());
+        self.routes
+            .lock()
+            .inboxes
+            .values()
+            .for_each(|inbox| inbox.wake.notify_one());
     }
 }
 
 impl Inbox {
     fn add(&mut self, change: &Arc<Change>, events: Option<Vec<Event>>) {
-        let routed = RoutedChange { change: Arc::clone(change), events };
+        let routed = RoutedChange {
+            change: Arc::clone(change),
+            events,
+        };
         self.events += routed.len();
         self.changes.push_back(routed);
         if self.events > INBOX_EVENTS_MAX.get() {
@@ -182,7 +237,14 @@ impl Interest {
         let mut routes = of.routes.lock();
         routes.next_id += 1;
         let (id, kept) = (routes.next_id, BTreeMap::new());
-        Self { of: Arc::clone(of), id, gateway: None, kept, asks_for_topics, wake: Arc::default() }
+        Self {
+            of: Arc::clone(of),
+            id,
+            gateway: None,
+            kept,
+            asks_for_topics,
+            wake: Arc::default(),
+        }
     }
 
     pub(crate) fn is_filtering(&self) -> bool {
@@ -203,9 +265,23 @@ impl Interest {
         }
         if let Some(gateway) = &self.gateway {
             let wake = Arc::clone(&self.wake);
-            routes.inboxes.insert(self.id, Inbox { from: routes.latest, changes: VecDeque::new(), events: 0, wake });
-            routes.by_gateway.entry(Arc::clone(gateway)).or_default().push(self.id);
-            routes.of_all_topics.extend((!self.asks_for_topics).then_some(self.id));
+            routes.inboxes.insert(
+                self.id,
+                Inbox {
+                    from: routes.latest,
+                    changes: VecDeque::new(),
+                    events: 0,
+                    wake,
+                },
+            );
+            routes
+                .by_gateway
+                .entry(Arc::clone(gateway))
+                .or_default()
+                .push(self.id);
+            routes
+                .of_all_topics
+                .extend((!self.asks_for_topics).then_some(self.id));
         }
     }
 
@@ -235,13 +311,19 @@ impl Interest {
 
     /// Takes the wanted changes after `cursor` and up to `until`, which is published. The error is
     /// the revision up to which the watcher has to read the retained changes first.
-    pub(crate) fn take(&self, cursor: Revision, until: Revision) -> Result<Vec<RoutedChange>, Revision> {
+    pub(crate) fn take(
+        &self,
+        cursor: Revision,
+        until: Revision,
+    ) -> Result<Vec<RoutedChange>, Revision> {
         let inboxes = &mut self.of.routes.lock().inboxes;
         let inbox = inboxes.get_mut(&self.id).ok_or(until)?;
         if cursor < inbox.from {
             return Err(inbox.from.min(until));
         }
-        let count = inbox.changes.partition_point(|routed| routed.revision() <= until);
+        let count = inbox
+            .changes
+            .partition_point(|routed| routed.revision() <= until);
         let mut taken: Vec<_> = inbox.changes.drain(..count).collect();
         inbox.events -= taken.iter().map(RoutedChange::len).sum::<usize>();
         taken.retain(|routed| routed.revision() > cursor);

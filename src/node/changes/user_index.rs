@@ -73,23 +73,46 @@ pub(super) struct Walk {
 impl EventIndex {
     /// Creates an index for about this many events.
     pub(super) fn new(events: usize) -> Self {
-        let buckets = vec![0; (events / EVENTS_PER_BUCKET).clamp(1, BUCKETS_MAX).next_power_of_two()];
-        Self { key: random::number(), buckets, steps: VecDeque::new(), runs: VecDeque::new(), first: 1 }
+        let buckets = vec![
+            0;
+            (events / EVENTS_PER_BUCKET)
+                .clamp(1, BUCKETS_MAX)
+                .next_power_of_two()
+        ];
+        Self {
+            key: random::number(),
+            buckets,
+            steps: VecDeque::new(),
+            runs: VecDeque::new(),
+            first: 1,
+        }
     }
 
     /// Adds consecutive events or rows from `place` on: the user of each, if any, and whether it
     /// closes a connection. Events come in order; rows come when they are listed.
-    pub(super) fn add<'a>(&mut self, place: EventPlace, users: impl Iterator<Item = Option<(&'a str, bool)>>) {
+    pub(super) fn add<'a>(
+        &mut self,
+        place: EventPlace,
+        users: impl Iterator<Item = Option<(&'a str, bool)>>,
+    ) {
         let number = self.first + self.steps.len() as u64;
         self.runs.push_back(Run { number, place });
         let from = self.steps.len();
         for user in users {
-            let tag = user.map_or(0, |(user, is_close)| self.hash(user) | if is_close { CLOSE } else { 0 });
-            self.steps.push_back(Step { tag, back: u32::MAX });
+            let tag = user.map_or(0, |(user, is_close)| {
+                self.hash(user) | if is_close { CLOSE } else { 0 }
+            });
+            self.steps.push_back(Step {
+                tag,
+                back: u32::MAX,
+            });
         }
         // In a loop of their own, the reads of the buckets do not wait for each other.
         let mask = self.buckets.len() - 1;
-        for (number, step) in (number..).zip(self.steps.range_mut(from..)).filter(|(_, step)| step.tag != 0) {
+        for (number, step) in (number..)
+            .zip(self.steps.range_mut(from..))
+            .filter(|(_, step)| step.tag != 0)
+        {
             let before = std::mem::replace(&mut self.buckets[step.tag as usize & mask], number);
             step.back = u32::try_from(number - before).unwrap_or(u32::MAX);
         }
@@ -97,8 +120,15 @@ impl EventIndex {
 
     /// Removes the oldest steps up to revision `floor`.
     pub(super) fn trim(&mut self, floor: Revision) {
-        while self.runs.pop_front_if(|run| run.place.revision <= floor).is_some() {}
-        let count = self.runs.front().map_or(self.steps.len(), |run| (run.number - self.first) as usize);
+        while self
+            .runs
+            .pop_front_if(|run| run.place.revision <= floor)
+            .is_some()
+        {}
+        let count = self
+            .runs
+            .front()
+            .map_or(self.steps.len(), |run| (run.number - self.first) as usize);
         self.steps.drain(..count);
         self.first += count as u64;
     }
@@ -121,13 +151,18 @@ impl EventIndex {
 
     pub(super) fn begin_walk(&self, user: &str) -> Walk {
         let hash = self.hash(user);
-        Walk { hash, next: self.buckets[hash as usize & (self.buckets.len() - 1)] }
+        Walk {
+            hash,
+            next: self.buckets[hash as usize & (self.buckets.len() - 1)],
+        }
     }
 
     /// Collects the places among the next `limit` steps. Returns whether there may be more.
     pub(super) fn walk(&self, walk: &mut Walk, limit: usize, places: &mut Vec<EventPlace>) -> bool {
         for _ in 0..limit {
-            let Some((number, tag)) = self.step(walk) else { return false };
+            let Some((number, tag)) = self.step(walk) else {
+                return false;
+            };
             places.extend((tag & !CLOSE == walk.hash).then(|| self.place(number)));
         }
         true
@@ -135,18 +170,29 @@ impl EventIndex {
 
     /// Number and tag of the next step of a bucket.
     fn step(&self, walk: &mut Walk) -> Option<(u64, u64)> {
-        let step = self.steps.get(usize::try_from(walk.next.checked_sub(self.first)?).ok()?)?;
+        let step = self
+            .steps
+            .get(usize::try_from(walk.next.checked_sub(self.first)?).ok()?)?;
         let number = walk.next;
         walk.next = number.saturating_sub(step.back.into());
         Some((number, step.tag))
     }
 
     fn place(&self, number: u64) -> EventPlace {
-        let Run { number: first, place } = self.runs[self.runs.partition_point(|run| run.number <= number) - 1];
+        let Run {
+            number: first,
+            place,
+        } = self.runs[self.runs.partition_point(|run| run.number <= number) - 1];
         let offset = (number - first) as u32;
         match place.row {
-            Some(row) => EventPlace { row: Some(row + offset), ..place },
-            None => EventPlace { event: place.event + offset, ..place },
+            Some(row) => EventPlace {
+                row: Some(row + offset),
+                ..place
+            },
+            None => EventPlace {
+                event: place.event + offset,
+                ..place
+            },
         }
     }
 
@@ -175,26 +221,48 @@ mod tests {
         for revision in 1..=9 {
             let user = if revision % 3 == 0 { "b" } else { "a" };
             let events = [None, Some((user, revision % 4 == 0))];
-            trail.add(EventPlace { revision, event: 0, row: None }, events.into_iter());
+            trail.add(
+                EventPlace {
+                    revision,
+                    event: 0,
+                    row: None,
+                },
+                events.into_iter(),
+            );
         }
         assert_eq!(revisions(&trail, "a"), [8, 7, 5, 4, 2, 1]);
         assert_eq!(revisions(&trail, "b"), [9, 6, 3]);
-        assert_eq!((trail.closed("a"), trail.closed("b"), trail.closed("c")), (Some(8), None, None));
+        assert_eq!(
+            (trail.closed("a"), trail.closed("b"), trail.closed("c")),
+            (Some(8), None, None)
+        );
         // Connections that are listed late are older than the changes before them.
         trail.add(
-            EventPlace { revision: 5, event: 0, row: Some(3) },
+            EventPlace {
+                revision: 5,
+                event: 0,
+                row: Some(3),
+            },
             [Some(("b", true)), Some(("a", true))].into_iter(),
         );
         assert_eq!((trail.closed("a"), trail.closed("b")), (Some(8), Some(5)));
         let mut places = Vec::new();
         trail.walk(&mut trail.begin_walk("a"), 4, &mut places);
-        let expected =
-            [(5, 0, Some(4)), (8, 1, None)].map(|(revision, event, row)| EventPlace { revision, event, row });
+        let expected = [(5, 0, Some(4)), (8, 1, None)].map(|(revision, event, row)| EventPlace {
+            revision,
+            event,
+            row,
+        });
         assert_eq!(places, expected);
 
         trail.trim(6);
-        assert_eq!((revisions(&trail, "a"), revisions(&trail, "b")), (vec![5, 8, 7], vec![5, 9]));
+        assert_eq!(
+            (revisions(&trail, "a"), revisions(&trail, "b")),
+            (vec![5, 8, 7], vec![5, 9])
+        );
         trail.trim(9);
-        assert!(trail.runs.is_empty() && trail.steps.is_empty() && revisions(&trail, "a").is_empty());
+        assert!(
+            trail.runs.is_empty() && trail.steps.is_empty() && revisions(&trail, "a").is_empty()
+        );
     }
 }

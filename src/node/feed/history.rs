@@ -29,10 +29,15 @@ pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> Histor
     let mut found = Vec::new();
     let mut change: Option<(Arc<Change>, Arc<Vec<Event>>)> = None;
     for (index, place) in places.iter().enumerate() {
-        if change.as_ref().is_none_or(|(change, _)| change.revision != place.revision) {
+        if change
+            .as_ref()
+            .is_none_or(|(change, _)| change.revision != place.revision)
+        {
             // Decoding a change takes up to a millisecond.
             tokio::task::yield_now().await;
-            change = hub.change(place.revision).map(|change| (Arc::clone(&change), change.events()));
+            change = hub
+                .change(place.revision)
+                .map(|change| (Arc::clone(&change), change.events()));
         }
         if let Some((change, events)) = &change {
             lines_of(change, events, user, place, &mut found);
@@ -46,27 +51,52 @@ pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> Histor
     let oldest_revision = cut.max(hub.floor());
     let start = oldest_revision.max(hub.start_of(scope::app_of(user)));
     found.retain(|(revision, _)| *revision > start);
-    History { lines: found.into_iter().map(|(_, line)| line).collect(), oldest_revision }
+    History {
+        lines: found.into_iter().map(|(_, line)| line).collect(),
+        oldest_revision,
+    }
 }
 
 /// Keeps the newest places, in whole revisions. Returns the newest revision that is left out, or 0.
 fn newest(places: &mut Vec<EventPlace>) -> Revision {
-    let Some(excess) = places.len().checked_sub(CHANGES_MAX).filter(|excess| *excess > 0) else { return 0 };
+    let Some(excess) = places
+        .len()
+        .checked_sub(CHANGES_MAX)
+        .filter(|excess| *excess > 0)
+    else {
+        return 0;
+    };
     let first = places[excess].revision;
     let from = places.partition_point(|place| place.revision < first);
-    places.drain(..from).next_back().map_or(0, |last| last.revision)
+    places
+        .drain(..from)
+        .next_back()
+        .map_or(0, |last| last.revision)
 }
 
-fn lines_of(change: &Change, events: &[Event], user: &str, place: &EventPlace, found: &mut Vec<(Revision, Bytes)>) {
+fn lines_of(
+    change: &Change,
+    events: &[Event],
+    user: &str,
+    place: &EventPlace,
+    found: &mut Vec<(Revision, Bytes)>,
+) {
     let at = clock::rfc3339(change.at_ms);
     let event = place.event as usize;
     let before = change.number(&events[..event]);
-    let listed =
-        place.row.and_then(|row| Some((change.end(event).and_then(RetainedSessionEnd::listed)?, row as usize)));
+    let listed = place.row.and_then(|row| {
+        Some((
+            change.end(event).and_then(RetainedSessionEnd::listed)?,
+            row as usize,
+        ))
+    });
     let closed = listed.map(|(listed, row)| (listed.event(row), listed.row(row).1));
     let (event, first) = match &closed {
         // The line about the end of the session comes first.
-        Some((closed, rows_before)) => (closed, before + event_json::count(&events[event]) + rows_before),
+        Some((closed, rows_before)) => (
+            closed,
+            before + event_json::count(&events[event]) + rows_before,
+        ),
         None => (&events[event], before),
     };
     // The index knows users by their hashes.
@@ -74,7 +104,10 @@ fn lines_of(change: &Change, events: &[Event], user: &str, place: &EventPlace, f
         return;
     }
     let lines = event_json::lines(event, change.revision, &at);
-    found.extend(
-        (first..).zip(lines).map(|(n, line)| (change.revision, event_json::encode(&EventLine { n: Some(n), ..line }))),
-    );
+    found.extend((first..).zip(lines).map(|(n, line)| {
+        (
+            change.revision,
+            event_json::encode(&EventLine { n: Some(n), ..line }),
+        )
+    }));
 }

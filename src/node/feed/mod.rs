@@ -108,7 +108,10 @@ impl Feeds {
 
     /// Opens a feed that gives the user and the place of each line. Its lines contain no marks, so
     /// they are the same for every reader.
-    pub(super) fn follow(self: &Arc<Self>, request: FeedRequest) -> Result<BoxStream<'static, FeedEntry>, FeedError> {
+    pub(super) fn follow(
+        self: &Arc<Self>,
+        request: FeedRequest,
+    ) -> Result<BoxStream<'static, FeedEntry>, FeedError> {
         self.read(request, false)
     }
 
@@ -122,7 +125,11 @@ impl Feeds {
         let skip = request.from.unwrap_or((applied, None));
         let floor = self.hub.floor();
         if skip.0 > applied {
-            return Err(FeedError::Ahead { asked: skip.0, now: applied, oldest: floor });
+            return Err(FeedError::Ahead {
+                asked: skip.0,
+                now: applied,
+                oldest: floor,
+            });
         }
         let cursor = before(self.first_absence(&request, skip)).min(before(skip));
         if cursor < floor {
@@ -145,7 +152,9 @@ impl Feeds {
             lag: metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process)),
             _watching: WatchGauge::begin(&self.process),
         };
-        Ok(Box::pin(stream::unfold(reader, |mut reader| async move { reader.next().await.map(|item| (item, reader)) })))
+        Ok(Box::pin(stream::unfold(reader, |mut reader| async move {
+            reader.next().await.map(|item| (item, reader))
+        })))
     }
 
     /// Mark after which users may have left whose `user.offline` this reader had not received at
@@ -165,7 +174,11 @@ impl Feeds {
 
 /// Revision after which to read for what follows a mark. What follows (R, n) begins within R.
 fn before(mark: Mark) -> Revision {
-    if mark.1.is_some() { mark.0.saturating_sub(1) } else { mark.0 }
+    if mark.1.is_some() {
+        mark.0.saturating_sub(1)
+    } else {
+        mark.0
+    }
 }
 
 impl FeedReader {
@@ -192,12 +205,24 @@ impl FeedReader {
                 continue;
             }
             if let Some(change) = self.changes.pop_front() {
-                self.expanding = Some(Expansion { events: change.events(), change, event: 0, n: 0, closing: None });
+                self.expanding = Some(Expansion {
+                    events: change.events(),
+                    change,
+                    event: 0,
+                    n: 0,
+                    closing: None,
+                });
                 continue;
             }
             let Position { applied, restarts } = *self.position.borrow_and_update();
-            let Feeds { hub, confirmed, confirm_within, .. } = &*self.of;
-            if restarts != self.restarts || confirmed.age().is_none_or(|age| age > *confirm_within) {
+            let Feeds {
+                hub,
+                confirmed,
+                confirm_within,
+                ..
+            } = &*self.of;
+            if restarts != self.restarts || confirmed.age().is_none_or(|age| age > *confirm_within)
+            {
                 return None;
             }
             // A reader that fell behind the retained changes learns that when it resumes with its
@@ -217,7 +242,10 @@ impl FeedReader {
                 continue;
             }
             let quiet = PROGRESS_EVERY.saturating_sub(self.said.0.elapsed());
-            let due = self.absences.due().map(|due| due.saturating_duration_since(Instant::now()));
+            let due = self
+                .absences
+                .due()
+                .map(|due| due.saturating_duration_since(Instant::now()));
             let wait = due.map_or(quiet, |due| quiet.min(due));
             if let Ok(Err(_)) = Deadline::after(wait).limit(self.position.changed()).await {
                 return None;
@@ -277,7 +305,10 @@ impl FeedReader {
     /// Shows that a user is offline, which happened before the latest line.
     fn tell_absence(&mut self, (place, absence): (FeedPlace, Absence)) {
         let at = clock::rfc3339(absence.at_ms);
-        let line = EventLine { n: Some(place.n), ..event_json::offline(&absence.user, place.revision, &at) };
+        let line = EventLine {
+            n: Some(place.n),
+            ..event_json::offline(&absence.user, place.revision, &at)
+        };
         if !wanted(&self.request, &line) {
             return;
         }
@@ -288,23 +319,46 @@ impl FeedReader {
     }
 
     /// Queues a line, with the mark to resume after, the place of its change and the user.
-    fn push(&mut self, line: EventLine<'_>, mark: Mark, place: Option<FeedPlace>, user: Option<Arc<str>>) {
+    fn push(
+        &mut self,
+        line: EventLine<'_>,
+        mark: Mark,
+        place: Option<FeedPlace>,
+        user: Option<Arc<str>>,
+    ) {
         let waits = self.absences.first();
         let text = || marks::text_with_absences(mark, waits.map(FeedPlace::mark)).into_boxed_str();
         let resume = self.tells_marks.then(text);
-        let json = event_json::encode(&EventLine { mark: resume.as_deref(), ..line });
-        self.ready.push_back(FeedEntry { item: FeedItem { mark, resume, json }, user, place, waits });
+        let json = event_json::encode(&EventLine {
+            mark: resume.as_deref(),
+            ..line
+        });
+        self.ready.push_back(FeedEntry {
+            item: FeedItem { mark, resume, json },
+            user,
+            place,
+            waits,
+        });
     }
 
     /// Whether a line is held back: `user.offline` until the grace is over, and `user.online` if
     /// the user returned before.
-    fn keeps_back(&mut self, line: &EventLine<'_>, user: Option<&Arc<str>>, place: FeedPlace, at_ms: u64) -> bool {
-        let Some(user) = user.filter(|_| self.absences.is_active()) else { return false };
+    fn keeps_back(
+        &mut self,
+        line: &EventLine<'_>,
+        user: Option<&Arc<str>>,
+        place: FeedPlace,
+        at_ms: u64,
+    ) -> bool {
+        let Some(user) = user.filter(|_| self.absences.is_active()) else {
+            return false;
+        };
         match line.kind {
             event_json::ONLINE => self.absences.end(user),
             event_json::OFFLINE => {
                 let may_be_known = place < self.begins() && self.request.settled.is_none();
-                self.absences.begin(place, Arc::clone(user), at_ms, may_be_known);
+                self.absences
+                    .begin(place, Arc::clone(user), at_ms, may_be_known);
                 true
             }
             _ => false,
@@ -321,17 +375,27 @@ impl FeedReader {
         let revision = expansion.change.revision;
         let first = expansion.n;
         expansion.n += event_json::count(event);
-        let is_of_app = event.user().is_some() || matches!(event, Event::TopicJoined { .. } | Event::TopicLeft { .. });
+        let is_of_app = event.user().is_some()
+            || matches!(event, Event::TopicJoined { .. } | Event::TopicLeft { .. });
         if !concerns(&self.request, event) || (is_of_app && revision <= self.app_start) {
             return;
         }
         let of_event = event_json::lines(event, revision, at);
-        debug_assert_eq!(of_event.len() as u32, expansion.n - first, "lines are counted as they are made");
+        debug_assert_eq!(
+            of_event.len() as u32,
+            expansion.n - first,
+            "lines are counted as they are made"
+        );
         for (n, line) in (first..).zip(of_event) {
             let place = FeedPlace { revision, n };
             let is_kept_back = self.keeps_back(&line, event.user(), place, expansion.change.at_ms);
             if !is_kept_back && place >= self.begins() && wanted(&self.request, &line) {
-                self.push(EventLine { n: Some(n), ..line }, (revision, Some(n)), Some(place), event.user().cloned());
+                self.push(
+                    EventLine { n: Some(n), ..line },
+                    (revision, Some(n)),
+                    Some(place),
+                    event.user().cloned(),
+                );
             }
         }
     }
@@ -343,7 +407,9 @@ fn concerns(request: &FeedRequest, event: &Event) -> bool {
         Some(user) => is_of(request, user),
         None if request.user.is_some() || request.bare_prefix().is_some() => false,
         None => match event {
-            Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => scope::app_of(topic) == request.app(),
+            Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => {
+                scope::app_of(topic) == request.app()
+            }
             // All apps share the gateways.
             _ => true,
         },
@@ -353,7 +419,10 @@ fn concerns(request: &FeedRequest, event: &Event) -> bool {
 fn is_of(request: &FeedRequest, user: &str) -> bool {
     scope::app_of(user) == request.app()
         && request.user.as_deref().is_none_or(|wanted| wanted == user)
-        && request.prefix.as_deref().is_none_or(|prefix| user.starts_with(prefix))
+        && request
+            .prefix
+            .as_deref()
+            .is_none_or(|prefix| user.starts_with(prefix))
 }
 
 fn wanted(request: &FeedRequest, line: &EventLine<'_>) -> bool {

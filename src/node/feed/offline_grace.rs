@@ -45,7 +45,11 @@ pub(super) struct Absence {
 
 impl Absences {
     pub(super) fn new(grace: Duration) -> Self {
-        Self { grace, waiting: BTreeMap::new(), places: HashMap::default() }
+        Self {
+            grace,
+            waiting: BTreeMap::new(),
+            places: HashMap::default(),
+        }
     }
 
     /// Whether `user.offline` lines wait at all.
@@ -54,16 +58,33 @@ impl Absences {
     }
 
     /// Begins the absence of a user.
-    pub(super) fn begin(&mut self, place: FeedPlace, user: Arc<str>, at_ms: u64, may_be_known: bool) {
+    pub(super) fn begin(
+        &mut self,
+        place: FeedPlace,
+        user: Arc<str>,
+        at_ms: u64,
+        may_be_known: bool,
+    ) {
         let passed = Duration::from_millis(wall_ms().saturating_sub(at_ms));
         let due = Instant::now() + self.grace.saturating_sub(passed);
         self.places.insert(Arc::clone(&user), place);
-        self.waiting.insert(place, Absence { user, at_ms, may_be_known, due });
+        self.waiting.insert(
+            place,
+            Absence {
+                user,
+                at_ms,
+                may_be_known,
+                due,
+            },
+        );
     }
 
     /// Ends the absence of a user. Returns whether the return need not be reported.
     pub(super) fn end(&mut self, user: &str) -> bool {
-        let absence = self.places.remove(user).and_then(|place| self.waiting.remove(&place));
+        let absence = self
+            .places
+            .remove(user)
+            .and_then(|place| self.waiting.remove(&place));
         absence.is_some_and(|absence| !absence.may_be_known)
     }
 
@@ -93,7 +114,9 @@ impl Absences {
 
     /// Time at which the first absence outlasts the grace.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.waiting.first_key_value().map(|(_, absence)| absence.due)
+        self.waiting
+            .first_key_value()
+            .map(|(_, absence)| absence.due)
     }
 
     /// Place of the first absence.
@@ -119,11 +142,19 @@ mod tests {
         absences.begin(place(2), "bob".into(), now_ms, false);
         absences.begin(place(3), "cat".into(), now_ms, true);
         assert!(absences.end("ann") && !absences.end("ann") && !absences.end("dan"));
-        assert!(!absences.end("cat"), "the reader may believe that cat is away");
+        assert!(
+            !absences.end("cat"),
+            "the reader may believe that cat is away"
+        );
         assert_eq!((absences.first(), absences.over()), (Some(place(2)), None));
         assert_eq!(absences.over_before(now_ms + 29_999), None);
         tokio::time::advance(GRACE).await;
-        assert_eq!(absences.over().map(|(place, absence)| (place, absence.user)), Some((place(2), "bob".into())));
+        assert_eq!(
+            absences
+                .over()
+                .map(|(place, absence)| (place, absence.user)),
+            Some((place(2), "bob".into()))
+        );
         assert_eq!((absences.first(), absences.due()), (None, None));
         assert!(!absences.end("bob"), "that was told");
     }
@@ -133,9 +164,20 @@ mod tests {
         let (mut absences, now_ms) = (Absences::new(GRACE), wall_ms());
         for revision in 0..=WAITING_MAX as u64 {
             assert_eq!(absences.over_before(now_ms), None);
-            absences.begin(place(revision), format!("u-{revision}").into(), now_ms, false);
+            absences.begin(
+                place(revision),
+                format!("u-{revision}").into(),
+                now_ms,
+                false,
+            );
         }
-        assert_eq!(absences.over_before(now_ms).map(|(place, _)| place), Some(place(0)));
-        assert_eq!((absences.over_before(now_ms), absences.places.len()), (None, WAITING_MAX));
+        assert_eq!(
+            absences.over_before(now_ms).map(|(place, _)| place),
+            Some(place(0))
+        );
+        assert_eq!(
+            (absences.over_before(now_ms), absences.places.len()),
+            (None, WAITING_MAX)
+        );
     }
 }

@@ -5,20 +5,21 @@ use std::sync::Arc;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
-    ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, Attachment, AttachmentCommand, AttachmentId,
-    AuditRecord, Batch, Command, ConnectionId, DeadLetter, Directory, Entry, Event, Failing, FeedPlace,
-    GatewayAddresses, Handover, KeyHash, MessageRule, MessageRules, Op, OpenSession, Per, Policy, Reason,
-    ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange, RuleCommand, Secret,
-    StoreChoice, StreamKind, UrlOwner, WebhookReport,
+    ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, Attachment,
+    AttachmentCommand, AttachmentId, AuditRecord, Batch, Command, ConnectionId, DeadLetter,
+    Directory, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, KeyHash, MessageRule,
+    MessageRules, Op, OpenSession, Per, Policy, Reason, ReceiverProgress, ReceiverReport, Register,
+    Retention, Revocation, Role, RuleChange, RuleCommand, Secret, StoreChoice, StreamKind,
+    UrlOwner, WebhookReport,
 };
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats};
 use switchboard_wire::later::{
-    APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest, REVOCATIONS_FRAME,
-    Revocations,
+    APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest,
+    REVOCATIONS_FRAME, Revocations,
 };
 use switchboard_wire::peer::{
-    Ack, Answer, CachedEvent, ClientState, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Missed, Payload,
-    Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions, WatchFrame,
+    Ack, Answer, CachedEvent, ClientState, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message,
+    Missed, Payload, Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions, WatchFrame,
 };
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
@@ -28,13 +29,28 @@ use super::{at, check, decode_entry, encode_entry, fixture, open, register, webh
 
 /// Entries with everything that format 4 added, and the state after them.
 fn applied_of_form_4() -> (Vec<Entry>, Directory) {
-    let revocation = |issued_before_ms| Revocation { issued_before_ms, until_ms: 1_800_000_000_000 };
-    let revoke = |user: &str, before| Command::RevokeTokens { user: user.into(), revocation: revocation(before) };
+    let revocation = |issued_before_ms| Revocation {
+        issued_before_ms,
+        until_ms: 1_800_000_000_000,
+    };
+    let revoke = |user: &str, before| Command::RevokeTokens {
+        user: user.into(),
+        revocation: revocation(before),
+    };
     let commands = [
         vec![Command::AdoptForm4],
-        vec![revoke("alice", 1_700_000_000_000), revoke("bob", 1_700_000_000_001)],
-        vec![Command::ForgetRevocation { user: "bob".into(), made: 2 }],
-        vec![Command::PutPatientWebhook { webhook: webhook(1), offline_after_ms: 5000 }],
+        vec![
+            revoke("alice", 1_700_000_000_000),
+            revoke("bob", 1_700_000_000_001),
+        ],
+        vec![Command::ForgetRevocation {
+            user: "bob".into(),
+            made: 2,
+        }],
+        vec![Command::PutPatientWebhook {
+            webhook: webhook(1),
+            offline_after_ms: 5000,
+        }],
         vec![Command::OpenSession(open("gw-1"))],
         vec![Command::Batch(Batch {
             epoch: 5,
@@ -47,7 +63,10 @@ fn applied_of_form_4() -> (Vec<Entry>, Directory) {
 
 /// Entries with these commands, and the state after them.
 fn applied(commands: Vec<Vec<Command>>) -> (Vec<Entry>, Directory) {
-    let entry = |commands| Entry { at_ms: 1_700_000_000_456, commands };
+    let entry = |commands| Entry {
+        at_ms: 1_700_000_000_456,
+        commands,
+    };
     let entries: Vec<Entry> = commands.into_iter().map(entry).collect();
     let mut directory = Directory::default();
     for (revision, entry) in (1..).zip(&entries) {
@@ -60,7 +79,10 @@ fn applied(commands: Vec<Vec<Command>>) -> (Vec<Entry>, Directory) {
 /// Returns the state as it is read again.
 fn check_form(form: u8, entries: &[Entry], forms: &[u8], directory: &Directory) -> Directory {
     let bytes: Vec<Vec<u8>> = entries.iter().map(encode_entry).collect();
-    assert_eq!(bytes.iter().map(|bytes| bytes[0]).collect::<Vec<_>>(), forms);
+    assert_eq!(
+        bytes.iter().map(|bytes| bytes[0]).collect::<Vec<_>>(),
+        forms
+    );
     for (entry, bytes) in entries.iter().zip(&bytes) {
         assert_eq!(decode_entry(bytes).as_ref(), Ok(entry));
     }
@@ -68,7 +90,10 @@ fn check_form(form: u8, entries: &[Entry], forms: &[u8], directory: &Directory) 
     let mut bytes = Vec::new();
     directory.write_to(&mut bytes).unwrap();
     let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
-    assert_eq!((read.digest(), read.check_invariants()), (directory.digest(), Ok(())));
+    assert_eq!(
+        (read.digest(), read.check_invariants()),
+        (directory.digest(), Ok(()))
+    );
     fixture::check(&at(&format!("state-{form}.hex")), &bytes);
     read
 }
@@ -77,7 +102,13 @@ fn key(name: &str) -> ApiKey {
     ApiKey {
         name: name.into(),
         hash: KeyHash::of(name),
-        roles: vec![Role::Read, Role::Push, Role::Control, Role::Gateway, Role::Admin],
+        roles: vec![
+            Role::Read,
+            Role::Push,
+            Role::Control,
+            Role::Gateway,
+            Role::Admin,
+        ],
         users: vec!["shop-*".into()],
         topics: vec!["room:*".into()],
         rate_per_s: 100,
@@ -110,23 +141,57 @@ fn form_4_keeps_its_form_and_is_written_only_where_it_is_needed() {
 fn form_5_keeps_its_form_and_is_written_only_where_it_is_needed() {
     let (entries, directory) = applied(vec![
         vec![Command::AdoptForm5],
-        vec![Command::FirstKey(key("first")), Command::PutKey(key("shop")), Command::PutKey(key("chat"))],
-        vec![Command::RemoveKey { name: "chat".into() }],
-        vec![Command::RecordAudit(vec![audit_record("alice"), audit_record("bob")])],
-        vec![Command::RecordAudit(vec![audit_record("carol")]), Command::ForgetAudit { before: 5 }],
+        vec![
+            Command::FirstKey(key("first")),
+            Command::PutKey(key("shop")),
+            Command::PutKey(key("chat")),
+        ],
+        vec![Command::RemoveKey {
+            name: "chat".into(),
+        }],
+        vec![Command::RecordAudit(vec![
+            audit_record("alice"),
+            audit_record("bob"),
+        ])],
+        vec![
+            Command::RecordAudit(vec![audit_record("carol")]),
+            Command::ForgetAudit { before: 5 },
+        ],
         vec![Command::PutWebhook(webhook(1))],
-        vec![Command::SealWebhook { id: 6, secret: Secret::new("swsealed1:AAAA") }],
+        vec![Command::SealWebhook {
+            id: 6,
+            secret: Secret::new("swsealed1:AAAA"),
+        }],
     ]);
     let read = check_form(5, &entries, &[5, 5, 5, 5, 5, 3, 5], &directory);
-    assert_eq!(read.keys().map(|key| &*key.name).collect::<Vec<_>>(), ["first", "shop"]);
-    assert_eq!(read.webhook(6).unwrap().webhook.secret.reveal(), "swsealed1:AAAA");
+    assert_eq!(
+        read.keys().map(|key| &*key.name).collect::<Vec<_>>(),
+        ["first", "shop"]
+    );
+    assert_eq!(
+        read.webhook(6).unwrap().webhook.secret.reveal(),
+        "swsealed1:AAAA"
+    );
 }
 
 fn app(id: &str) -> Arc<App> {
-    let events = vec![AppEvent::ChannelOccupied, AppEvent::MemberRemoved, AppEvent::SubscriptionCount];
-    let webhook = AppWebhook { url: "https://example.com/".into(), events, channel_prefix: "p".into(), batch: true };
-    let settings =
-        AppSettings { connections_max: 7, events_per_second: 8, batch_events_max: 9, ..AppSettings::default() };
+    let events = vec![
+        AppEvent::ChannelOccupied,
+        AppEvent::MemberRemoved,
+        AppEvent::SubscriptionCount,
+    ];
+    let webhook = AppWebhook {
+        url: "https://example.com/".into(),
+        events,
+        channel_prefix: "p".into(),
+        batch: true,
+    };
+    let settings = AppSettings {
+        connections_max: 7,
+        events_per_second: 8,
+        batch_events_max: 9,
+        ..AppSettings::default()
+    };
     let previous_secret = Some((Secret::new("former"), 1_800_000_000_000));
     Arc::new(App {
         previous_secret,
@@ -138,63 +203,126 @@ fn app(id: &str) -> Arc<App> {
 
 #[test]
 fn form_6_keeps_its_form_and_is_written_only_where_it_is_needed() {
-    let member = Membership { app: "shop", channel: "presence-a", user: "alice", info: "{}" };
+    let member = Membership {
+        app: "shop",
+        channel: "presence-a",
+        user: "alice",
+        info: "{}",
+    };
     let topics = vec![scoped("shop", "presence-a"), member.topic()];
-    let ops = vec![Op::Join { topics }, Op::Register(register(1, &scoped("shop", "alice")))];
+    let ops = vec![
+        Op::Join { topics },
+        Op::Register(register(1, &scoped("shop", "alice"))),
+    ];
     let (entries, directory) = applied(vec![
         vec![Command::OpenSession(open("gw-1"))],
-        ["shop", "chat"].map(|id| Command::App(AppCommand::Put(app(id)))).into(),
-        vec![Command::Batch(Batch { epoch: 1, seq: Some(1), ops })],
+        ["shop", "chat"]
+            .map(|id| Command::App(AppCommand::Put(app(id))))
+            .into(),
+        vec![Command::Batch(Batch {
+            epoch: 1,
+            seq: Some(1),
+            ops,
+        })],
         vec![Command::App(AppCommand::Remove("chat".into()))],
-        vec![Command::App(AppCommand::DropMembers { app: "chat".into(), epoch: 1 })],
-        vec![Command::App(AppCommand::ReportWebhooks { app: "shop".into(), posted: 3 })],
+        vec![Command::App(AppCommand::DropMembers {
+            app: "chat".into(),
+            epoch: 1,
+        })],
+        vec![Command::App(AppCommand::ReportWebhooks {
+            app: "shop".into(),
+            posted: 3,
+        })],
     ]);
     let read = check_form(6, &entries, &[3, 6, 3, 6, 6, 6], &directory);
     assert!(read.members().contains(&member));
-    assert_eq!((read.apps().len(), read.posted("shop"), read.stats_of(Some("shop")).users), (1, 3, 1));
+    assert_eq!(
+        (
+            read.apps().len(),
+            read.posted("shop"),
+            read.stats_of(Some("shop")).users
+        ),
+        (1, 3, 1)
+    );
 }
 
 #[test]
 fn form_7_keeps_its_form_and_leaves_a_state_that_earlier_releases_read() {
     let (entries, directory) = applied(vec![
         vec![Command::OpenSession(open("gw-1"))],
-        vec![Command::EndSession { epoch: 1, reason: Reason::Closed, fenced: true }],
-        vec![Command::ForgetGateways { names: vec!["gw-1".into(), "gw-2".into()] }],
+        vec![Command::EndSession {
+            epoch: 1,
+            reason: Reason::Closed,
+            fenced: true,
+        }],
+        vec![Command::ForgetGateways {
+            names: vec!["gw-1".into(), "gw-2".into()],
+        }],
     ]);
     let bytes = encode_entry(&entries[2]);
-    assert_eq!((bytes[0], decode_entry(&bytes).as_ref()), (7, Ok(&entries[2])));
+    assert_eq!(
+        (bytes[0], decode_entry(&bytes).as_ref()),
+        (7, Ok(&entries[2]))
+    );
     fixture::check(&at("entry-7.hex"), &bytes);
     assert_eq!((directory.gateways(), directory.form()), (0, 3));
 }
 
 #[test]
 fn form_8_keeps_its_form_and_is_written_only_where_it_is_needed() {
-    let seal = |of| Command::SealUrl { of, url: "http://swsealed1:AAAA@example.com/".into() };
+    let seal = |of| Command::SealUrl {
+        of,
+        url: "http://swsealed1:AAAA@example.com/".into(),
+    };
     let (entries, directory) = applied(vec![
         vec![Command::OpenSession(open("gw-1"))],
         vec![Command::PutWebhook(webhook(1))],
         vec![Command::AdoptForm8],
-        vec![seal(UrlOwner::Session(1)), seal(UrlOwner::Webhook(2)), seal(UrlOwner::Webhook(3))],
+        vec![
+            seal(UrlOwner::Session(1)),
+            seal(UrlOwner::Webhook(2)),
+            seal(UrlOwner::Webhook(3)),
+        ],
     ]);
     let read = check_form(8, &entries, &[3, 3, 8, 8], &directory);
-    assert_eq!(read.urls().filter(|(_, url)| url.contains("swsealed1")).count(), 2);
+    assert_eq!(
+        read.urls()
+            .filter(|(_, url)| url.contains("swsealed1"))
+            .count(),
+        2
+    );
 }
 
 fn rule(name: &str) -> Arc<MessageRule> {
     let (topics, users, retention) = (vec!["room:*".into()], vec!["*".into()], Retention::DEFAULT);
-    Arc::new(MessageRule { name: name.into(), topics, users, retention, is_preset: name == "inboxes" })
+    Arc::new(MessageRule {
+        name: name.into(),
+        topics,
+        users,
+        retention,
+        is_preset: name == "inboxes",
+    })
 }
 
 /// Entries with everything that format 9 added, and the state after them.
 fn applied_of_form_9() -> (Vec<Entry>, Directory) {
     let store = StoreChoice::new(2, false);
-    let put = |name| Command::Rule(RuleCommand::Put { rule: rule(name), generation: 0x0123_4567_89ab_cdef, store });
+    let put = |name| {
+        Command::Rule(RuleCommand::Put {
+            rule: rule(name),
+            generation: 0x0123_4567_89ab_cdef,
+            store,
+        })
+    };
     let moved = StoreChoice::new(3, true);
     applied(vec![
         vec![Command::OpenSession(open("gw-1"))],
         vec![put("inboxes"), put("rooms"), put("other")],
         vec![Command::Rule(RuleCommand::Remove("other".into()))],
-        vec![Command::Rule(RuleCommand::ChooseStore { store: moved, former: Some(store) })],
+        vec![Command::Rule(RuleCommand::ChooseStore {
+            store: moved,
+            former: Some(store),
+        })],
     ])
 }
 
@@ -210,13 +338,28 @@ fn form_9_keeps_its_form_and_is_written_only_where_it_is_needed() {
 /// The same takeover in a full app, before and after the adoption.
 #[test]
 fn form_10_keeps_its_form_and_leaves_earlier_entries_their_outcome() {
-    let policy = Policy::NewestWins { per: Per::User, handover: Handover::Immediate };
-    let claim = |serial, user| {
-        let ops = vec![Op::Register(Register { policy, ..register(serial, &scoped("shop", user)) })];
-        vec![Command::Batch(Batch { epoch: 1, seq: None, ops })]
+    let policy = Policy::NewestWins {
+        per: Per::User,
+        handover: Handover::Immediate,
     };
-    let full =
-        App { settings: AppSettings { connections_max: 1, ..AppSettings::default() }, ..App::clone(&app("shop")) };
+    let claim = |serial, user| {
+        let ops = vec![Op::Register(Register {
+            policy,
+            ..register(serial, &scoped("shop", user))
+        })];
+        vec![Command::Batch(Batch {
+            epoch: 1,
+            seq: None,
+            ops,
+        })]
+    };
+    let full = App {
+        settings: AppSettings {
+            connections_max: 1,
+            ..AppSettings::default()
+        },
+        ..App::clone(&app("shop"))
+    };
     let (entries, directory) = applied(vec![
         vec![Command::OpenSession(open("gw-1"))],
         vec![Command::App(AppCommand::Put(Arc::new(full)))],
@@ -227,74 +370,203 @@ fn form_10_keeps_its_form_and_leaves_earlier_entries_their_outcome() {
         claim(4, "bob"),
     ]);
     let serials = |directory: &Directory| -> Vec<u64> {
-        (1..=4).filter(|serial| directory.connection(ConnectionId { epoch: 1, serial: *serial }).is_some()).collect()
+        (1..=4)
+            .filter(|serial| {
+                directory
+                    .connection(ConnectionId {
+                        epoch: 1,
+                        serial: *serial,
+                    })
+                    .is_some()
+            })
+            .collect()
     };
-    assert_eq!(serials(&applied(entries[..4].iter().map(|entry| entry.commands.clone()).collect()).1), [1]);
-    assert_eq!(serials(&check_form(10, &entries, &[3, 6, 3, 3, 10, 3, 3], &directory)), [3]);
+    assert_eq!(
+        serials(
+            &applied(
+                entries[..4]
+                    .iter()
+                    .map(|entry| entry.commands.clone())
+                    .collect()
+            )
+            .1
+        ),
+        [1]
+    );
+    assert_eq!(
+        serials(&check_form(
+            10,
+            &entries,
+            &[3, 6, 3, 3, 10, 3, 3],
+            &directory
+        )),
+        [3]
+    );
 }
 
 #[test]
 fn form_11_keeps_its_form_and_is_written_only_where_it_is_needed() {
     let (app, url) = (Some("shop".into()), Some("wss://chat.example/".into()));
-    let attachment = Arc::new(Attachment { number: 2, carrier: "gw-1".into(), peer: "gw-1:7200".into(), app, url });
-    let process = |name| OpenSession { addresses: GatewayAddresses::default(), ..open(name) };
+    let attachment = Arc::new(Attachment {
+        number: 2,
+        carrier: "gw-1".into(),
+        peer: "gw-1:7200".into(),
+        app,
+        url,
+    });
+    let process = |name| OpenSession {
+        addresses: GatewayAddresses::default(),
+        ..open(name)
+    };
     let attach = |epoch, name| {
         let OpenSession { gateway, nonce, .. } = open(name);
-        AttachmentCommand::Attach { epoch, gateway, nonce, attachment: Arc::clone(&attachment) }
+        AttachmentCommand::Attach {
+            epoch,
+            gateway,
+            nonce,
+            attachment: Arc::clone(&attachment),
+        }
     };
-    let lose = AttachmentCommand::Lose(AttachmentId { epoch: 2, number: 2 });
+    let lose = AttachmentCommand::Lose(AttachmentId {
+        epoch: 2,
+        number: 2,
+    });
     let (entries, directory) = applied(vec![
         vec![Command::OpenSession(process("chat-1"))],
         vec![Command::OpenSession(process("chat-2"))],
-        [attach(1, "chat-1"), attach(2, "chat-2")].map(Command::Attachment).into(),
+        [attach(1, "chat-1"), attach(2, "chat-2")]
+            .map(Command::Attachment)
+            .into(),
         vec![Command::Attachment(lose.clone())],
     ]);
     let read = check_form(11, &entries, &[3, 3, 11, 11], &directory);
     assert_eq!(read.attachments().collect::<Vec<_>>(), [(1, &attachment)]);
 
-    let events = vec![Event::Attached { epoch: 1, attachment: Arc::clone(&attachment) }];
+    let events = vec![Event::Attached {
+        epoch: 1,
+        attachment: Arc::clone(&attachment),
+    }];
     let snapshot = WatchFrame::SnapshotAttachments(vec![(1, Arc::clone(&attachment))]);
-    let frames = [WatchFrame::Events { revision: 3, at_ms: 4, events }, snapshot];
-    check("attachments-14.hex", &[([attach(1, "chat-1"), lose].map(DirectoryRequest::Attachment), frames)]);
+    let frames = [
+        WatchFrame::Events {
+            revision: 3,
+            at_ms: 4,
+            events,
+        },
+        snapshot,
+    ];
+    check(
+        "attachments-14.hex",
+        &[(
+            [attach(1, "chat-1"), lose].map(DirectoryRequest::Attachment),
+            frames,
+        )],
+    );
 }
 
 #[test]
 fn a_move_of_the_store_keeps_its_form_and_the_generation() {
     let store = StoreChoice::new(2, false);
-    let move_to = |node| vec![Command::Rule(RuleCommand::MoveStore { former: store, node })];
-    let put = vec![Command::Rule(RuleCommand::Put { rule: rule("rooms"), generation: 1, store })];
+    let move_to = |node| {
+        vec![Command::Rule(RuleCommand::MoveStore {
+            former: store,
+            node,
+        })]
+    };
+    let put = vec![Command::Rule(RuleCommand::Put {
+        rule: rule("rooms"),
+        generation: 1,
+        store,
+    })];
     let (entries, directory) = applied(vec![put, move_to(3), move_to(4)]);
     let bytes = encode_entry(&entries[1]);
-    assert_eq!((bytes[0], decode_entry(&bytes).as_ref()), (10, Ok(&entries[1])));
+    assert_eq!(
+        (bytes[0], decode_entry(&bytes).as_ref()),
+        (10, Ok(&entries[1]))
+    );
     fixture::check(&at("entry-10-move.hex"), &bytes);
-    assert_eq!(directory.message_rules().store(), Some(StoreChoice { node: 3, ..store }));
+    assert_eq!(
+        directory.message_rules().store(),
+        Some(StoreChoice { node: 3, ..store })
+    );
 
-    let stop = PlannedStop { node: 2, age_ms: 300, incarnation: Some(9) };
-    let lost = StoreAnswer::Lost { revision: 5, why: "w".into() };
+    let stop = PlannedStop {
+        node: 2,
+        age_ms: 300,
+        incarnation: Some(9),
+    };
+    let lost = StoreAnswer::Lost {
+        revision: 5,
+        why: "w".into(),
+    };
     let answers = [StoreAnswer::Restart(Some(stop)), StoreAnswer::Moving, lost].map(Answer::Store);
-    check("store-answers-14.hex", &[(DirectoryRequest::StoreRestart, answers)]);
+    check(
+        "store-answers-14.hex",
+        &[(DirectoryRequest::StoreRestart, answers)],
+    );
 
-    let removal = DirectoryRequest::Change(switchboard_wire::peer::GroupChange::RemoveKeepingStore { id: 2 });
-    check("kept-stores-15.hex", &[removal, DirectoryRequest::Rule(RuleRequest::MoveKeepingStore(2))]);
+    let removal =
+        DirectoryRequest::Change(switchboard_wire::peer::GroupChange::RemoveKeepingStore { id: 2 });
+    check(
+        "kept-stores-15.hex",
+        &[
+            removal,
+            DirectoryRequest::Rule(RuleRequest::MoveKeepingStore(2)),
+        ],
+    );
 }
 
 #[test]
 fn the_rules_of_version_13_keep_their_form() {
-    let requests = [RuleRequest::Put(rule("rooms")), RuleRequest::Remove("rooms".into()), RuleRequest::MoveStore(2)];
-    check("rule-requests-13.hex", &requests.map(DirectoryRequest::Rule));
-    let mut changes = applied_of_form_9().1.message_rules().changes_since(&MessageRules::default());
+    let requests = [
+        RuleRequest::Put(rule("rooms")),
+        RuleRequest::Remove("rooms".into()),
+        RuleRequest::MoveStore(2),
+    ];
+    check(
+        "rule-requests-13.hex",
+        &requests.map(DirectoryRequest::Rule),
+    );
+    let mut changes = applied_of_form_9()
+        .1
+        .message_rules()
+        .changes_since(&MessageRules::default());
     changes.push(RuleChange::Removed("chat".into()));
-    check("rules-13.hex", &[(RULES_FRAME, RuleChanges { anew: true, more: false, changes })]);
+    check(
+        "rules-13.hex",
+        &[(
+            RULES_FRAME,
+            RuleChanges {
+                anew: true,
+                more: false,
+                changes,
+            },
+        )],
+    );
 }
 
 #[test]
 fn the_outbox_of_an_app_keeps_its_form() {
     let topics = vec![scoped("shop", "a"), scoped("shop", "b")];
-    let failing = Some(Failing { since_ms: 5, error: "answered 404".into() });
+    let failing = Some(Failing {
+        since_ms: 5,
+        error: "answered 404".into(),
+    });
     let behind = vec![(Some("a".into()), FeedPlace { revision: 4, n: 0 })];
-    let report = WebhookReport { next: FeedPlace { revision: 5, n: 0 }, behind, delivered: 1, dead: 1, failing };
-    let letters =
-        vec![DeadLetter { number: 1, at_ms: 6, attempts: 2, error: "answered 404".into(), event: "{}".into() }];
+    let report = WebhookReport {
+        next: FeedPlace { revision: 5, n: 0 },
+        behind,
+        delivered: 1,
+        dead: 1,
+        failing,
+    };
+    let letters = vec![DeadLetter {
+        number: 1,
+        at_ms: 6,
+        attempts: 2,
+        error: "answered 404".into(),
+        event: "{}".into(),
+    }];
     let report = ReceiverReport {
         app: "shop".into(),
         receiver: 7,
@@ -305,38 +577,95 @@ fn the_outbox_of_an_app_keeps_its_form() {
         vec![Command::OpenSession(open("gw-1"))],
         vec![Command::App(AppCommand::Put(app("shop")))],
         vec![Command::AdoptForm8],
-        vec![Command::Batch(Batch { epoch: 1, seq: None, ops: vec![Op::Join { topics }] })],
+        vec![Command::Batch(Batch {
+            epoch: 1,
+            seq: None,
+            ops: vec![Op::Join { topics }],
+        })],
         vec![Command::App(AppCommand::ReportReceiver(Box::new(report)))],
     ]);
     let mut bytes = Vec::new();
     directory.write_to(&mut bytes).unwrap();
-    fixture::check(&at("outbox-8.hex"), &[encode_entry(&entries[4]), bytes.clone()].concat());
+    fixture::check(
+        &at("outbox-8.hex"),
+        &[encode_entry(&entries[4]), bytes.clone()].concat(),
+    );
     let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
-    assert_eq!((read.digest(), read.check_invariants()), (directory.digest(), Ok(())));
+    assert_eq!(
+        (read.digest(), read.check_invariants()),
+        (directory.digest(), Ok(()))
+    );
     let outbox = &read.outboxes()["shop"];
-    assert_eq!((outbox.changes.len(), outbox.receivers[&7].letters.len()), (2, 1));
-    let posted = Command::App(AppCommand::ReportWebhooks { app: "shop".into(), posted: 4 });
-    directory.apply(6, &Entry { at_ms: 0, commands: vec![posted] });
+    assert_eq!(
+        (outbox.changes.len(), outbox.receivers[&7].letters.len()),
+        (2, 1)
+    );
+    let posted = Command::App(AppCommand::ReportWebhooks {
+        app: "shop".into(),
+        posted: 4,
+    });
+    directory.apply(
+        6,
+        &Entry {
+            at_ms: 0,
+            commands: vec![posted],
+        },
+    );
     assert!(directory.outboxes()["shop"].changes.is_empty());
 }
 
 #[test]
 fn what_version_10_adds_keeps_its_form() {
-    check("queries-10.hex", &[GatewayAsk::PushStats, GatewayAsk::TopicsOf(vec![ConnectionId { epoch: 5, serial: 7 }])]);
-    let all = [TopicDecision::Subscribed, TopicDecision::Unsubscribed, TopicDecision::Authorized];
-    let decisions: TopicDecisions = ["a", "b", "c"].map(Arc::from).into_iter().zip(all).collect();
+    check(
+        "queries-10.hex",
+        &[
+            GatewayAsk::PushStats,
+            GatewayAsk::TopicsOf(vec![ConnectionId {
+                epoch: 5,
+                serial: 7,
+            }]),
+        ],
+    );
+    let all = [
+        TopicDecision::Subscribed,
+        TopicDecision::Unsubscribed,
+        TopicDecision::Authorized,
+    ];
+    let decisions: TopicDecisions = ["a", "b", "c"]
+        .map(Arc::from)
+        .into_iter()
+        .zip(all)
+        .collect();
     let (gateway, process) = (String::from("gw-1"), String::from("node 2"));
     let stats = PushStats {
         interval_ms: 5000,
-        intervals: vec![PushCounts { delivered: 1, offline: 2, missed: 3, failed: 4, unavailable: 5 }],
-        failing: vec![FailingGateway { gateway, pushes: 6, status: TargetStatus::Fenced, age_ms: 7, process }],
+        intervals: vec![PushCounts {
+            delivered: 1,
+            offline: 2,
+            missed: 3,
+            failed: 4,
+            unavailable: 5,
+        }],
+        failing: vec![FailingGateway {
+            gateway,
+            pushes: 6,
+            status: TargetStatus::Fenced,
+            age_ms: 7,
+            process,
+        }],
         without_deliver_url: vec![String::from("gw-2")],
         unknown: vec![String::from("gw-3")],
     };
     let answers = [
         GatewayAnswer::PushStats(stats),
         GatewayAnswer::ResumableWith(vec!["a".into()], decisions.clone()),
-        GatewayAnswer::ResumedWith(Missed::default(), ClientState { has_missed: true, decisions }),
+        GatewayAnswer::ResumedWith(
+            Missed::default(),
+            ClientState {
+                has_missed: true,
+                decisions,
+            },
+        ),
     ];
     check("answers-10.hex", &answers);
 }
@@ -344,29 +673,86 @@ fn what_version_10_adds_keeps_its_form() {
 #[test]
 fn posts_of_clients_keep_their_form() {
     use switchboard_wire::peer::{ClientPost, PostOutcome};
-    let post = ClientPost { key: [7; 16], first: 2, frames: vec![String::from("{}")], close: Some(4200) };
-    check("post-13.hex", &[(GatewayAsk::Post(post), GatewayAnswer::Posted(PostOutcome::Early { next: 1 }))]);
+    let post = ClientPost {
+        key: [7; 16],
+        first: 2,
+        frames: vec![String::from("{}")],
+        close: Some(4200),
+    };
+    check(
+        "post-13.hex",
+        &[(
+            GatewayAsk::Post(post),
+            GatewayAnswer::Posted(PostOutcome::Early { next: 1 }),
+        )],
+    );
 }
 
 #[test]
 fn the_gap_in_former_connections_keeps_its_form() {
-    check("former-gap-14.hex", &[switchboard_wire::watch::WatchAnswer::FormerGap(9)]);
+    check(
+        "former-gap-14.hex",
+        &[switchboard_wire::watch::WatchAnswer::FormerGap(9)],
+    );
 }
 
 #[test]
 fn what_version_9_adds_keeps_its_form() {
-    check("probe-9.hex", &[(GatewayAsk::Probe(ConnectionId { epoch: 5, serial: 7 }), GatewayAnswer::Probed(true))]);
+    check(
+        "probe-9.hex",
+        &[(
+            GatewayAsk::Probe(ConnectionId {
+                epoch: 5,
+                serial: 7,
+            }),
+            GatewayAnswer::Probed(true),
+        )],
+    );
 }
 
 #[test]
 fn what_version_7_adds_keeps_its_form() {
-    check("later-request-7.hex", &[LaterRequest::PutApp(app("shop")), LaterRequest::RemoveApp("shop".into())]);
-    let changes = vec![AppChange::Put(app("shop")), AppChange::Removed("chat".into())];
-    check("apps-7.hex", &[(APPS_FRAME, AppChanges { anew: true, more: false, revision: 9, changes })]);
+    check(
+        "later-request-7.hex",
+        &[
+            LaterRequest::PutApp(app("shop")),
+            LaterRequest::RemoveApp("shop".into()),
+        ],
+    );
+    let changes = vec![
+        AppChange::Put(app("shop")),
+        AppChange::Removed("chat".into()),
+    ];
+    check(
+        "apps-7.hex",
+        &[(
+            APPS_FRAME,
+            AppChanges {
+                anew: true,
+                more: false,
+                revision: 9,
+                changes,
+            },
+        )],
+    );
     let (id, data) = ("m-1".into(), Payload::Json("1".into()));
-    let message = Arc::new(Message { id, topic: None, event: None, data, ack: Ack::None, timeout_ms: 5, keep_ms: 6 });
-    let event = Some(CachedEvent { message, at_ms: 1_700_000_000_000 });
-    let ask = GatewayAsk::Cache { topic: scoped("shop", "cache-a"), store: event.clone() };
+    let message = Arc::new(Message {
+        id,
+        topic: None,
+        event: None,
+        data,
+        ack: Ack::None,
+        timeout_ms: 5,
+        keep_ms: 6,
+    });
+    let event = Some(CachedEvent {
+        message,
+        at_ms: 1_700_000_000_000,
+    });
+    let ask = GatewayAsk::Cache {
+        topic: scoped("shop", "cache-a"),
+        store: event.clone(),
+    };
     check("cache-7.hex", &[(ask, GatewayAnswer::Cached(event))]);
 }
 
@@ -374,47 +760,105 @@ fn what_version_7_adds_keeps_its_form() {
 fn what_version_6_adds_keeps_its_form() {
     let requests = [
         LaterRequest::PutKey(key("shop")),
-        LaterRequest::RemoveKey { name: "shop".into() },
+        LaterRequest::RemoveKey {
+            name: "shop".into(),
+        },
         LaterRequest::RecordAudit(vec![audit_record("alice")]),
     ];
     let mut bytes = Vec::new();
     for request in requests {
-        let numbered = NumberedRequest { id: 7, request: request.into() };
+        let numbered = NumberedRequest {
+            id: 7,
+            request: request.into(),
+        };
         let frame = postcard::to_allocvec(&numbered).unwrap();
         assert_eq!(NumberedRequest::read(&frame).unwrap(), numbered);
         bytes.extend(frame);
     }
     fixture::check(&at("later-request-6.hex"), &bytes);
-    let changes = vec![KeyChange::Put(Arc::new(key("shop"))), KeyChange::Removed("chat".into())];
-    check("keys-6.hex", &[(KEYS_FRAME, KeyChanges { anew: true, more: false, changes })]);
+    let changes = vec![
+        KeyChange::Put(Arc::new(key("shop"))),
+        KeyChange::Removed("chat".into()),
+    ];
+    check(
+        "keys-6.hex",
+        &[(
+            KEYS_FRAME,
+            KeyChanges {
+                anew: true,
+                more: false,
+                changes,
+            },
+        )],
+    );
 }
 
 #[test]
 fn what_version_5_adds_keeps_its_form() {
-    let revocation = Revocation { issued_before_ms: 1_700_000_000_000, until_ms: 1_800_000_000_000 };
+    let revocation = Revocation {
+        issued_before_ms: 1_700_000_000_000,
+        until_ms: 1_800_000_000_000,
+    };
     let requests = [
-        LaterRequest::RevokeTokens { user: "alice".into(), revocation },
-        LaterRequest::PutPatientWebhook { webhook: webhook(1), offline_after_ms: 5000 },
+        LaterRequest::RevokeTokens {
+            user: "alice".into(),
+            revocation,
+        },
+        LaterRequest::PutPatientWebhook {
+            webhook: webhook(1),
+            offline_after_ms: 5000,
+        },
     ];
     let mut bytes = Vec::new();
     for request in requests {
-        let numbered = NumberedRequest { id: 7, request: request.into() };
+        let numbered = NumberedRequest {
+            id: 7,
+            request: request.into(),
+        };
         let frame = postcard::to_allocvec(&numbered).unwrap();
         assert_eq!(NumberedRequest::read(&frame).unwrap(), numbered);
         bytes.extend(frame);
     }
     fixture::check(&at("later-request-5.hex"), &bytes);
-    let first = NumberedRequest { id: 7, request: RequestBody::Leases.into() };
-    let former = postcard::to_allocvec(&Request { id: 7, body: RequestBody::Leases }).unwrap();
-    assert_eq!((postcard::to_allocvec(&first).unwrap(), NumberedRequest::read(&former).unwrap()), (former, first));
-    let revocations = Revocations { anew: true, users: vec![("alice".into(), revocation)] };
+    let first = NumberedRequest {
+        id: 7,
+        request: RequestBody::Leases.into(),
+    };
+    let former = postcard::to_allocvec(&Request {
+        id: 7,
+        body: RequestBody::Leases,
+    })
+    .unwrap();
+    assert_eq!(
+        (
+            postcard::to_allocvec(&first).unwrap(),
+            NumberedRequest::read(&former).unwrap()
+        ),
+        (former, first)
+    );
+    let revocations = Revocations {
+        anew: true,
+        users: vec![("alice".into(), revocation)],
+    };
     check("revocations-5.hex", &[(REVOCATIONS_FRAME, revocations)]);
 }
 
 #[test]
 fn answers_of_clients_keep_their_form() {
     let replies = vec![(1, Arc::from("{\"a\":1}"))];
-    let delivery = Delivery::Replied { statuses: vec![TargetStatus::Written, TargetStatus::Acked], replies };
-    check("replied-5.hex", &[Delivered { id: 1, delivery: delivery.clone() }]);
-    assert_eq!(delivery.without_replies(), Delivery::Each(vec![TargetStatus::Written, TargetStatus::Acked]));
+    let delivery = Delivery::Replied {
+        statuses: vec![TargetStatus::Written, TargetStatus::Acked],
+        replies,
+    };
+    check(
+        "replied-5.hex",
+        &[Delivered {
+            id: 1,
+            delivery: delivery.clone(),
+        }],
+    );
+    assert_eq!(
+        delivery.without_replies(),
+        Delivery::Each(vec![TargetStatus::Written, TargetStatus::Acked])
+    );
 }

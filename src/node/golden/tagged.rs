@@ -1,20 +1,29 @@
 //! Tagged frames, with every field set: the name of each is a part of the protocol.
 
 use switchboard_wire::delivery::{
-    BatchResults, BroadcastFilter, BroadcastTotals, CachedEvent, Delivery, DeliveryBatch, DeliveryFailure,
-    DeliveryResult, DetachedRecipients, Message, PusherOrigin, Receipt, Recipients,
+    BatchResults, BroadcastFilter, BroadcastTotals, CachedEvent, Delivery, DeliveryBatch,
+    DeliveryFailure, DeliveryResult, DetachedRecipients, Message, PusherOrigin, Receipt,
+    Recipients,
 };
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
 use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
-use switchboard_wire::peer::{ClientPost, PostOutcome, ReplyError, ResumeTarget, Subscriber, TopicDecision};
+use switchboard_wire::peer::{
+    ClientPost, PostOutcome, ReplyError, ResumeTarget, Subscriber, TopicDecision,
+};
 use switchboard_wire::recovery::{ClientState, KeyedMessage, Missed, ResumeOffer};
 use switchboard_wire::stored::{Link, Position};
 
 use super::*;
 
-const ID: ConnectionId = ConnectionId { epoch: EPOCH, serial: 7 };
+const ID: ConnectionId = ConnectionId {
+    epoch: EPOCH,
+    serial: 7,
+};
 
-#[allow(clippy::needless_update, reason = "a later field must leave these frames as they are")]
+#[allow(
+    clippy::needless_update,
+    reason = "a later field must leave these frames as they are"
+)]
 fn message() -> Arc<Message> {
     Arc::new(Message {
         id: "m-1".into(),
@@ -25,7 +34,10 @@ fn message() -> Arc<Message> {
         timeout_ms: 2000,
         keep_ms: 9,
         is_keyed: true,
-        link: Some(Link { position: Position { offset: 16, tag: 2 }, previous_tag: 3 }),
+        link: Some(Link {
+            position: Position { offset: 16, tag: 2 },
+            previous_tag: 3,
+        }),
         sender: Some("alice".into()),
         ..Message::default()
     })
@@ -33,9 +45,14 @@ fn message() -> Arc<Message> {
 
 /// Compares frames, each with its length, with a golden file.
 fn check_frames<T: Frame + PartialEq + std::fmt::Debug>(name: &str, frames: &[T]) {
-    let bytes: Vec<u8> = frames.iter().flat_map(|frame| framed::encode(frame).to_vec()).collect();
+    let bytes: Vec<u8> = frames
+        .iter()
+        .flat_map(|frame| framed::encode(frame).to_vec())
+        .collect();
     fixture::check(&at(name), &bytes);
-    frames.iter().for_each(|frame| assert_eq!(framed::encode(frame).decoded(), *frame));
+    frames
+        .iter()
+        .for_each(|frame| assert_eq!(framed::encode(frame).decoded(), *frame));
 }
 
 #[test]
@@ -55,13 +72,27 @@ fn deliveries_and_their_results_keep_their_form() {
             may_wait: true,
         })),
     ];
-    let deliveries = recipients.into_iter().map(|to| Delivery { message: message(), to, resolved: 9, granted: 0 });
+    let deliveries = recipients.into_iter().map(|to| Delivery {
+        message: message(),
+        to,
+        resolved: 9,
+        granted: 0,
+    });
     let trace = Trace::read(Some("r-1"), [], []).map(Arc::new);
-    let batch = DeliveryBatch { id: 1, deliveries: deliveries.collect(), trace, stream: None };
+    let batch = DeliveryBatch {
+        id: 1,
+        deliveries: deliveries.collect(),
+        trace,
+        stream: None,
+    };
     check_frame("deliveries-14.hex", &LinkRequest::Tagged(batch));
 
     let replies = [Ok("7".into()), Err(ReplyError::TooLarge)].map(Some);
-    let receipts = replies.map(|reply| Receipt { reply, moved_to: Some(ID), ..Receipt::new(ID, TargetStatus::Acked) });
+    let receipts = replies.map(|reply| Receipt {
+        reply,
+        moved_to: Some(ID),
+        ..Receipt::new(ID, TargetStatus::Acked)
+    });
     let totals = BroadcastTotals {
         sessions: Vec::new(),
         delivered: 1,
@@ -72,33 +103,85 @@ fn deliveries_and_their_results_keep_their_form() {
         unanswered: vec![],
     };
     let failures = [DeliveryFailure::KeyReused, DeliveryFailure::Busy].map(DeliveryResult::from);
-    let results = [receipts.into_iter().collect(), totals.into()].into_iter().chain(failures).collect();
-    check_frame("results-14.hex", &LinkAnswer::Tagged(BatchResults { id: 1, results }));
+    let results = [receipts.into_iter().collect(), totals.into()]
+        .into_iter()
+        .chain(failures)
+        .collect();
+    check_frame(
+        "results-14.hex",
+        &LinkAnswer::Tagged(BatchResults { id: 1, results }),
+    );
 }
 
 #[test]
 fn published_messages_and_subscribers_keep_their_form() {
-    let message = Arc::new(Message { sender_connection: Some(ID), is_volatile: true, ..Message::clone(&message()) });
-    let delivery = Delivery { message, to: Recipients::Broadcast(Arc::default()), resolved: 9, granted: 0 };
-    check_frame("published-14.hex", &LinkRequest::new(14, 1, &[delivery], None));
-    let member = Member { id: ID, user: "alice".into(), device: "ios".into(), meta: Some("{}".into()) };
-    let members = Some(vec![Subscriber { member, status: Some("1".into()), replaces: Some(ID) }]);
-    let answer = GatewayAnswer::Subscribers { version: 1, count: 1, members, left: None, cursor: None };
+    let message = Arc::new(Message {
+        sender_connection: Some(ID),
+        is_volatile: true,
+        ..Message::clone(&message())
+    });
+    let delivery = Delivery {
+        message,
+        to: Recipients::Broadcast(Arc::default()),
+        resolved: 9,
+        granted: 0,
+    };
+    check_frame(
+        "published-14.hex",
+        &LinkRequest::new(14, 1, &[delivery], None),
+    );
+    let member = Member {
+        id: ID,
+        user: "alice".into(),
+        device: "ios".into(),
+        meta: Some("{}".into()),
+    };
+    let members = Some(vec![Subscriber {
+        member,
+        status: Some("1".into()),
+        replaces: Some(ID),
+    }]);
+    let answer = GatewayAnswer::Subscribers {
+        version: 1,
+        count: 1,
+        members,
+        left: None,
+        cursor: None,
+    };
     check_frame("subscribers-14.hex", &QueryAnswer::new(14, 1, answer));
 }
 
 #[test]
 fn client_events_changes_of_subscribers_and_keyed_messages_keep_their_form() {
-    let filter = Arc::new(BroadcastFilter { id_of_list: Some("m-0".into()), ..Default::default() });
-    let deliveries = [PusherOrigin::Service, PusherOrigin::Client].map(|origin| {
-        let message = Arc::new(Message { pusher_origin: Some(origin), ..Message::clone(&message()) });
-        Delivery { message, to: Recipients::Broadcast(Arc::clone(&filter)), resolved: 9, granted: 0 }
+    let filter = Arc::new(BroadcastFilter {
+        id_of_list: Some("m-0".into()),
+        ..Default::default()
     });
-    check_frame("pusher-events-14.hex", &LinkRequest::new(14, 1, &deliveries, None));
+    let deliveries = [PusherOrigin::Service, PusherOrigin::Client].map(|origin| {
+        let message = Arc::new(Message {
+            pusher_origin: Some(origin),
+            ..Message::clone(&message())
+        });
+        Delivery {
+            message,
+            to: Recipients::Broadcast(Arc::clone(&filter)),
+            resolved: 9,
+            granted: 0,
+        }
+    });
+    check_frame(
+        "pusher-events-14.hex",
+        &LinkRequest::new(14, 1, &deliveries, None),
+    );
 
     let id = switchboard_push::key::id_digest("m-k-1");
-    let keyed =
-        KeyedMessage { id, body: Some(1), left_ms: 2, status: TargetStatus::Acked, reply: Some(Ok("7".into())) };
+    let keyed = KeyedMessage {
+        id,
+        body: Some(1),
+        left_ms: 2,
+        status: TargetStatus::Acked,
+        reply: Some(Ok("7".into())),
+    };
     let answers = [
         GatewayAnswer::Subscribers {
             version: 1,
@@ -107,62 +190,167 @@ fn client_events_changes_of_subscribers_and_keyed_messages_keep_their_form() {
             left: Some(vec![ID]),
             cursor: Some(2),
         },
-        GatewayAnswer::HandOver(Missed::default(), ClientState { keyed: vec![keyed], ..ClientState::default() }),
+        GatewayAnswer::HandOver(
+            Missed::default(),
+            ClientState {
+                keyed: vec![keyed],
+                ..ClientState::default()
+            },
+        ),
     ];
-    check_frames("changes-and-keys-14.hex", &answers.map(|answer| QueryAnswer::new(14, 1, answer)));
+    check_frames(
+        "changes-and-keys-14.hex",
+        &answers.map(|answer| QueryAnswer::new(14, 1, answer)),
+    );
 }
 
 #[test]
 fn queries_keep_their_form() {
     let (topic, user, proof): (Arc<str>, Arc<str>, _) = ("room".into(), "alice".into(), [1; 16]);
-    let onward = ResumeTarget { connection: ID, gateway: "gw-2".into(), known_at: 9 };
-    let missed = MissedPush { who: Who::Holder(ID), devices: vec!["ios".into()], resolved: 9 };
+    let onward = ResumeTarget {
+        connection: ID,
+        gateway: "gw-2".into(),
+        known_at: 9,
+    };
+    let missed = MissedPush {
+        who: Who::Holder(ID),
+        devices: vec!["ios".into()],
+        resolved: 9,
+    };
     let asks = [
-        GatewayAsk::Most { prefix: "r".into(), limit: 1 },
+        GatewayAsk::Most {
+            prefix: "r".into(),
+            limit: 1,
+        },
         GatewayAsk::Counts(vec![topic.clone()]),
-        GatewayAsk::Members { topic: topic.clone(), after: Some(1), limit: 2 },
-        GatewayAsk::Subscribe { connections: vec![ID], topics: vec![topic.clone()], begins: true, timeout_ms: 1 },
-        GatewayAsk::Presence { topic: topic.clone(), known: Some(1), timeout_ms: 2 },
-        GatewayAsk::Resumable { serial: 7, proof, user: user.clone(), stops: true },
-        GatewayAsk::Resume { serial: 7, proof, user: user.clone(), seq: 1, onward },
-        GatewayAsk::LateBroadcasts { serial: 7, user: user.clone(), known_at: 9, messages: vec!["m-1".into()] },
+        GatewayAsk::Members {
+            topic: topic.clone(),
+            after: Some(1),
+            limit: 2,
+        },
+        GatewayAsk::Subscribe {
+            connections: vec![ID],
+            topics: vec![topic.clone()],
+            begins: true,
+            timeout_ms: 1,
+        },
+        GatewayAsk::Presence {
+            topic: topic.clone(),
+            known: Some(1),
+            timeout_ms: 2,
+        },
+        GatewayAsk::Resumable {
+            serial: 7,
+            proof,
+            user: user.clone(),
+            stops: true,
+        },
+        GatewayAsk::Resume {
+            serial: 7,
+            proof,
+            user: user.clone(),
+            seq: 1,
+            onward,
+        },
+        GatewayAsk::LateBroadcasts {
+            serial: 7,
+            user: user.clone(),
+            known_at: 9,
+            messages: vec!["m-1".into()],
+        },
         GatewayAsk::Probe(ID),
         GatewayAsk::PushStats,
         GatewayAsk::TopicsOf(vec![ID]),
-        GatewayAsk::Post(ClientPost { key: proof, first: 1, frames: vec!["{}".into()], close: Some(1000) }),
+        GatewayAsk::Post(ClientPost {
+            key: proof,
+            first: 1,
+            frames: vec!["{}".into()],
+            close: Some(1000),
+        }),
         GatewayAsk::Detached(DetachedAsk::Users),
         GatewayAsk::Detached(DetachedAsk::Of(Who::User(user))),
         GatewayAsk::Detached(DetachedAsk::Missed(vec![missed])),
         GatewayAsk::PushOutages,
-        GatewayAsk::LastEvent { topic, store: Some(CachedEvent { message: message(), at_ms: 1 }) },
+        GatewayAsk::LastEvent {
+            topic,
+            store: Some(CachedEvent {
+                message: message(),
+                at_ms: 1,
+            }),
+        },
     ];
-    check_frames("queries-14.hex", &asks.map(|ask| QueryRequest::new(14, 1, ask)));
+    check_frames(
+        "queries-14.hex",
+        &asks.map(|ask| QueryRequest::new(14, 1, ask)),
+    );
 }
 
 #[test]
 fn answers_to_queries_keep_their_form() {
     let (topic, user): (Arc<str>, Arc<str>) = ("room".into(), "alice".into());
-    let members = || vec![Member { id: ID, user: user.clone(), device: "ios".into(), meta: Some("{}".into()) }];
+    let members = || {
+        vec![Member {
+            id: ID,
+            user: user.clone(),
+            device: "ios".into(),
+            meta: Some("{}".into()),
+        }]
+    };
     let decisions = || [(topic.clone(), TopicDecision::Authorized)].into();
-    let offer = ResumeOffer { topics: vec![topic.clone()], with_presence: vec![topic.clone()], decisions: decisions() };
-    let tails = vec![Arc::new(PushTail::of(&message()).shared(8).next_attempt().unwrap())];
-    let missed = Missed { complete: true, tails, since: 1, known_at: 2, before: Vec::new() };
-    let refused = Subscribed::Refused { code: "a".into(), why: "b".into(), temporary: true };
+    let offer = ResumeOffer {
+        topics: vec![topic.clone()],
+        with_presence: vec![topic.clone()],
+        decisions: decisions(),
+    };
+    let tails = vec![Arc::new(
+        PushTail::of(&message()).shared(8).next_attempt().unwrap(),
+    )];
+    let missed = Missed {
+        complete: true,
+        tails,
+        since: 1,
+        known_at: 2,
+        before: Vec::new(),
+    };
+    let refused = Subscribed::Refused {
+        code: "a".into(),
+        why: "b".into(),
+        temporary: true,
+    };
     let answers = [
         GatewayAnswer::Most(vec![(topic.clone(), 1)]),
         GatewayAnswer::Counts(vec![1]),
-        GatewayAnswer::Members { members: members(), more: true },
+        GatewayAnswer::Members {
+            members: members(),
+            more: true,
+        },
         GatewayAnswer::Subscribed(vec![Subscribed::At(9), Subscribed::Gone, refused]),
-        GatewayAnswer::Presence { version: 1, count: 1, members: Some(members()) },
+        GatewayAnswer::Presence {
+            version: 1,
+            count: 1,
+            members: Some(members()),
+        },
         GatewayAnswer::Noted,
         GatewayAnswer::Probed(true),
         GatewayAnswer::Posted(PostOutcome::Taken { next: 2 }),
-        GatewayAnswer::Detached(DetachedAnswer::Users(UserFilter::of(&["alice", "bob"].map(UserFilter::hash)))),
+        GatewayAnswer::Detached(DetachedAnswer::Users(UserFilter::of(
+            &["alice", "bob"].map(UserFilter::hash),
+        ))),
         GatewayAnswer::Detached(DetachedAnswer::Of(Some((user.clone(), vec![ID])))),
         GatewayAnswer::Detached(DetachedAnswer::Noted),
         GatewayAnswer::Offer(Some(offer)),
-        GatewayAnswer::HandOver(missed, ClientState { has_missed: true, decisions: decisions(), keyed: Vec::new() }),
+        GatewayAnswer::HandOver(
+            missed,
+            ClientState {
+                has_missed: true,
+                decisions: decisions(),
+                keyed: Vec::new(),
+            },
+        ),
         GatewayAnswer::LastEvent(None),
     ];
-    check_frames("query-answers-14.hex", &answers.map(|answer| QueryAnswer::new(14, 1, answer)));
+    check_frames(
+        "query-answers-14.hex",
+        &answers.map(|answer| QueryAnswer::new(14, 1, answer)),
+    );
 }

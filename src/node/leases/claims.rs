@@ -27,16 +27,29 @@ struct ClaimTimers {
 
 impl ClaimTimers {
     /// Updates the ended sessions, each with its lease. Returns those whose claims are due.
-    fn due(&mut self, leadership: Option<Leadership>, ended: &[(Epoch, Duration)], now: Instant) -> Vec<Epoch> {
+    fn due(
+        &mut self,
+        leadership: Option<Leadership>,
+        ended: &[(Epoch, Duration)],
+        now: Instant,
+    ) -> Vec<Epoch> {
         if self.leadership != leadership {
-            *self = Self { leadership, since: HashMap::new() };
+            *self = Self {
+                leadership,
+                since: HashMap::new(),
+            };
         }
-        self.since.retain(|epoch, _| ended.iter().any(|(of, _)| of == epoch));
+        self.since
+            .retain(|epoch, _| ended.iter().any(|(of, _)| of == epoch));
         let is_due = |(epoch, lease): &&(Epoch, Duration)| {
             let since = *self.since.entry(*epoch).or_insert(now);
             now.saturating_duration_since(since) >= *lease
         };
-        ended.iter().filter(is_due).map(|(epoch, _)| *epoch).collect()
+        ended
+            .iter()
+            .filter(is_due)
+            .map(|(epoch, _)| *epoch)
+            .collect()
     }
 }
 
@@ -52,17 +65,32 @@ impl Expiry {
                 Some(_) => {
                     let directory = self.state.read();
                     let kept = directory.ended_sessions().filter(|ended| ended.claims);
-                    kept.map(|ended| (ended.epoch, Duration::from_millis(ended.session.lease_ms.into()))).collect()
+                    kept.map(|ended| {
+                        (
+                            ended.epoch,
+                            Duration::from_millis(ended.session.lease_ms.into()),
+                        )
+                    })
+                    .collect()
                 }
                 None => Vec::new(),
             };
             let due = waiting.due(leadership.clone(), &ended, Instant::now());
-            let Some(leadership) = leadership else { continue };
+            let Some(leadership) = leadership else {
+                continue;
+            };
             for epoch in due {
                 let gateway = self.gateway_of_ended(epoch);
-                let entry = Entry { at_ms: clock::wall_ms(), commands: vec![Command::ReleaseClaims { epoch }] };
+                let entry = Entry {
+                    at_ms: clock::wall_ms(),
+                    commands: vec![Command::ReleaseClaims { epoch }],
+                };
                 // The next turn shows whether the log decided it.
-                match self.raft.propose_as(&leadership, encode_entry(&entry).into()).await {
+                match self
+                    .raft
+                    .propose_as(&leadership, encode_entry(&entry).into())
+                    .await
+                {
                     Ok(_) => {
                         tracing::info!(%gateway, epoch, "the claims of a gateway are free, one lease after its session ended");
                     }
@@ -77,8 +105,12 @@ impl Expiry {
     /// Gateway of an ended session, for log lines.
     fn gateway_of_ended(&self, epoch: Epoch) -> Arc<str> {
         let directory = self.state.read();
-        let ended = directory.ended_sessions().find(|ended| ended.epoch == epoch);
-        ended.map(|ended| Arc::clone(&ended.session.gateway)).unwrap_or_default()
+        let ended = directory
+            .ended_sessions()
+            .find(|ended| ended.epoch == epoch);
+        ended
+            .map(|ended| Arc::clone(&ended.session.gateway))
+            .unwrap_or_default()
     }
 }
 
@@ -89,7 +121,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_claim_is_due_one_lease_after_it_was_seen_and_another_leader_counts_anew() {
         let (now, lease) = (Instant::now(), Duration::from_secs(3));
-        let (first, second) = (Some(Leadership::for_tests(1)), Some(Leadership::for_tests(2)));
+        let (first, second) = (
+            Some(Leadership::for_tests(1)),
+            Some(Leadership::for_tests(2)),
+        );
         let ended = [(5, lease), (6, 2 * lease)];
         let mut waiting = ClaimTimers::default();
         assert_eq!(waiting.due(first.clone(), &ended, now), [0; 0]);

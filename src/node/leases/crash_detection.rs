@@ -120,7 +120,11 @@ impl Alarms {
         let pause = self.0.get(&nonce).map_or(lease, |(_, last)| *last * 2);
         self.0.insert(nonce, (now + pause, pause));
         if self.0.len() > ALARMS_MAX {
-            let oldest = self.0.iter().min_by_key(|(_, (until, _))| *until).map(|(nonce, _)| Arc::clone(nonce));
+            let oldest = self
+                .0
+                .iter()
+                .min_by_key(|(_, (until, _))| *until)
+                .map(|(nonce, _)| Arc::clone(nonce));
             oldest.map(|nonce| self.0.remove(&nonce));
         }
     }
@@ -144,7 +148,12 @@ struct GatewayProcess {
 
 impl CrashDetector {
     pub(crate) fn new(expiry: Expiry, routes: Routes, hello: Arc<Hello>) -> Self {
-        Self { expiry, routes, hello, alarms: Arc::default() }
+        Self {
+            expiry,
+            routes,
+            hello,
+            alarms: Arc::default(),
+        }
     }
 
     /// Checks suspects until no sender is left.
@@ -174,7 +183,9 @@ impl CrashDetector {
         };
         for pause in PAUSES_MS {
             tokio::time::sleep(Duration::from_millis(pause)).await;
-            let Some(process) = self.process_of(epoch) else { return };
+            let Some(process) = self.process_of(epoch) else {
+                return;
+            };
             if self.was_heard(epoch, since) {
                 return;
             }
@@ -192,16 +203,23 @@ impl CrashDetector {
         let (nonce, peer) = (Arc::clone(&session.nonce), GatewayPeer::of(session)?);
         let lease = Duration::from_millis(session.lease_ms.into());
         drop(directory);
-        self.alarms().are_believed(&nonce, Instant::now()).then_some(GatewayProcess { peer, nonce, lease })
+        self.alarms()
+            .are_believed(&nonce, Instant::now())
+            .then_some(GatewayProcess { peer, nonce, lease })
     }
 
     fn alarms(&self) -> MutexGuard<'_, Alarms> {
-        self.alarms.lock().expect("no code panics while holding this lock")
+        self.alarms
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 
     fn was_heard(&self, epoch: Epoch, since: Instant) -> bool {
         let table = self.expiry.leases.table();
-        table.leases.get(&epoch).is_none_or(|lease| lease.heard.is_some_and(|heard| heard > since))
+        table
+            .leases
+            .get(&epoch)
+            .is_none_or(|lease| lease.heard.is_some_and(|heard| heard > since))
     }
 
     /// Ends the session, unless a renewal came in between. Renewals that arrive now wait for the
@@ -209,25 +227,44 @@ impl CrashDetector {
     async fn end(&self, epoch: Epoch, since: Instant, process: GatewayProcess) {
         let leadership = {
             let mut table = self.expiry.leases.table();
-            let Some(leadership) = table.leadership.clone() else { return };
-            let heard = table.leases.get(&epoch).is_none_or(|lease| lease.heard.is_some_and(|heard| heard > since));
+            let Some(leadership) = table.leadership.clone() else {
+                return;
+            };
+            let heard = table
+                .leases
+                .get(&epoch)
+                .is_none_or(|lease| lease.heard.is_some_and(|heard| heard > since));
             // The insertion fails if another task is already ending the session.
             if heard || !table.ending.insert(epoch) {
                 return;
             }
             leadership
         };
-        self.alarms().note(process.nonce, process.lease, Instant::now());
-        self.expiry.end(&leadership, epoch, Reason::Died, since.elapsed()).await;
+        self.alarms()
+            .note(process.nonce, process.lease, Instant::now());
+        self.expiry
+            .end(&leadership, epoch, Reason::Died, since.elapsed())
+            .await;
     }
 }
 
 /// Whether the process that held a session is certainly gone: its address refuses connections, also
 /// from other nodes, or another process answers there. Silence proves nothing, and neither does
 /// another gateway behind a host name, which may be stale.
-pub(crate) async fn is_gone(routes: &Routes, gateway: &GatewayPeer, nonce: &Arc<str>, hello: &Hello) -> bool {
-    let hello = Hello { purpose: Purpose::Identify, ..hello.clone() };
-    match routes.dial(gateway.address(), &hello, Deadline::after(IDENTIFY_TIMEOUT)).await {
+pub(crate) async fn is_gone(
+    routes: &Routes,
+    gateway: &GatewayPeer,
+    nonce: &Arc<str>,
+    hello: &Hello,
+) -> bool {
+    let hello = Hello {
+        purpose: Purpose::Identify,
+        ..hello.clone()
+    };
+    match routes
+        .dial(gateway.address(), &hello, Deadline::after(IDENTIFY_TIMEOUT))
+        .await
+    {
         Ok(dialed) => dialed.nonce != *nonce && !gateway.is_mistaken_for(&dialed.name),
         Err(error) => error.kind() == io::ErrorKind::ConnectionRefused,
     }

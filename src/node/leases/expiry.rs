@@ -98,10 +98,23 @@ impl Expiry {
                 Ok(()) = ended.changed() => {}
             }
             while self.leases.table().leadership.is_some() {
-                let ended = self.state.read().ended_sessions().find(|ended| !ended.claims).map(|ended| ended.epoch);
+                let ended = self
+                    .state
+                    .read()
+                    .ended_sessions()
+                    .find(|ended| !ended.claims)
+                    .map(|ended| ended.epoch);
                 let Some(epoch) = ended else { break };
                 // After a refusal or an unknown outcome, the next turn finds the rest.
-                if self.proposals.propose(Command::Reclaim { epoch, limit: RECLAIM_LIMIT }).await.is_err() {
+                if self
+                    .proposals
+                    .propose(Command::Reclaim {
+                        epoch,
+                        limit: RECLAIM_LIMIT,
+                    })
+                    .await
+                    .is_err()
+                {
                     break;
                 }
             }
@@ -130,7 +143,9 @@ impl Expiry {
             let directory = self.state.read();
             let mut table = self.leases.table();
             table.admit(&directory);
-            let Some(leadership) = table.leadership.clone() else { return };
+            let Some(leadership) = table.leadership.clone() else {
+                return;
+            };
             if !table.mark_overdue(ENDINGS_MAX) {
                 return;
             }
@@ -141,26 +156,51 @@ impl Expiry {
             let mut table = self.leases.table();
             // A longer gap is a stall that the self-check has yet to notice. It extends the leases
             // first.
-            if !confirmed || table.beat.elapsed() > STALL || table.leadership.as_ref() != Some(&leadership) {
+            if !confirmed
+                || table.beat.elapsed() > STALL
+                || table.leadership.as_ref() != Some(&leadership)
+            {
                 table.ending.clear();
                 return;
             }
             table.still_overdue()
         };
-        let endings = overdue.into_iter().map(|(epoch, late)| self.end(&leadership, epoch, Reason::Expired, late));
+        let endings = overdue
+            .into_iter()
+            .map(|(epoch, late)| self.end(&leadership, epoch, Reason::Expired, late));
         futures_util::future::join_all(endings).await;
     }
 
     /// Proposes the end of a session. The log decides, and afterwards the state machine decides
     /// about renewals of the session.
-    pub(crate) async fn end(&self, leadership: &Leadership, epoch: Epoch, reason: Reason, late: Duration) {
+    pub(crate) async fn end(
+        &self,
+        leadership: &Leadership,
+        epoch: Epoch,
+        reason: Reason,
+        late: Duration,
+    ) {
         // After the whole lease, a gateway has passed its own shorter deadline and fenced itself.
         let fenced = reason == Reason::Expired;
-        let gateway =
-            self.state.read().session(epoch).map(|alive| Arc::clone(&alive.session.gateway)).unwrap_or_default();
-        let command = Command::EndSession { epoch, reason, fenced };
-        let entry = Entry { at_ms: clock::wall_ms(), commands: vec![command] };
-        let result = self.raft.propose_as(leadership, encode_entry(&entry).into()).await;
+        let gateway = self
+            .state
+            .read()
+            .session(epoch)
+            .map(|alive| Arc::clone(&alive.session.gateway))
+            .unwrap_or_default();
+        let command = Command::EndSession {
+            epoch,
+            reason,
+            fenced,
+        };
+        let entry = Entry {
+            at_ms: clock::wall_ms(),
+            commands: vec![command],
+        };
+        let result = self
+            .raft
+            .propose_as(leadership, encode_entry(&entry).into())
+            .await;
         match result {
             Ok(proposed) if decode_reply(&proposed.reply) == [Outcome::Ended(true)] => {
                 self.tell_ended((&gateway, epoch), reason, proposed.index, late);
@@ -176,15 +216,30 @@ impl Expiry {
         self.leases.table().ending.remove(&epoch);
     }
 
-    fn tell_ended(&self, (gateway, epoch): (&str, Epoch), reason: Reason, revision: Revision, late: Duration) {
+    fn tell_ended(
+        &self,
+        (gateway, epoch): (&str, Epoch),
+        reason: Reason,
+        revision: Revision,
+        late: Duration,
+    ) {
         let process = || Arc::clone(&self.process);
         if reason == Reason::Died {
-            metrics::counter!("switchboard_session_deaths_total", "process" => process()).increment(1);
+            metrics::counter!("switchboard_session_deaths_total", "process" => process())
+                .increment(1);
             return tracing::warn!(gateway, epoch, revision, after = ?late, "a gateway's process is gone; its session is over");
         }
-        metrics::counter!("switchboard_session_expirations_total", "process" => process()).increment(1);
-        metrics::histogram!("switchboard_lease_expiry_lag_seconds", "process" => process()).record(late);
-        tracing::warn!(gateway, epoch, revision, ?late, "a gateway's lease ran out; its session is over");
+        metrics::counter!("switchboard_session_expirations_total", "process" => process())
+            .increment(1);
+        metrics::histogram!("switchboard_lease_expiry_lag_seconds", "process" => process())
+            .record(late);
+        tracing::warn!(
+            gateway,
+            epoch,
+            revision,
+            ?late,
+            "a gateway's lease ran out; its session is over"
+        );
     }
 
     /// Waits until everything that this node has proposed in this term is decided. Until then, the

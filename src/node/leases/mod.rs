@@ -112,9 +112,12 @@ impl LeaseTable {
         }
         let now = Instant::now();
         for live in directory.sessions() {
-            self.leases.entry(live.epoch).or_insert_with(|| Lease::new(live.session.lease_ms, now));
+            self.leases
+                .entry(live.epoch)
+                .or_insert_with(|| Lease::new(live.session.lease_ms, now));
         }
-        self.leases.retain(|epoch, _| directory.session(*epoch).is_some());
+        self.leases
+            .retain(|epoch, _| directory.session(*epoch).is_some());
     }
 
     /// Records the arrival of a renewal. Its confirmation may take time, but its gateway is not
@@ -145,8 +148,12 @@ impl LeaseTable {
     /// marked.
     pub(super) fn mark_overdue(&mut self, limit: usize) -> bool {
         let now = Instant::now();
-        let mut overdue: Vec<Epoch> =
-            self.leases.iter().filter(|(_, lease)| lease.deadline <= now).map(|(epoch, _)| *epoch).collect();
+        let mut overdue: Vec<Epoch> = self
+            .leases
+            .iter()
+            .filter(|(_, lease)| lease.deadline <= now)
+            .map(|(epoch, _)| *epoch)
+            .collect();
         overdue.sort_unstable();
         self.ending.extend(overdue.into_iter().take(limit));
         !self.ending.is_empty()
@@ -158,7 +165,10 @@ impl LeaseTable {
         let now = Instant::now();
         let Self { leases, ending, .. } = self;
         ending.retain(|epoch| leases.get(epoch).is_some_and(|lease| lease.over() <= now));
-        ending.iter().map(|epoch| (*epoch, now - leases[epoch].deadline)).collect()
+        ending
+            .iter()
+            .map(|epoch| (*epoch, now - leases[epoch].deadline))
+            .collect()
     }
 
     /// Answer to a renewal. `confirmed` is the leadership that a quorum confirmed after the renewal
@@ -179,16 +189,24 @@ impl LeaseTable {
             self.leases.remove(&renewal.epoch);
             return Some(Ok(Answer::Gone));
         };
-        let lease =
-            self.leases.entry(renewal.epoch).or_insert_with(|| Lease::new(live.session.lease_ms, renewal.received));
+        let lease = self
+            .leases
+            .entry(renewal.epoch)
+            .or_insert_with(|| Lease::new(live.session.lease_ms, renewal.received));
         let (release, oldest) = releases::asked_of(directory, renewal.epoch, renewal.handled);
         lease.ignores = lease.lag.note(oldest, renewal.received) > lease.length;
         if lease.ignores {
-            return Some(Err(Failure::Ignored { since: oldest.unwrap_or_default() }));
+            return Some(Err(Failure::Ignored {
+                since: oldest.unwrap_or_default(),
+            }));
         }
         lease.deadline = lease.deadline.max(renewal.received + lease.length);
         let (lease_ms, revision) = (live.session.lease_ms, directory.revision());
-        Some(Ok(Answer::Renewed { lease_ms, release, revision }))
+        Some(Ok(Answer::Renewed {
+            lease_ms,
+            release,
+            revision,
+        }))
     }
 }
 
@@ -216,7 +234,9 @@ impl Lease {
     /// last heard, acknowledged or not. Stalls since then extend the second time, too.
     fn over(&self) -> Instant {
         let heard = self.heard.filter(|_| !self.ignores);
-        heard.map_or(self.deadline, |heard| self.deadline.max(heard + self.length + self.moved))
+        heard.map_or(self.deadline, |heard| {
+            self.deadline.max(heard + self.length + self.moved)
+        })
     }
 }
 
@@ -224,31 +244,60 @@ impl Leases {
     /// Creates the leases, and the receiving end of the queue of renewals.
     pub(super) fn new() -> (Self, mpsc::Receiver<Renewal>) {
         let (queue, renewals) = mpsc::channel(RENEWALS_WAITING_MAX);
-        let table =
-            LeaseTable { leadership: None, leases: HashMap::new(), ending: HashSet::new(), beat: Instant::now() };
-        (Self { table: Arc::new(Mutex::new(table)), queue, leads: watch::Sender::new(false) }, renewals)
+        let table = LeaseTable {
+            leadership: None,
+            leases: HashMap::new(),
+            ending: HashSet::new(),
+            beat: Instant::now(),
+        };
+        (
+            Self {
+                table: Arc::new(Mutex::new(table)),
+                queue,
+                leads: watch::Sender::new(false),
+            },
+            renewals,
+        )
     }
 
     /// Ticks with this period while this node leads.
     pub(crate) fn ticks(&self, period: Duration) -> ticks::LeaderTicks {
-        ticks::LeaderTicks { leads: self.leads.subscribe(), period }
+        ticks::LeaderTicks {
+            leads: self.leads.subscribe(),
+            period,
+        }
     }
 
     /// Extends a lease, if a quorum confirms that this node led when the renewal arrived.
-    pub(super) async fn renew(&self, epoch: Epoch, handled: Revision, is_custom: bool) -> Result<Answer, Failure> {
+    pub(super) async fn renew(
+        &self,
+        epoch: Epoch,
+        handled: Revision,
+        is_custom: bool,
+    ) -> Result<Answer, Failure> {
         let received = Instant::now();
         let is_punctual = {
             let mut table = self.table();
             if table.leadership.is_none() {
                 return Err(Failure::NotLeader { leader: None });
             }
-            let is_punctual = !is_custom && table.leases.get(&epoch).is_some_and(|lease| lease.is_punctual(received));
+            let is_punctual = !is_custom
+                && table
+                    .leases
+                    .get(&epoch)
+                    .is_some_and(|lease| lease.is_punctual(received));
             table.hear(epoch, received);
             is_punctual
         };
         let (answer, answered) = oneshot::channel();
         self.queue
-            .try_send(Renewal { epoch, handled, received, is_punctual, answer })
+            .try_send(Renewal {
+                epoch,
+                handled,
+                received,
+                is_punctual,
+                answer,
+            })
             .map_err(|_| Failure::Overloaded)?;
         answered.await.unwrap_or(Err(Failure::Unknown))
     }
@@ -257,7 +306,10 @@ impl Leases {
     pub(super) fn opened(&self, epoch: Epoch, lease_ms: u32) {
         let mut table = self.table();
         if table.leadership.is_some() {
-            table.leases.entry(epoch).or_insert_with(|| Lease::new(lease_ms, Instant::now()));
+            table
+                .leases
+                .entry(epoch)
+                .or_insert_with(|| Lease::new(lease_ms, Instant::now()));
         }
     }
 
@@ -269,17 +321,27 @@ impl Leases {
         }
         let now = Instant::now();
         let left = |lease: &Lease| millis(lease.deadline - now);
-        Ok(table.leases.iter().map(|(epoch, lease)| (*epoch, left(lease))).collect())
+        Ok(table
+            .leases
+            .iter()
+            .map(|(epoch, lease)| (*epoch, left(lease)))
+            .collect())
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, LeaseTable> {
-        self.table.lock().expect("no code panics while holding this lock")
+        self.table
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
 /// Waits for further renewals that can share the confirmation of the `waiting` ones. If one of them
 /// is in a hurry, the wait ends at `earliest`.
-async fn gather(queue: &mut mpsc::Receiver<Renewal>, waiting: &mut Vec<Renewal>, earliest: Deadline) {
+async fn gather(
+    queue: &mut mpsc::Receiver<Renewal>,
+    waiting: &mut Vec<Renewal>,
+    earliest: Deadline,
+) {
     let mut tick = std::pin::pin!(clock::tick(PUNCTUAL_WINDOW));
     let mut is_punctual = waiting.iter().all(|renewal| renewal.is_punctual);
     while is_punctual {
@@ -298,16 +360,24 @@ async fn gather(queue: &mut mpsc::Receiver<Renewal>, waiting: &mut Vec<Renewal>,
 
 /// Calls `confirm` with the renewals of each window, also while earlier calls last. Between distant
 /// nodes, a wait for those would double the time of an answer, and gateways would give it up.
-async fn in_windows<F: Future<Output = ()>>(queue: mpsc::Receiver<Renewal>, confirm: impl FnMut(Vec<Renewal>) -> F) {
-    let windows = stream::unfold((queue, Deadline::after(Duration::ZERO)), |(mut queue, earliest)| async move {
-        let mut waiting = vec![queue.recv().await?];
-        gather(&mut queue, &mut waiting, earliest).await;
-        while let Ok(more) = queue.try_recv() {
-            waiting.push(more);
-        }
-        Some((waiting, (queue, Deadline::after(RENEWAL_WINDOW))))
-    });
-    windows.for_each_concurrent(WINDOWS_UNDER_WAY, confirm).await;
+async fn in_windows<F: Future<Output = ()>>(
+    queue: mpsc::Receiver<Renewal>,
+    confirm: impl FnMut(Vec<Renewal>) -> F,
+) {
+    let windows = stream::unfold(
+        (queue, Deadline::after(Duration::ZERO)),
+        |(mut queue, earliest)| async move {
+            let mut waiting = vec![queue.recv().await?];
+            gather(&mut queue, &mut waiting, earliest).await;
+            while let Ok(more) = queue.try_recv() {
+                waiting.push(more);
+            }
+            Some((waiting, (queue, Deadline::after(RENEWAL_WINDOW))))
+        },
+    );
+    windows
+        .for_each_concurrent(WINDOWS_UNDER_WAY, confirm)
+        .await;
 }
 
 /// Acknowledges renewals. One ReadIndex round confirms all renewals of a short window. Then their
@@ -365,7 +435,13 @@ mod tests {
                 lease_ms: 3000,
                 addresses: GatewayAddresses::default(),
             };
-            directory.apply(index as u64 + 1, &Entry { at_ms: 0, commands: vec![Command::OpenSession(open)] });
+            directory.apply(
+                index as u64 + 1,
+                &Entry {
+                    at_ms: 0,
+                    commands: vec![Command::OpenSession(open)],
+                },
+            );
         }
         directory
     }
@@ -390,7 +466,13 @@ mod tests {
         epoch: Epoch,
         received: Instant,
     ) -> Option<Result<Answer, Failure>> {
-        let renewal = Renewal { epoch, handled: 0, received, is_punctual: false, answer: oneshot::channel().0 };
+        let renewal = Renewal {
+            epoch,
+            handled: 0,
+            received,
+            is_punctual: false,
+            answer: oneshot::channel().0,
+        };
         let mut table = leases.table();
         let leadership = table.leadership.clone();
         table.settle(directory, &renewal, leadership.as_ref())
@@ -404,11 +486,20 @@ mod tests {
             if waiting[0].epoch == 1 {
                 std::future::pending::<()>().await;
             }
-            waiting.into_iter().for_each(|renewal| renewal.answer.send(Ok(Answer::Gone)).unwrap());
+            waiting
+                .into_iter()
+                .for_each(|renewal| renewal.answer.send(Ok(Answer::Gone)).unwrap());
         });
         let renewing = async {
-            assert!(Deadline::after(RENEWAL_WINDOW).limit(leases.renew(1, 0, true)).await.is_err());
-            Deadline::after(2 * RENEWAL_WINDOW).limit(leases.renew(2, 0, true)).await
+            assert!(
+                Deadline::after(RENEWAL_WINDOW)
+                    .limit(leases.renew(1, 0, true))
+                    .await
+                    .is_err()
+            );
+            Deadline::after(2 * RENEWAL_WINDOW)
+                .limit(leases.renew(2, 0, true))
+                .await
         };
         tokio::select! {
             () = confirming => unreachable!("the queue is open"),
@@ -421,13 +512,23 @@ mod tests {
         let directory = directory(&["a", "b"]);
         let leases = leading(&directory);
         tokio::time::advance(Duration::from_secs(2)).await;
-        assert!(matches!(settle(&leases, &directory, 2, Instant::now()), Some(Ok(Answer::Renewed { .. }))));
+        assert!(matches!(
+            settle(&leases, &directory, 2, Instant::now()),
+            Some(Ok(Answer::Renewed { .. }))
+        ));
         tokio::time::advance(Duration::from_millis(1500)).await;
         assert!(leases.table().mark_overdue(10));
         let overdue = leases.table().still_overdue();
         assert_eq!(overdue, [(1, Duration::from_millis(500))]);
-        assert_eq!(settle(&leases, &directory, 1, Instant::now()), None, "a session that is being ended waits");
-        assert_eq!(settle(&leases, &directory, 9, Instant::now()), Some(Ok(Answer::Gone)));
+        assert_eq!(
+            settle(&leases, &directory, 1, Instant::now()),
+            None,
+            "a session that is being ended waits"
+        );
+        assert_eq!(
+            settle(&leases, &directory, 9, Instant::now()),
+            Some(Ok(Answer::Gone))
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -439,7 +540,10 @@ mod tests {
         tokio::time::advance(Duration::from_millis(200)).await;
         assert!(leases.table().mark_overdue(10));
         assert_eq!(leases.table().still_overdue(), []);
-        assert!(matches!(settle(&leases, &directory, 1, Instant::now()), Some(Ok(Answer::Renewed { .. }))));
+        assert!(matches!(
+            settle(&leases, &directory, 1, Instant::now()),
+            Some(Ok(Answer::Renewed { .. }))
+        ));
     }
 
     #[tokio::test(start_paused = true)]
@@ -450,28 +554,43 @@ mod tests {
         for _ in 0..3 {
             stall(&leases, Duration::from_millis(1100)).await;
         }
-        assert_eq!(leases.table().leases[&1].deadline - before, Duration::from_secs(3));
+        assert_eq!(
+            leases.table().leases[&1].deadline - before,
+            Duration::from_secs(3)
+        );
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_stall_of_any_length_leaves_a_calm_to_whoever_had_as_much_left_and_none_begins_it_anew() {
+    async fn a_stall_of_any_length_leaves_a_calm_to_whoever_had_as_much_left_and_none_begins_it_anew()
+     {
         let directory = directory(&["a"]);
         let leases = leading(&directory);
         let (lease, instant) = (Duration::from_secs(3), Duration::from_millis(1));
         let left = || leases.table().leases[&1].deadline - Instant::now();
         stall(&leases, 9 * lease).await;
-        assert_eq!(left(), stall_grace(lease), "a waiting renewal can still come in");
+        assert_eq!(
+            left(),
+            stall_grace(lease),
+            "a waiting renewal can still come in"
+        );
         // A dead gateway's lease gets shorter whenever the leader runs, whatever stalls come in
         // between.
         for run in 1..=3 {
             tokio::time::advance(stall_grace(lease) / 3 - instant).await;
             stall(&leases, 9 * lease).await;
-            assert_eq!(left(), stall_grace(lease) - (stall_grace(lease) / 3 - instant) * run);
+            assert_eq!(
+                left(),
+                stall_grace(lease) - (stall_grace(lease) / 3 - instant) * run
+            );
         }
         tokio::time::advance(3 * instant).await;
         stall(&leases, 9 * lease).await;
         assert!(leases.table().mark_overdue(10));
-        assert_eq!(leases.table().still_overdue().len(), 1, "it is over, and no stall brings it back");
+        assert_eq!(
+            leases.table().still_overdue().len(),
+            1,
+            "it is over, and no stall brings it back"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -504,7 +623,11 @@ mod tests {
         }
         tokio::time::advance(Duration::from_secs(3)).await;
         assert!(leases.table().mark_overdue(10));
-        assert_eq!(leases.table().still_overdue().len(), 1, "a stall is no excuse for ever");
+        assert_eq!(
+            leases.table().still_overdue().len(),
+            1,
+            "a stall is no excuse for ever"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -521,6 +644,9 @@ mod tests {
         let refused = Some(Err(Failure::NotLeader { leader: None }));
         assert_eq!(leases.table().settle(&directory, &renewal, None), refused);
         let other = Leadership::for_tests(2);
-        assert_eq!(leases.table().settle(&directory, &renewal, Some(&other)), refused);
+        assert_eq!(
+            leases.table().settle(&directory, &renewal, Some(&other)),
+            refused
+        );
     }
 }

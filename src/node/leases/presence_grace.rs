@@ -27,14 +27,29 @@ impl Expiry {
         let (mut ended, mut ticks) = (self.state.session_ends(), self.leases.ticks(TICK));
         loop {
             let leads = self.leases.table().leadership.is_some();
-            graces = if leads { current(&self.state.read(), &graces) } else { Graces::new() };
+            graces = if leads {
+                current(&self.state.read(), &graces)
+            } else {
+                Graces::new()
+            };
             let mut proposals = Vec::new();
-            for ((epoch, app), _) in graces.iter().filter(|(_, end)| end.has_passed()).take(AT_ONCE_MAX) {
-                let command = AppCommand::DropMembers { app: Arc::clone(app), epoch: *epoch };
+            for ((epoch, app), _) in graces
+                .iter()
+                .filter(|(_, end)| end.has_passed())
+                .take(AT_ONCE_MAX)
+            {
+                let command = AppCommand::DropMembers {
+                    app: Arc::clone(app),
+                    epoch: *epoch,
+                };
                 proposals.push(self.proposals.propose(Command::App(command)));
             }
             if proposals.is_empty() {
-                let next = graces.values().copied().min().unwrap_or_else(|| Deadline::after(Duration::MAX));
+                let next = graces
+                    .values()
+                    .copied()
+                    .min()
+                    .unwrap_or_else(|| Deadline::after(Duration::MAX));
                 // The next round decides, whatever ended the wait.
                 tokio::select! {
                     _ = next.limit(ended.changed()) => {}
@@ -50,9 +65,14 @@ impl Expiry {
 /// Graces of the members that are absent now. Those that are not `known` begin.
 fn current(directory: &Directory, known: &Graces) -> Graces {
     let with_end = |absent: (Epoch, Arc<str>)| {
-        let grace_ms = directory.apps().get(&absent.1).map_or(0, |app| app.settings.presence_grace_ms);
-        let end =
-            known.get(&absent).copied().unwrap_or_else(|| Deadline::after(Duration::from_millis(grace_ms.into())));
+        let grace_ms = directory
+            .apps()
+            .get(&absent.1)
+            .map_or(0, |app| app.settings.presence_grace_ms);
+        let end = known
+            .get(&absent)
+            .copied()
+            .unwrap_or_else(|| Deadline::after(Duration::from_millis(grace_ms.into())));
         (absent, end)
     };
     directory.absent_members().map(with_end).collect()

@@ -53,7 +53,13 @@ impl ReleaseCallbacks {
         http: Client,
         process: Arc<str>,
     ) -> Self {
-        Self { state, hub, leases, http: http.answer_bytes_max(ANSWER_BYTES_MAX), process }
+        Self {
+            state,
+            hub,
+            leases,
+            http: http.answer_bytes_max(ANSWER_BYTES_MAX),
+            process,
+        }
     }
 
     /// Follows the changes, and sends callbacks while this node leads.
@@ -108,17 +114,31 @@ impl ReleaseCallbacks {
 
     /// Callback URL of a custom gateway.
     fn deliver_url(&self, epoch: Epoch) -> Option<Arc<str>> {
-        self.state.read().session(epoch)?.session.addresses.deliver_url.clone()
+        self.state
+            .read()
+            .session(epoch)?
+            .session
+            .addresses
+            .deliver_url
+            .clone()
     }
 
     /// Sends one callback. Returns whether the gateway answered.
     async fn post(&self, epoch: Epoch, callback: ReleaseCallback) -> (Epoch, bool) {
         let ReleaseCallback { url, request } = callback;
         let connection = request.connection.clone();
-        let body = ReleaseBody { kind: "release".to_owned(), request };
+        let body = ReleaseBody {
+            kind: "release".to_owned(),
+            request,
+        };
         let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
-        let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-        match self.http.request(Method::POST, &url, headers, body.into(), CALLBACK_TIMEOUT).await {
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        match self
+            .http
+            .request(Method::POST, &url, headers, body.into(), CALLBACK_TIMEOUT)
+            .await
+        {
             Ok(answer) if answer.status.is_success() => self.count("told", 1),
             Ok(answer) => {
                 tracing::debug!(url = without_secrets(&url), connection, status = %answer.status, "a deliver_url refused a release request");
@@ -157,7 +177,13 @@ impl ReleaseQueue {
     fn add(&mut self, id: ConnectionId, url: Arc<str>, release: &Release) -> bool {
         let has_room = self.callbacks.item_count() < WAITING_MAX;
         if has_room {
-            self.callbacks.push(id.epoch, ReleaseCallback { url, request: ReleaseRequest::new(id, release) });
+            self.callbacks.push(
+                id.epoch,
+                ReleaseCallback {
+                    url,
+                    request: ReleaseRequest::new(id, release),
+                },
+            );
         }
         has_room
     }
@@ -170,7 +196,11 @@ impl ReleaseQueue {
     /// Completes a callback. If the gateway did not answer, its other requests are dropped. Returns
     /// their number.
     fn complete(&mut self, epoch: Epoch, answered: bool) -> usize {
-        let dropped = if answered { 0 } else { self.callbacks.items(&epoch).len() };
+        let dropped = if answered {
+            0
+        } else {
+            self.callbacks.items(&epoch).len()
+        };
         self.callbacks.take_first(&epoch, dropped);
         self.callbacks.end_turn(epoch);
         dropped
@@ -182,11 +212,17 @@ mod tests {
     use super::*;
 
     fn add(queue: &mut ReleaseQueue, epoch: Epoch, serial: u64) -> bool {
-        queue.add(ConnectionId { epoch, serial }, "http://x/".into(), &Release::superseded())
+        queue.add(
+            ConnectionId { epoch, serial },
+            "http://x/".into(),
+            &Release::superseded(),
+        )
     }
 
     fn next(queue: &mut ReleaseQueue) -> Option<String> {
-        queue.next().map(|(_, callback)| callback.request.connection)
+        queue
+            .next()
+            .map(|(_, callback)| callback.request.connection)
     }
 
     #[test]
@@ -195,13 +231,27 @@ mod tests {
         for (epoch, serial) in [(1, 1), (1, 2), (2, 1), (1, 3)] {
             assert!(add(&mut queue, epoch, serial));
         }
-        assert_eq!((next(&mut queue).unwrap(), next(&mut queue).unwrap()), ("c-1-1".into(), "c-2-1".into()));
+        assert_eq!(
+            (next(&mut queue).unwrap(), next(&mut queue).unwrap()),
+            ("c-1-1".into(), "c-2-1".into())
+        );
         assert_eq!(next(&mut queue), None, "each has a callback in flight");
         assert_eq!(queue.complete(1, true), 0);
         assert_eq!(next(&mut queue).unwrap(), "c-1-2");
-        assert_eq!(queue.complete(1, false), 1, "a gateway that does not answer gets no more callbacks");
+        assert_eq!(
+            queue.complete(1, false),
+            1,
+            "a gateway that does not answer gets no more callbacks"
+        );
         assert_eq!(queue.complete(2, true), 0);
-        assert_eq!((next(&mut queue), queue.callbacks.item_count(), queue.callbacks.key_count()), (None, 0, 0));
+        assert_eq!(
+            (
+                next(&mut queue),
+                queue.callbacks.item_count(),
+                queue.callbacks.key_count()
+            ),
+            (None, 0, 0)
+        );
         assert!(add(&mut queue, 1, 4));
         assert_eq!(next(&mut queue).unwrap(), "c-1-4");
     }

@@ -23,10 +23,14 @@ impl Lag {
     pub(super) fn note(&mut self, oldest: Option<Revision>, now: Instant) -> Duration {
         self.0 = match (self.0, oldest) {
             (_, None) => None,
-            (Some((revision, since)), Some(oldest)) if oldest <= revision => Some((revision, since)),
+            (Some((revision, since)), Some(oldest)) if oldest <= revision => {
+                Some((revision, since))
+            }
             (_, Some(oldest)) => Some((oldest, now)),
         };
-        self.0.map_or(Duration::ZERO, |(_, since)| now.saturating_duration_since(since))
+        self.0.map_or(Duration::ZERO, |(_, since)| {
+            now.saturating_duration_since(since)
+        })
     }
 }
 

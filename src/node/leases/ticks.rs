@@ -19,7 +19,11 @@ pub(crate) struct LeaderTicks {
 impl LeaderTicks {
     /// Waits for the next tick, or for a change of leadership since the last one.
     pub(crate) async fn next(&mut self) {
-        let period = if *self.leads.borrow() { self.period } else { FOLLOWER_PERIOD };
+        let period = if *self.leads.borrow() {
+            self.period
+        } else {
+            FOLLOWER_PERIOD
+        };
         tokio::select! {
             () = clock::tick(period) => {}
             Ok(()) = self.leads.changed() => {}

@@ -25,10 +25,19 @@ pub(crate) struct Connector(pub(crate) Routes);
 impl raft::Connect for Connector {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn raft::Stream>>> {
         Box::pin(async move {
-            let routed = self.0.connect(address, Deadline::after(CONNECT_TIMEOUT)).await?;
-            let RoutedLink { stream, peer, relayed } = routed;
+            let routed = self
+                .0
+                .connect(address, Deadline::after(CONNECT_TIMEOUT))
+                .await?;
+            let RoutedLink {
+                stream,
+                peer,
+                relayed,
+            } = routed;
             if let Some(peer) = peer.filter(|peer| peer.role != PeerRole::Node) {
-                let why = format!("{peer} answers at {address}, and only directory nodes replicate the log");
+                let why = format!(
+                    "{peer} answers at {address}, and only directory nodes replicate the log"
+                );
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
             }
             if !relayed {
@@ -47,16 +56,27 @@ struct RelayedStream {
 }
 
 impl AsyncRead for RelayedStream {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if self.end.as_mut().poll(cx).is_ready() {
-            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "a direct stream is tried now")));
+            return Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "a direct stream is tried now",
+            )));
         }
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for RelayedStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 

@@ -89,8 +89,15 @@ impl ProcessApi {
     /// Creates the API from that for services. Its callers have shown their certificates, and need
     /// no key.
     pub(super) fn new(router: Router, limits: ServeLimits) -> Self {
-        let limits = ServeLimits { proxies: Proxies::default(), tls: None, ..limits };
-        Self { router: router.layer(Extension(TrustedProcess)), limits: Arc::new(limits) }
+        let limits = ServeLimits {
+            proxies: Proxies::default(),
+            tls: None,
+            ..limits
+        };
+        Self {
+            router: router.layer(Extension(TrustedProcess)),
+            limits: Arc::new(limits),
+        }
     }
 }
 
@@ -101,7 +108,10 @@ pub(super) struct Refusals(Mutex<BTreeMap<String, Instant>>);
 
 impl Refusals {
     fn log(&self, from: SocketAddr, error: &io::Error) {
-        let mut logged = self.0.lock().expect("no code panics while holding this lock");
+        let mut logged = self
+            .0
+            .lock()
+            .expect("no code panics while holding this lock");
         logged.retain(|_, at| at.elapsed() < REFUSAL_LOGGED_EVERY);
         let why = error.to_string();
         if logged.len() < REFUSALS_LOGGED_MAX && !logged.contains_key(&why) {
@@ -147,10 +157,18 @@ impl PeerListener {
     /// Id of this node's cluster, and the revision that this node has applied.
     fn cluster(&self) -> Option<ClusterMark> {
         let status = self.raft.status();
-        status.cluster_id.map(|id| ClusterMark { id, revision: status.applied })
+        status.cluster_id.map(|id| ClusterMark {
+            id,
+            revision: status.applied,
+        })
     }
 
-    async fn serve_stream(&self, greeted: IncomingLink, from: SocketAddr, stop: CancellationToken) -> io::Result<()> {
+    async fn serve_stream(
+        &self,
+        greeted: IncomingLink,
+        from: SocketAddr,
+        stop: CancellationToken,
+    ) -> io::Result<()> {
         let (hello, caller, version, reader, writer) = match greeted {
             IncomingLink::Raft(stream) => {
                 let _on_them = self.threads.enter();
@@ -162,7 +180,13 @@ impl PeerListener {
                 serve_stream(stream, from, router, limits, stop).await;
                 return Ok(());
             }
-            IncomingLink::Peer { hello, caller, version, reader, writer } => (hello, caller, version, reader, writer),
+            IncomingLink::Peer {
+                hello,
+                caller,
+                version,
+                reader,
+                writer,
+            } => (hello, caller, version, reader, writer),
         };
         let Hello { from, purpose, .. } = hello;
         tracing::debug!(%from, ?purpose, "a peer stream begins");
@@ -177,26 +201,40 @@ impl PeerListener {
                 .await
             }
             Purpose::Watch(start) => self.watches.serve(start, version, reader, writer).await,
-            Purpose::Relay { to, hops, within_ms } => {
+            Purpose::Relay {
+                to,
+                hops,
+                within_ms,
+            } => {
                 let (relay, within) = (self.relay.clone(), Duration::from_millis(within_ms.into()));
                 // Leases and the log's own links may depend on this one.
                 self.on_threads(async move {
                     let (reader, writer) = moved_here(reader, writer)?;
-                    relay.serve((&to, hops, within), version, reader, writer).await
+                    relay
+                        .serve((&to, hops, within), version, reader, writer)
+                        .await
                 })
                 .await
             }
             Purpose::Identify => Ok(()),
-            Purpose::Ask if version >= STORED_MESSAGES => embedded::serve(&self.store, version, reader, writer).await,
-            Purpose::Link | Purpose::Ask => {
-                Err(io::Error::new(io::ErrorKind::Unsupported, "a directory node has no clients to push to"))
+            Purpose::Ask if version >= STORED_MESSAGES => {
+                embedded::serve(&self.store, version, reader, writer).await
             }
+            Purpose::Link | Purpose::Ask => Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "a directory node has no clients to push to",
+            )),
         }
     }
 
     /// Serves a link on the runtime of the log.
-    async fn on_threads(&self, serve: impl Future<Output = io::Result<()>> + Send + 'static) -> io::Result<()> {
-        AbortOnDropHandle::new(self.threads.spawn(serve)).await.map_err(io::Error::other)?
+    async fn on_threads(
+        &self,
+        serve: impl Future<Output = io::Result<()>> + Send + 'static,
+    ) -> io::Result<()> {
+        AbortOnDropHandle::new(self.threads.spawn(serve))
+            .await
+            .map_err(io::Error::other)?
     }
 
     /// Serves requests. When the link ends, reports its sessions as suspects, because their
@@ -208,7 +246,14 @@ impl PeerListener {
         writer: WriteHalf,
     ) -> io::Result<()> {
         let mut kept = StreamSessions::default();
-        let ended = own_wakes::absorbing(pin!(self.control(caller.as_ref(), version, reader, writer, &mut kept))).await;
+        let ended = own_wakes::absorbing(pin!(self.control(
+            caller.as_ref(),
+            version,
+            reader,
+            writer,
+            &mut kept
+        )))
+        .await;
         self.suspects.tell(kept);
         ended
     }
@@ -260,7 +305,10 @@ async fn answer(
         Ok(begun) => requests.finish(begun, version).await,
         Err(failure) => Err(requests.refuse(failure).await),
     };
-    let answer = Reply { response: Response { id, result }, term: Some(Term(requests.raft.term())) };
+    let answer = Reply {
+        response: Response { id, result },
+        term: Some(Term(requests.raft.term())),
+    };
     // The link may have ended.
     let _ = answers.send(framed::encode(&answer)).await;
 }
@@ -272,7 +320,10 @@ fn check_name(caller: Option<&PeerName>, request: &DirectoryRequest) -> Result<(
         (Some(caller), DirectoryRequest::OpenSession(open))
             if open.addresses.peer.is_some() && *caller != PeerName::gateway(&*open.gateway) =>
         {
-            let why = format!("the certificate is that of {caller}, and the session is for gateway {}", open.gateway);
+            let why = format!(
+                "the certificate is that of {caller}, and the session is for gateway {}",
+                open.gateway
+            );
             Err(Failure::Refused { why })
         }
         _ => Ok(()),
@@ -280,7 +331,10 @@ fn check_name(caller: Option<&PeerName>, request: &DirectoryRequest) -> Result<(
 }
 
 /// Moves both halves of a link from the runtime that greeted it to the current one.
-fn moved_here(reader: FrameReader<ReadHalf>, writer: WriteHalf) -> io::Result<(FrameReader<ReadHalf>, WriteHalf)> {
+fn moved_here(
+    reader: FrameReader<ReadHalf>,
+    writer: WriteHalf,
+) -> io::Result<(FrameReader<ReadHalf>, WriteHalf)> {
     let mut moved = None;
     let reader = reader.replaced(|read| {
         let stream = read.reunite(writer)?;

@@ -42,8 +42,19 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    pub(crate) fn new(raft: Raft, state: Arc<ReplicatedDirectory>, routes: Routes, identity: Arc<Identity>) -> Self {
-        Self { raft, state, routes, identity, places: Arc::new(Semaphore::new(STREAMS_MAX)) }
+    pub(crate) fn new(
+        raft: Raft,
+        state: Arc<ReplicatedDirectory>,
+        routes: Routes,
+        identity: Arc<Identity>,
+    ) -> Self {
+        Self {
+            raft,
+            state,
+            routes,
+            identity,
+            places: Arc::new(Semaphore::new(STREAMS_MAX)),
+        }
     }
 
     /// Connects the caller to the process at `to`, and copies data between them until both have
@@ -61,22 +72,35 @@ impl Relay {
             Ok(_) if self.is_ours(to) => {
                 let deadline = Deadline::after(within.min(CONNECT_MAX));
                 let reached = self.routes.connect_within(to, hops, deadline).await;
-                reached.map_err(|error| refuse(format!("{} can't reach {to}: {error}", self.identity.name)))
+                reached.map_err(|error| {
+                    refuse(format!("{} can't reach {to}: {error}", self.identity.name))
+                })
             }
-            Ok(_) => Err(refuse(format!("{} knows no process at {to}", self.identity.name))),
-            Err(_) => Err(refuse(format!("{} passes on {STREAMS_MAX} streams already", self.identity.name))),
+            Ok(_) => Err(refuse(format!(
+                "{} knows no process at {to}",
+                self.identity.name
+            ))),
+            Err(_) => Err(refuse(format!(
+                "{} passes on {STREAMS_MAX} streams already",
+                self.identity.name
+            ))),
         };
         let (answer, reached) = match reached {
             Ok(reached) => (self.accept(version), Some(reached)),
             Err(refused) => (refused, None),
         };
         framed::write(&mut writer, &answer).await?;
-        let Some(reached) = reached else { return Ok(()) };
+        let Some(reached) = reached else {
+            return Ok(());
+        };
         let (from_them, to_them) = reached.stream.into_split();
         let (from_caller, early) = reader.into_parts();
         let spoke = Mutex::new(Instant::now());
         let both = async {
-            tokio::join!(pass_on(early, from_caller, to_them, &spoke), pass_on(Bytes::new(), from_them, writer, &spoke))
+            tokio::join!(
+                pass_on(early, from_caller, to_them, &spoke),
+                pass_on(Bytes::new(), from_them, writer, &spoke)
+            )
         };
         tokio::select! {
             (there, back) = both => there.and(back),
@@ -89,14 +113,24 @@ impl Relay {
     fn is_ours(&self, to: &str) -> bool {
         let is_gateway = || {
             let directory = self.state.read();
-            directory.sessions().any(|live| live.session.addresses.peer.as_deref() == Some(to))
+            directory
+                .sessions()
+                .any(|live| live.session.addresses.peer.as_deref() == Some(to))
         };
-        members::addresses(&self.raft).iter().any(|member| member == to) || is_gateway()
+        members::addresses(&self.raft)
+            .iter()
+            .any(|member| member == to)
+            || is_gateway()
     }
 
     fn accept(&self, version: u8) -> HelloAnswer {
         let Identity { name, nonce, .. } = &*self.identity;
-        HelloAnswer::Accepted { name: name.clone(), nonce: Arc::clone(nonce), version, cluster: None }
+        HelloAnswer::Accepted {
+            name: name.clone(),
+            nonce: Arc::clone(nonce),
+            version,
+            cluster: None,
+        }
     }
 }
 
@@ -105,19 +139,29 @@ impl Relay {
 pub(crate) async fn keep_resolving(routes: Routes, state: Arc<ReplicatedDirectory>) {
     let gateways = move || {
         let directory = state.read();
-        directory.sessions().filter_map(|live| live.session.addresses.peer.as_deref().map(str::to_owned)).collect()
+        directory
+            .sessions()
+            .filter_map(|live| live.session.addresses.peer.as_deref().map(str::to_owned))
+            .collect()
     };
     routes.keep_resolving(gateways).await;
 }
 
 /// Copies `early`, then everything that comes `from` one side, and then its end.
-async fn pass_on(early: Bytes, mut from: ReadHalf, mut to: WriteHalf, spoke: &Mutex<Instant>) -> io::Result<()> {
+async fn pass_on(
+    early: Bytes,
+    mut from: ReadHalf,
+    mut to: WriteHalf,
+    spoke: &Mutex<Instant>,
+) -> io::Result<()> {
     to.write_all(&early).await?;
     to.flush().await?;
     let mut buffer = vec![0; BUFFER];
     loop {
         let read = from.read(&mut buffer).await?;
-        *spoke.lock().expect("no code panics while holding this lock") = Instant::now();
+        *spoke
+            .lock()
+            .expect("no code panics while holding this lock") = Instant::now();
         if read == 0 {
             return to.shutdown().await;
         }
@@ -129,7 +173,9 @@ async fn pass_on(early: Bytes, mut from: ReadHalf, mut to: WriteHalf, spoke: &Mu
 /// Resolves after [`IDLE_MAX`] without data in either direction.
 async fn idle(spoke: &Mutex<Instant>) {
     loop {
-        let last = *spoke.lock().expect("no code panics while holding this lock");
+        let last = *spoke
+            .lock()
+            .expect("no code panics while holding this lock");
         let deadline = Deadline::since(last, IDLE_MAX);
         if deadline.has_passed() {
             return;

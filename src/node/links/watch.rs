@@ -156,7 +156,11 @@ impl Watches {
         };
         tokio::pin!(confirmed);
         loop {
-            match deadline.min(Deadline::after(PROGRESS_EVERY)).limit(&mut confirmed).await {
+            match deadline
+                .min(Deadline::after(PROGRESS_EVERY))
+                .limit(&mut confirmed)
+                .await
+            {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(why)) => return writer.end(&why).await,
                 Err(_) if deadline.has_passed() => return writer.end(UNCONFIRMED).await,
@@ -175,7 +179,9 @@ impl Watcher<'_> {
     async fn send_snapshot(&mut self, with_connections: bool, with_topics: bool) -> io::Result<()> {
         let frozen = self.of.state.frozen();
         self.send_access().await?;
-        self.writer.send(snapshot::sessions(&frozen, self.of.state.urls())).await?;
+        self.writer
+            .send(snapshot::sessions(&frozen, self.of.state.urls()))
+            .await?;
         if let Some(attachments) = snapshot::attachments(&frozen) {
             self.writer.send(attachments).await?;
         }
@@ -189,7 +195,11 @@ impl Watcher<'_> {
             after = Some(last);
         }
         self.cursor = frozen.revision();
-        self.writer.send(WatchFrame::SnapshotEnd { revision: self.cursor }).await
+        self.writer
+            .send(WatchFrame::SnapshotEnd {
+                revision: self.cursor,
+            })
+            .await
     }
 
     /// Sends changes as they come, and answers requests. All frames of one turn share a write.
@@ -198,13 +208,23 @@ impl Watcher<'_> {
         status.mark_changed();
         let (mut echo, mut is_silent) = (None, false);
         loop {
-            if self.of.confirmed.age().is_none_or(|age| age > self.of.confirm_within) {
+            if self
+                .of
+                .confirmed
+                .age()
+                .is_none_or(|age| age > self.of.confirm_within)
+            {
                 return self.writer.end(UNCONFIRMED).await;
             }
             self.send_changes(Revision::MAX).await?;
             let is_awaited = self.awaited.extract_if(..=self.cursor, |_| true).count() > 0;
             if std::mem::take(&mut is_silent) || is_awaited || echo.is_some() {
-                self.writer.send(WatchFrame::Progress { revision: self.cursor, stamp: echo.take() }).await?;
+                self.writer
+                    .send(WatchFrame::Progress {
+                        revision: self.cursor,
+                        stamp: echo.take(),
+                    })
+                    .await?;
             }
             self.writer.flush().await?;
             let follows_all = !self.interest.is_filtering() || !self.awaited.is_empty();
@@ -236,7 +256,9 @@ impl Watcher<'_> {
         }
         let members = members::addresses(&self.of.raft);
         if members != self.group.0 {
-            self.writer.send(WatchFrame::Members(members.clone())).await?;
+            self.writer
+                .send(WatchFrame::Members(members.clone()))
+                .await?;
             self.group.0 = members;
         }
         if let Some(leader) = members::leader(&self.of.raft)
@@ -265,8 +287,12 @@ impl Watcher<'_> {
                 self.answer(page).await?;
             }
             WatchRequest::Find { whom, keep } => {
-                let (found, gap) =
-                    lookups::answer(&state.read(), state.departed(), whom, keep.then_some(&mut self.interest));
+                let (found, gap) = lookups::answer(
+                    &state.read(),
+                    state.departed(),
+                    whom,
+                    keep.then_some(&mut self.interest),
+                );
                 if let Some(gap) = gap.filter(|_| self.version >= DETACHED_CLIENTS) {
                     self.answer(WatchAnswer::FormerGap(gap)).await?;
                 }
@@ -277,13 +303,19 @@ impl Watcher<'_> {
                 self.answer(page).await?;
             }
             WatchRequest::FindTopics { topics, keep } => {
-                let parts =
-                    lookups::topics(&state.read(), &state.reachability, &topics, keep.then_some(&mut self.interest));
+                let parts = lookups::topics(
+                    &state.read(),
+                    &state.reachability,
+                    &topics,
+                    keep.then_some(&mut self.interest),
+                );
                 for part in parts {
                     self.answer(part).await?;
                 }
             }
-            WatchRequest::Begin { .. } => return self.writer.end("the watch has begun already").await,
+            WatchRequest::Begin { .. } => {
+                return self.writer.end("the watch has begun already").await;
+            }
             WatchRequest::Keep(names) => self.interest.keep(&names),
             WatchRequest::Forget(names) => self.interest.forget(&names),
             WatchRequest::Filter(gateway) => self.interest.filter(gateway),
@@ -312,13 +344,19 @@ impl Watcher<'_> {
 
     /// Sends the changes of revocations, keys, apps and rules.
     async fn send_access(&mut self) -> io::Result<()> {
-        self.access.update(&self.of.state, &self.of.app_secrets, &mut self.writer).await
+        self.access
+            .update(&self.of.state, &self.of.app_secrets, &mut self.writer)
+            .await
     }
 
     /// Sends the changes after the cursor that are published now, up to `limit`.
     async fn send_changes(&mut self, limit: Revision) -> io::Result<()> {
         // A routed change wakes its watchers before it moves the position.
-        let routed = if self.interest.is_filtering() { self.of.hub.interests.latest() } else { 0 };
+        let routed = if self.interest.is_filtering() {
+            self.of.hub.interests.latest()
+        } else {
+            0
+        };
         let Position { applied, restarts } = *self.position.borrow_and_update();
         if restarts != self.restarts {
             return self.writer.end("this node installed a snapshot").await;
@@ -350,7 +388,10 @@ impl Watcher<'_> {
             Ok(changes) => changes,
             Err(CompactedError { floor }) => {
                 let why = "the watcher needs changes that are no longer retained";
-                return self.writer.end_with(WatchFrame::Compacted { oldest: floor }, why).await;
+                return self
+                    .writer
+                    .end_with(WatchFrame::Compacted { oldest: floor }, why)
+                    .await;
             }
         };
         changes.retain(|change| change.revision <= until);
@@ -364,16 +405,29 @@ impl Watcher<'_> {
 
 /// Reads the first request of a watcher, which says whether it asks for the topics that it needs.
 async fn asks_for_topics(from: &mut FrameReader<ReadHalf>) -> io::Result<bool> {
-    match Deadline::after(BEGIN_WITHIN).limit(from.next()).await.map_err(|_| io::ErrorKind::TimedOut)?? {
+    match Deadline::after(BEGIN_WITHIN)
+        .limit(from.next())
+        .await
+        .map_err(|_| io::ErrorKind::TimedOut)??
+    {
         Some(WatchRequest::Begin { asks_for_topics }) => Ok(asks_for_topics),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the watcher has not begun its watch")),
+        _ => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the watcher has not begun its watch",
+        )),
     }
 }
 
 /// Reads the next request of a watcher with this version. Cancel-safe.
-async fn next_request(from: &mut FrameReader<ReadHalf>, version: u8) -> io::Result<Option<WatchRequest>> {
+async fn next_request(
+    from: &mut FrameReader<ReadHalf>,
+    version: u8,
+) -> io::Result<Option<WatchRequest>> {
     match version {
         WATCH_REQUESTS.. => from.next().await,
-        _ => Ok(from.next().await?.map(|Stamp(stamp)| WatchRequest::Stamp(stamp))),
+        _ => Ok(from
+            .next()
+            .await?
+            .map(|Stamp(stamp)| WatchRequest::Stamp(stamp))),
     }
 }

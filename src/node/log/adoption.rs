@@ -23,7 +23,8 @@ impl Adoption {
         if self.state.read().form() >= FORM_8 {
             return true;
         }
-        self.raft.cannot_read(FORM_8).is_empty() && self.proposals.propose(Command::AdoptForm8).await.is_ok()
+        self.raft.cannot_read(FORM_8).is_empty()
+            && self.proposals.propose(Command::AdoptForm8).await.is_ok()
     }
 
     /// Gives each app its shares before a list of all apps is full.

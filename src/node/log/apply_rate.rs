@@ -26,10 +26,12 @@ pub(crate) struct ApplyRate {
 impl ApplyRate {
     /// Records that applying `ops` operations took `took`.
     pub(crate) fn applied(&self, ops: usize, took: Duration) {
-        let each = nanos(took / u32::try_from(ops.max(1)).unwrap_or(u32::MAX)).min(nanos(AHEAD / SLOWEST));
+        let each =
+            nanos(took / u32::try_from(ops.max(1)).unwrap_or(u32::MAX)).min(nanos(AHEAD / SLOWEST));
         // Only one task writes, so no update gets lost in between.
         let former = self.nanos_per_op.load(Ordering::Relaxed);
-        self.nanos_per_op.store((former * (WEIGHT - 1) + each) / WEIGHT, Ordering::Relaxed);
+        self.nanos_per_op
+            .store((former * (WEIGHT - 1) + each) / WEIGHT, Ordering::Relaxed);
     }
 
     /// Number of operations that may be in flight. Beyond it, entries go one at a time.
@@ -52,7 +54,11 @@ mod tests {
         let pace = ApplyRate::default();
         assert!(pace.ops_max() > 1_000_000, "nothing is known yet");
         (0..100).for_each(|_| pace.applied(1000, Duration::from_millis(1)));
-        assert!((150_000..170_000).contains(&pace.ops_max()), "{}", pace.ops_max());
+        assert!(
+            (150_000..170_000).contains(&pace.ops_max()),
+            "{}",
+            pace.ops_max()
+        );
         (0..100).for_each(|_| pace.applied(1000, Duration::from_millis(100)));
         assert!((1500..1700).contains(&pace.ops_max()), "{}", pace.ops_max());
     }

@@ -51,8 +51,16 @@ impl StateHasher {
                 StateCopy::Passed(now) => return Err(StateError::Passed { now }),
                 StateCopy::Later(copy) => match Deadline::after(ask.within).limit(copy).await {
                     Ok(Ok(frozen)) => frozen,
-                    Ok(Err(_)) => return Err(StateError::Passed { now: self.state.read().revision() }),
-                    Err(_) => return Err(StateError::Later { now: self.state.read().revision() }),
+                    Ok(Err(_)) => {
+                        return Err(StateError::Passed {
+                            now: self.state.read().revision(),
+                        });
+                    }
+                    Err(_) => {
+                        return Err(StateError::Later {
+                            now: self.state.read().revision(),
+                        });
+                    }
                 },
             },
         };
@@ -63,29 +71,38 @@ impl StateHasher {
         let _alone = self.at_work.lock().await;
         let revision = frozen.revision();
         let known = self.newest().clone();
-        let known = known.filter(|newest| newest.revision == revision && (newest.invariants.is_some() || !check));
+        let known = known.filter(|newest| {
+            newest.revision == revision && (newest.invariants.is_some() || !check)
+        });
         if let Some(known) = known {
             return Ok(known);
         }
         // The copy is dropped on that thread as well, which takes milliseconds.
         let hash = threads::apart(move || hash_of(&frozen, check)).await;
-        let hash = hash.map_err(|error| StateError::Unavailable(format!("the state could not be hashed: {error}")))?;
+        let hash = hash.map_err(|error| {
+            StateError::Unavailable(format!("the state could not be hashed: {error}"))
+        })?;
         self.newest().replace(hash.clone());
         Ok(hash)
     }
 
     fn newest(&self) -> std::sync::MutexGuard<'_, Option<StateHash>> {
-        self.newest.lock().expect("no code panics while holding this lock")
+        self.newest
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 
     /// Shows the hash of each multiple of [`EVERY`] as a metric, so every node shows the same
     /// revisions.
     pub(crate) async fn keep(self: Arc<Self>, process: Arc<str>) {
-        let show =
-            |name: &'static str, value: u64| metrics::gauge!(name, "process" => Arc::clone(&process)).set(value as f64);
+        let show = |name: &'static str, value: u64| {
+            metrics::gauge!(name, "process" => Arc::clone(&process)).set(value as f64)
+        };
         loop {
             let next = (self.state.read().revision() / EVERY + 1) * EVERY;
-            let StateCopy::Later(copy) = self.state.frozen_at(next) else { continue };
+            let StateCopy::Later(copy) = self.state.frozen_at(next) else {
+                continue;
+            };
             // An installed snapshot may skip the revision.
             let Ok(frozen) = copy.await else { continue };
             if let Ok(hash) = self.of(frozen, false).await {
@@ -100,8 +117,11 @@ impl StateHasher {
 /// state takes seconds.
 fn hash_of(frozen: &Directory, check: bool) -> StateHash {
     let stats = frozen.stats();
-    let invariants =
-        check.then(|| frozen.check_invariants().map_or_else(|broken| broken, |()| INVARIANTS_HOLD.to_owned()));
+    let invariants = check.then(|| {
+        frozen
+            .check_invariants()
+            .map_or_else(|broken| broken, |()| INVARIANTS_HOLD.to_owned())
+    });
     StateHash {
         revision: frozen.revision(),
         sha256: hex(&frozen.digest()),

@@ -17,8 +17,8 @@ use futures_util::stream::FuturesUnordered;
 use metrics::Histogram;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::{
-    AppCommand, AttachmentCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision, RuleCommand,
-    WebhookReport,
+    AppCommand, AttachmentCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision,
+    RuleCommand, WebhookReport,
 };
 use switchboard_raft::{ProposalReply, ProposeError, Raft, Space};
 use switchboard_runtime::clock;
@@ -91,7 +91,9 @@ impl Proposals {
             return Err(no_space(node, &space));
         }
         let (decided, pending) = oneshot::channel();
-        self.queue.try_send(QueuedProposal { command, decided }).map_err(|_| Failure::Overloaded)?;
+        self.queue
+            .try_send(QueuedProposal { command, decided })
+            .map_err(|_| Failure::Overloaded)?;
         Ok(PendingProposal(pending))
     }
 
@@ -101,7 +103,8 @@ impl Proposals {
     }
 }
 
-type EntryInFlight = Pin<Box<dyn Future<Output = (EntryCallers, Result<ProposalReply, ProposeError>)> + Send>>;
+type EntryInFlight =
+    Pin<Box<dyn Future<Output = (EntryCallers, Result<ProposalReply, ProposeError>)> + Send>>;
 
 /// Callers whose commands share an entry.
 #[derive(Debug, Default)]
@@ -119,8 +122,10 @@ pub(crate) async fn run(
     mut queue: mpsc::Receiver<QueuedProposal>,
     process: Arc<str>,
 ) {
-    let commands = metrics::histogram!("switchboard_raft_batch_commands", "process" => Arc::clone(&process));
-    let duration = metrics::histogram!("switchboard_raft_proposal_duration_seconds", "process" => process);
+    let commands =
+        metrics::histogram!("switchboard_raft_batch_commands", "process" => Arc::clone(&process));
+    let duration =
+        metrics::histogram!("switchboard_raft_proposal_duration_seconds", "process" => process);
     let mut under_way: FuturesUnordered<EntryInFlight> = FuturesUnordered::new();
     let mut ops = 0;
     let waiting_max = queue.max_capacity();
@@ -128,10 +133,12 @@ pub(crate) async fn run(
     let mut arrived = Vec::new();
     let mut gather_until = Instant::now();
     loop {
-        let has_room = |entries, ops| entries < ENTRIES_IN_FLIGHT_MAX && ops < state.pace().ops_max();
+        let has_room =
+            |entries, ops| entries < ENTRIES_IN_FLIGHT_MAX && ops < state.pace().ops_max();
         while !waiting.is_empty()
             && (under_way.is_empty()
-                || has_room(under_way.len(), ops) && (Instant::now() >= gather_until || is_worth_an_entry(&waiting)))
+                || has_room(under_way.len(), ops)
+                    && (Instant::now() >= gather_until || is_worth_an_entry(&waiting)))
         {
             gather_until = Instant::now() + GATHER_MAX;
             let (entry, share) = take_entry(&mut waiting);
@@ -165,14 +172,22 @@ pub(crate) async fn run(
 }
 
 fn is_worth_an_entry(waiting: &VecDeque<QueuedProposal>) -> bool {
-    waiting.iter().take(WORTH_AN_ENTRY).map(|next| next.command.size()).sum::<usize>() >= WORTH_AN_ENTRY
+    waiting
+        .iter()
+        .take(WORTH_AN_ENTRY)
+        .map(|next| next.command.size())
+        .sum::<usize>()
+        >= WORTH_AN_ENTRY
 }
 
 /// Takes as many commands as fit into one entry. A session command goes alone: the revision of its
 /// entry is the epoch, and the state right after the entry lists the connections that the end of a
 /// session closed. A new webhook goes alone, too, because the revision is its id.
 fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
-    let mut entry = Entry { at_ms: clock::wall_ms(), commands: Vec::new() };
+    let mut entry = Entry {
+        at_ms: clock::wall_ms(),
+        commands: Vec::new(),
+    };
     let (mut share, mut bytes) = (EntryCallers::default(), 0);
     while let Some(next) = waiting.front() {
         let (alone, more_bytes) = match &next.command {
@@ -286,7 +301,9 @@ fn op_bytes(op: &Op) -> usize {
             Op::Register(r) => r.user.len() + r.device.len() + text(&r.remote) + text(&r.meta),
             Op::Unregister { .. } => 0,
             Op::Meta { meta, .. } => meta.len(),
-            Op::Join { topics } | Op::Leave { topics } => topics.iter().map(|topic| topic.len() + 2).sum(),
+            Op::Join { topics } | Op::Leave { topics } => {
+                topics.iter().map(|topic| topic.len() + 2).sum()
+            }
         }
 }
 
@@ -296,13 +313,20 @@ fn propose(raft: Raft, entry: Entry, share: EntryCallers, duration: Histogram) -
         // The log keeps the bytes, and counts no spare capacity.
         let bytes = encode_entry(&entry).into_boxed_slice().into();
         let essential = entry.commands.iter().all(is_essential);
-        let result = if essential { raft.propose_essential(bytes).await } else { raft.propose(bytes).await };
+        let result = if essential {
+            raft.propose_essential(bytes).await
+        } else {
+            raft.propose(bytes).await
+        };
         duration.record(began.elapsed());
         (share, result)
     })
 }
 
-fn decide(EntryCallers { deciders, .. }: EntryCallers, result: Result<ProposalReply, ProposeError>) {
+fn decide(
+    EntryCallers { deciders, .. }: EntryCallers,
+    result: Result<ProposalReply, ProposeError>,
+) {
     match result {
         Ok(ProposalReply { index, reply }) => {
             for (decider, outcome) in deciders.into_iter().zip(decode_reply(&reply)) {
@@ -323,13 +347,15 @@ fn decide(EntryCallers { deciders, .. }: EntryCallers, result: Result<ProposalRe
 /// the proposal is applied.
 pub(super) fn failure_of(error: ProposeError) -> Failure {
     match error {
-        ProposeError::NotLeader { leader } => {
-            Failure::NotLeader { leader: leader.map(|(id, addresses)| (id, addresses.peer)) }
-        }
+        ProposeError::NotLeader { leader } => Failure::NotLeader {
+            leader: leader.map(|(id, addresses)| (id, addresses.peer)),
+        },
         ProposeError::NoQuorum => Failure::NoQuorum,
         ProposeError::Overloaded => Failure::Overloaded,
         ProposeError::NoSpace { node, space } => no_space(node, &space),
-        ProposeError::TooLarge { .. } => Failure::Refused { why: error.to_string() },
+        ProposeError::TooLarge { .. } => Failure::Refused {
+            why: error.to_string(),
+        },
         ProposeError::Stopped => Failure::NotLeader { leader: None },
         ProposeError::Unknown => Failure::Unknown,
     }
@@ -337,7 +363,12 @@ pub(super) fn failure_of(error: ProposeError) -> Failure {
 
 fn no_space(node: u64, space: &Space) -> Failure {
     let dir = space.dir.display().to_string();
-    Failure::NoSpace { node, dir, free_bytes: space.free, reserve_bytes: space.reserve }
+    Failure::NoSpace {
+        node,
+        dir,
+        free_bytes: space.free,
+        reserve_bytes: space.reserve,
+    }
 }
 
 #[cfg(test)]
@@ -346,31 +377,74 @@ mod tests {
     use switchboard_directory::{Batch, Reason};
 
     fn waiting(command: Command) -> QueuedProposal {
-        QueuedProposal { command, decided: oneshot::channel().0 }
+        QueuedProposal {
+            command,
+            decided: oneshot::channel().0,
+        }
     }
 
     fn batch(ops: usize) -> Command {
-        let ops = (0..ops as u64).map(|serial| Op::Unregister { serial, reason: Reason::Closed }).collect();
-        Command::Batch(Batch { epoch: 1, seq: None, ops })
+        let ops = (0..ops as u64)
+            .map(|serial| Op::Unregister {
+                serial,
+                reason: Reason::Closed,
+            })
+            .collect();
+        Command::Batch(Batch {
+            epoch: 1,
+            seq: None,
+            ops,
+        })
     }
 
     #[test]
     fn batches_share_an_entry_up_to_its_limit_and_session_commands_stand_alone() {
-        let end = Command::EndSession { epoch: 1, reason: Reason::Closed, fenced: true };
-        let commands = [batch(2), batch(3), end, batch(1), batch(ENTRY_OPS_MAX), batch(ENTRY_OPS_MAX + 1)];
+        let end = Command::EndSession {
+            epoch: 1,
+            reason: Reason::Closed,
+            fenced: true,
+        };
+        let commands = [
+            batch(2),
+            batch(3),
+            end,
+            batch(1),
+            batch(ENTRY_OPS_MAX),
+            batch(ENTRY_OPS_MAX + 1),
+        ];
         let mut queue: VecDeque<_> = commands.into_iter().map(waiting).collect();
-        let sizes: Vec<usize> =
-            std::iter::from_fn(|| (!queue.is_empty()).then(|| take_entry(&mut queue).0.commands.len())).collect();
+        let sizes: Vec<usize> = std::iter::from_fn(|| {
+            (!queue.is_empty()).then(|| take_entry(&mut queue).0.commands.len())
+        })
+        .collect();
         assert_eq!(sizes, [2, 1, 1, 1, 1]);
     }
 
     #[test]
     fn topics_take_room_like_operations() {
-        let join = |count: usize| Op::Join { topics: vec!["t".into(); count] };
-        let batch = |ops| Command::Batch(Batch { epoch: 1, seq: None, ops });
+        let join = |count: usize| Op::Join {
+            topics: vec!["t".into(); count],
+        };
+        let batch = |ops| {
+            Command::Batch(Batch {
+                epoch: 1,
+                seq: None,
+                ops,
+            })
+        };
         let half = ENTRY_OPS_MAX / 2;
-        let commands = [batch(vec![join(half), join(half)]), batch(vec![join(1)]), batch(vec![join(half)])];
+        let commands = [
+            batch(vec![join(half), join(half)]),
+            batch(vec![join(1)]),
+            batch(vec![join(half)]),
+        ];
         let mut queue: VecDeque<_> = commands.into_iter().map(waiting).collect();
-        assert_eq!((take_entry(&mut queue).0.commands.len(), take_entry(&mut queue).0.commands.len()), (1, 2));
+        assert_eq!(
+            (
+                take_entry(&mut queue).0.commands.len(),
+                take_entry(&mut queue).0.commands.len()
+            ),
+            (1, 2)
+        );
     }
 }

@@ -10,8 +10,8 @@ use std::time::Duration;
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use switchboard_directory::{
-    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, FORM_11, MessageRules, Outcome,
-    Revision, add_changes,
+    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, FORM_11,
+    MessageRules, Outcome, Revision, add_changes,
 };
 use switchboard_push::view::{FormerConnections, Reachability, Waiters};
 use switchboard_raft::{Formats, FrozenState, StateMachine};
@@ -29,7 +29,11 @@ use crate::metrics::OpMetrics;
 /// format is written only after all members have reported that they read it, so that nodes can be
 /// replaced one by one. Only entries that need it use it, so that an earlier release can take over
 /// a state without them.
-pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_11, writes: FORM_3 };
+pub(crate) const FORMATS: Formats = Formats {
+    oldest: FORM_3,
+    newest: FORM_11,
+    writes: FORM_3,
+};
 
 /// Wait for the lock of the state after which a thread hands its other tasks over. Heartbeats must
 /// not wait for a reader that has lost its processor.
@@ -67,9 +71,12 @@ pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
 
 /// Decodes an entry that [`encode_entry`] of this or another release wrote.
 pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, String> {
-    let (Formats { oldest, newest, .. }, (form, entry)) = (FORMATS, data.split_first().ok_or("is empty")?);
+    let (Formats { oldest, newest, .. }, (form, entry)) =
+        (FORMATS, data.split_first().ok_or("is empty")?);
     if !(oldest..=newest).contains(form) {
-        return Err(format!("has format {form}, this release reads formats {oldest} to {newest}"));
+        return Err(format!(
+            "has format {form}, this release reads formats {oldest} to {newest}"
+        ));
     }
     postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})"))
 }
@@ -82,7 +89,11 @@ pub(crate) fn decode_reply(reply: &[u8]) -> Vec<Outcome> {
 impl ReplicatedDirectory {
     pub(crate) fn new(hub: Arc<WatchHub>, process: &Arc<str>, urls: UrlCipher) -> Self {
         let (metrics, departed) = (OpMetrics::new(process), FormerConnections::default());
-        let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
+        let (directory, awaited, pace) = (
+            RwLock::default(),
+            RevisionWaiters::default(),
+            ApplyRate::default(),
+        );
         let (unstored, session_ended) = (Lock::default(), watch::Sender::default());
         Self {
             needs_commit_mark: AtomicBool::new(false),
@@ -160,11 +171,15 @@ impl ReplicatedDirectory {
     /// Locks the current state for reading. Hold the lock only briefly, because applying waits for
     /// it.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Directory> {
-        self.directory.try_read_for(LOCK_PATIENCE).unwrap_or_else(|| threads::in_place(|| self.directory.read()))
+        self.directory
+            .try_read_for(LOCK_PATIENCE)
+            .unwrap_or_else(|| threads::in_place(|| self.directory.read()))
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Directory> {
-        self.directory.try_write_for(LOCK_PATIENCE).unwrap_or_else(|| threads::in_place(|| self.directory.write()))
+        self.directory
+            .try_write_for(LOCK_PATIENCE)
+            .unwrap_or_else(|| threads::in_place(|| self.directory.write()))
     }
 
     /// Copy of the current state, which no longer changes.
@@ -206,7 +221,10 @@ struct RevisionWaiters {
 
 impl Default for RevisionWaiters {
     fn default() -> Self {
-        Self { next: AtomicU64::new(Revision::MAX), waiting: Mutex::default() }
+        Self {
+            next: AtomicU64::new(Revision::MAX),
+            waiting: Mutex::default(),
+        }
     }
 }
 
@@ -214,13 +232,19 @@ impl RevisionWaiters {
     /// Requests a copy. The caller must hold a lock that keeps entries from being applied.
     fn wait(&self, revision: Revision) -> oneshot::Receiver<Directory> {
         let (to, copy) = oneshot::channel();
-        let mut waiting = self.waiting.lock().expect("no code panics while holding this lock");
+        let mut waiting = self
+            .waiting
+            .lock()
+            .expect("no code panics while holding this lock");
         for of_one in waiting.values_mut() {
             of_one.retain(|to| !to.is_closed());
         }
         waiting.retain(|_, of_one| !of_one.is_empty());
         waiting.entry(revision).or_default().push(to);
-        self.next.store(*waiting.keys().next().expect("one was just added"), Ordering::Release);
+        self.next.store(
+            *waiting.keys().next().expect("one was just added"),
+            Ordering::Release,
+        );
         copy
     }
 
@@ -231,10 +255,16 @@ impl RevisionWaiters {
         if revision < self.next.load(Ordering::Acquire) {
             return;
         }
-        let mut waiting = self.waiting.lock().expect("no code panics while holding this lock");
+        let mut waiting = self
+            .waiting
+            .lock()
+            .expect("no code panics while holding this lock");
         let later = waiting.split_off(&(revision + 1));
         let due = std::mem::replace(&mut *waiting, later);
-        self.next.store(waiting.keys().next().copied().unwrap_or(Revision::MAX), Ordering::Release);
+        self.next.store(
+            waiting.keys().next().copied().unwrap_or(Revision::MAX),
+            Ordering::Release,
+        );
         for (_, of_one) in due.into_iter().filter(|(at, _)| *at == revision) {
             for to in of_one {
                 // The receiver may be gone.
@@ -289,7 +319,12 @@ impl StateMachine for ReplicatedDirectory {
             self.session_ended.send_replace(());
         }
         if !applied.channel_changes.is_empty() && self.read().form() < FORM_8 {
-            add_changes(&mut self.unstored.lock(), index, entry.at_ms, applied.channel_changes.into_iter());
+            add_changes(
+                &mut self.unstored.lock(),
+                index,
+                entry.at_ms,
+                applied.channel_changes.into_iter(),
+            );
         }
         for (command, outcome) in entry.commands.iter().zip(&applied.outcomes) {
             if let (Command::App(AppCommand::Put(app)), Outcome::App(Ok(true))) = (command, outcome)
@@ -303,13 +338,21 @@ impl StateMachine for ReplicatedDirectory {
                 *session = self.urls.plain_session(session);
             }
         }
-        self.hub.publish(index, entry.at_ms, applied.events, applied.ends);
-        if entry.commands.iter().any(|command| !matches!(command, Command::Batch(_))) {
+        self.hub
+            .publish(index, entry.at_ms, applied.events, applied.ends);
+        if entry
+            .commands
+            .iter()
+            .any(|command| !matches!(command, Command::Batch(_)))
+        {
             // Keys, logouts, apps and rules change without events.
             self.hub.interests.wake_all();
             self.needs_commit_mark.store(true, Ordering::Relaxed);
         }
-        self.pace.applied(entry.commands.iter().map(Command::size).sum(), began.elapsed());
+        self.pace.applied(
+            entry.commands.iter().map(Command::size).sum(),
+            began.elapsed(),
+        );
         Ok(())
     }
 
@@ -333,7 +376,10 @@ impl StateMachine for ReplicatedDirectory {
     fn restore(&self, index: Revision, from: &mut dyn io::Read) -> io::Result<()> {
         let mut restored = Directory::read_from(from)?;
         if restored.revision() > index {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the snapshot is newer than the log says"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the snapshot is newer than the log says",
+            ));
         }
         restored.advance(index);
         let former = {

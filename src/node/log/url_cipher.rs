@@ -15,7 +15,9 @@ pub(crate) struct UrlCipher(pub(crate) Option<Arc<ClusterSecrets>>);
 impl UrlCipher {
     /// URL to store in place of this one, if any. It needs a state of format 8.
     pub(crate) fn sealed(&self, url: &str) -> Option<Arc<str>> {
-        seal_url(self.0.as_deref()?, url).filter(|sealed| sealed.len() <= TEXT_BYTES_MAX).map(Into::into)
+        seal_url(self.0.as_deref()?, url)
+            .filter(|sealed| sealed.len() <= TEXT_BYTES_MAX)
+            .map(Into::into)
     }
 
     /// URL with plain credentials. Those that no secret decrypts stay, and fail every request.
@@ -26,7 +28,12 @@ impl UrlCipher {
     /// Session with a plain `deliver_url`.
     pub(crate) fn plain_session(&self, session: &Arc<Session>) -> Arc<Session> {
         let mut session = Arc::clone(session);
-        if let Some(url) = session.addresses.deliver_url.as_ref().map(|url| self.plain(url)) {
+        if let Some(url) = session
+            .addresses
+            .deliver_url
+            .as_ref()
+            .map(|url| self.plain(url))
+        {
             Arc::make_mut(&mut session).addresses.deliver_url = Some(url);
         }
         session

@@ -7,11 +7,13 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{
-    ConnectionId, Epoch, LiveConnection, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
+    ConnectionId, Epoch, LiveConnection, MessageRules, Revision, Session, StoreChoice, Stream,
+    StreamKind,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoints, FormerConnections, FreshnessError,
-    LINEARIZE_MAX, LocatedConnection, Outage, Reachability, Sessions, View, Waiters,
+    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoints, FormerConnections,
+    FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage, Reachability, Sessions, View,
+    Waiters,
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
@@ -47,7 +49,8 @@ pub(crate) struct LastConfirmedRead {
 impl LastConfirmedRead {
     /// Records the start of a confirmed read.
     pub(crate) fn note(&self, began: Instant) {
-        self.began.send_modify(|latest| *latest = (*latest).max(Some(began)));
+        self.began
+            .send_modify(|latest| *latest = (*latest).max(Some(began)));
         self.outage.end();
     }
 
@@ -59,13 +62,21 @@ impl LastConfirmedRead {
     /// Waits until a read is confirmed that began after `time`.
     pub(crate) async fn after(&self, time: Instant) {
         // The sender lives as long as `self`.
-        let _ = self.began.subscribe().wait_for(|began| *began > Some(time)).await;
+        let _ = self
+            .began
+            .subscribe()
+            .wait_for(|began| *began > Some(time))
+            .await;
     }
 }
 
 impl NodeView {
     pub(crate) fn new(raft: Raft, state: Arc<ReplicatedDirectory>) -> Self {
-        Self { raft, state, confirmed: Arc::default() }
+        Self {
+            raft,
+            state,
+            confirmed: Arc::default(),
+        }
     }
 
     /// Confirms the state of this node at regular intervals, and ahead of pushes.
@@ -83,7 +94,11 @@ impl NodeView {
 }
 
 fn found(live: LiveConnection<'_>) -> LocatedConnection {
-    LocatedConnection { id: live.id, connection: live.connection, session: Arc::clone(live.session) }
+    LocatedConnection {
+        id: live.id,
+        connection: live.connection,
+        session: Arc::clone(live.session),
+    }
 }
 
 impl View for NodeView {
@@ -95,8 +110,15 @@ impl View for NodeView {
             let look = |user: &&str| {
                 // One lock for each user, because applying waits while the state is read.
                 let directory = self.state.read();
-                let value = directory.connections_of(user).into_iter().map(found).collect();
-                AtRevision { value, revision: directory.revision() }
+                let value = directory
+                    .connections_of(user)
+                    .into_iter()
+                    .map(found)
+                    .collect();
+                AtRevision {
+                    value,
+                    revision: directory.revision(),
+                }
             };
             Ok(users.iter().map(look).collect())
         })
@@ -111,7 +133,13 @@ impl View for NodeView {
                 Who::Holder(id) => directory.connection(id).into_iter().collect(),
             };
             left = left.checked_sub(live.len())?;
-            Some(AtRevision { value: live.into_iter().map(found), revision: directory.revision() }.endpoints())
+            Some(
+                AtRevision {
+                    value: live.into_iter().map(found),
+                    revision: directory.revision(),
+                }
+                .endpoints(),
+            )
         };
         whom.map(look).collect()
     }
@@ -122,30 +150,57 @@ impl View for NodeView {
     ) -> BoxFuture<'_, Result<AtRevision<Option<LocatedConnection>>, FreshnessError>> {
         Box::pin(async move {
             let directory = self.state.read();
-            Ok(AtRevision { value: directory.connection(id).map(found), revision: directory.revision() })
+            Ok(AtRevision {
+                value: directory.connection(id).map(found),
+                revision: directory.revision(),
+            })
         })
     }
 
-    fn scan(&self, after: Option<ConnectionId>, limit: usize) -> AtRevision<Vec<LocatedConnection>> {
+    fn scan(
+        &self,
+        after: Option<ConnectionId>,
+        limit: usize,
+    ) -> AtRevision<Vec<LocatedConnection>> {
         // A page may be long, and applying should not wait for it.
         let directory = self.state.frozen();
-        AtRevision { value: directory.scan(after).take(limit).map(found).collect(), revision: directory.revision() }
+        AtRevision {
+            value: directory.scan(after).take(limit).map(found).collect(),
+            revision: directory.revision(),
+        }
     }
 
     fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
         let directory = self.state.read();
-        let value = directory.sessions().map(|live| (live.epoch, Arc::clone(live.session), live.connections)).collect();
-        AtRevision { value, revision: directory.revision() }
+        let value = directory
+            .sessions()
+            .map(|live| (live.epoch, Arc::clone(live.session), live.connections))
+            .collect();
+        AtRevision {
+            value,
+            revision: directory.revision(),
+        }
     }
 
     fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
         let directory = self.state.read();
-        let value = directory.session(epoch).map(|live| Arc::clone(live.session));
-        AtRevision { value, revision: directory.revision() }
+        let value = directory
+            .session(epoch)
+            .map(|live| Arc::clone(live.session));
+        AtRevision {
+            value,
+            revision: directory.revision(),
+        }
     }
 
     fn drains(&self) -> Drains {
-        Arc::new(self.state.read().drains().map(|(gateway, mark)| (Arc::clone(gateway), mark.clone())).collect())
+        Arc::new(
+            self.state
+                .read()
+                .drains()
+                .map(|(gateway, mark)| (Arc::clone(gateway), mark.clone()))
+                .collect(),
+        )
     }
 
     fn departed(&self) -> &FormerConnections {
@@ -162,9 +217,20 @@ impl View for NodeView {
 
     fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<Sessions>> {
         let directory = self.state.read();
-        let session = |epoch| directory.session(epoch).map(|live| (epoch, Arc::clone(live.session)));
-        let value = directory.sessions_of(topic).into_iter().filter_map(session).collect();
-        Some(AtRevision { value, revision: directory.revision() })
+        let session = |epoch| {
+            directory
+                .session(epoch)
+                .map(|live| (epoch, Arc::clone(live.session)))
+        };
+        let value = directory
+            .sessions_of(topic)
+            .into_iter()
+            .filter_map(session)
+            .collect();
+        Some(AtRevision {
+            value,
+            revision: directory.revision(),
+        })
     }
 
     fn message_rules(&self) -> Arc<MessageRules> {
@@ -183,7 +249,10 @@ impl View for NodeView {
         let directory = self.state.read();
         let stats = directory.stats();
         AtRevision {
-            value: ConnectionCounts { connections: stats.connections, users: stats.users },
+            value: ConnectionCounts {
+                connections: stats.connections,
+                users: stats.users,
+            },
             revision: directory.revision(),
         }
     }
@@ -199,7 +268,10 @@ impl View for NodeView {
     fn linearize(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
         Box::pin(async move {
             let began = Instant::now();
-            match Deadline::after(LINEARIZE_MAX).limit(self.raft.read_index()).await {
+            match Deadline::after(LINEARIZE_MAX)
+                .limit(self.raft.read_index())
+                .await
+            {
                 Ok(Ok(_)) => {
                     self.confirmed.note(began);
                     self.reachability().note_read(began.elapsed());
@@ -215,7 +287,16 @@ impl View for NodeView {
         &self.confirmed.outage
     }
 
-    fn reach(&self, revision: Revision, within: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {
-        Box::pin(async move { self.raft.wait_applied(revision, within).await.map_err(|_| FreshnessError::Timeout) })
+    fn reach(
+        &self,
+        revision: Revision,
+        within: Duration,
+    ) -> BoxFuture<'_, Result<(), FreshnessError>> {
+        Box::pin(async move {
+            self.raft
+                .wait_applied(revision, within)
+                .await
+                .map_err(|_| FreshnessError::Timeout)
+        })
     }
 }

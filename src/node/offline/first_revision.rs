@@ -22,8 +22,16 @@ impl FirstRevision {
     /// Chooses a revision above `known`, the largest one that is known to be used.
     pub(super) fn new(known: Revision, now_ms: u64) -> Self {
         let now = now_ms.saturating_mul(1000);
-        let is_from_clock = now > known && (CLOCK_MIN..REVISION_MAX - RESTORE_DISTANCE).contains(&now);
-        Self { revision: if is_from_clock { now } else { known.saturating_add(RESTORE_DISTANCE) }, is_from_clock }
+        let is_from_clock =
+            now > known && (CLOCK_MIN..REVISION_MAX - RESTORE_DISTANCE).contains(&now);
+        Self {
+            revision: if is_from_clock {
+                now
+            } else {
+                known.saturating_add(RESTORE_DISTANCE)
+            },
+            is_from_clock,
+        }
     }
 }
 
@@ -53,7 +61,10 @@ mod tests {
     #[test]
     fn with_a_wrong_clock_the_cluster_begins_far_above_the_known_revision() {
         for (known, now_ms) in [(500, 1000), (500, u64::MAX), (NOW_MS * 1000, NOW_MS)] {
-            let expected = FirstRevision { revision: known + RESTORE_DISTANCE, is_from_clock: false };
+            let expected = FirstRevision {
+                revision: known + RESTORE_DISTANCE,
+                is_from_clock: false,
+            };
             assert_eq!(FirstRevision::new(known, now_ms), expected);
         }
     }

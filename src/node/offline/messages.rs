@@ -30,7 +30,13 @@ pub enum StoreFacts {
 
 impl StoreFacts {
     pub(super) fn of(rules: &MessageRules) -> Option<Self> {
-        rules.store().map(|store| if store.is_external { Self::Redis } else { Self::Embedded { node: store.node } })
+        rules.store().map(|store| {
+            if store.is_external {
+                Self::Redis
+            } else {
+                Self::Embedded { node: store.node }
+            }
+        })
     }
 }
 
@@ -68,11 +74,17 @@ impl MessageCarryover {
 
     /// Copies the store of a survivor. A failure must not stop the recovery of the cluster.
     pub(super) fn copy(node: u64, old_dir: &Path, new_dir: &Path) -> Self {
-        let file = store_file(old_dir).ok_or_else(|| format!("{} has no file of the store", old_dir.display()));
+        let file = store_file(old_dir)
+            .ok_or_else(|| format!("{} has no file of the store", old_dir.display()));
         let copy = |file: PathBuf| StoppedStore::open(&file)?.copy_to(&new_dir.join(FOLDER));
         match file.and_then(|file| copy(file).map_err(|error| error.to_string())) {
-            Ok(is_continuous) => Self::Kept { gap: !is_continuous },
-            Err(error) => Self::NotKept { node, error: Some(error) },
+            Ok(is_continuous) => Self::Kept {
+                gap: !is_continuous,
+            },
+            Err(error) => Self::NotKept {
+                node,
+                error: Some(error),
+            },
         }
     }
 }
@@ -89,18 +101,27 @@ pub fn former_with_messages(data_dir: &Path) -> Option<PathBuf> {
 
 /// Gives the store beside an unused seed to the node that begins with the seed. Only now is the id
 /// of that node known; under another id, the leader would begin an empty store. Blocks.
-pub(crate) fn prepare_start(data_dir: &Path, id: u64, process: &Arc<str>) -> Result<(), raft::StartError> {
+pub(crate) fn prepare_start(
+    data_dir: &Path,
+    id: u64,
+    process: &Arc<str>,
+) -> Result<(), raft::StartError> {
     if store_file(data_dir).is_none() {
         return Ok(());
     }
     let machine = rebuilt(process);
-    raft::revise_seed(data_dir, &machine, || FrozenDirectory(machine.frozen().with_store_at(id)))
+    raft::revise_seed(data_dir, &machine, || {
+        FrozenDirectory(machine.frozen().with_store_at(id))
+    })
 }
 
 /// Warns of messages that a start has left behind: those of a removed member, and those in a data
 /// directory that the operator is told to give up.
 pub(crate) fn note_messages(data_dir: &Path, failure: Option<&raft::StartError>) {
-    let is_given_up = matches!(failure, Some(raft::StartError::Damaged(_) | raft::StartError::Removed(..)));
+    let is_given_up = matches!(
+        failure,
+        Some(raft::StartError::Damaged(_) | raft::StartError::Removed(..))
+    );
     let own = (is_given_up && store_file(data_dir).is_some()).then(|| data_dir.to_owned());
     for dir in own.into_iter().chain(former_with_messages(data_dir)) {
         tracing::warn!(
@@ -136,20 +157,37 @@ impl MessageRescue {
             Err(error) => (Arc::default(), Some(error.to_string())),
         };
         // Release 0.3.0 has left the store of a removed member beside the folder of that member.
-        let beside = || store_file(data_dir.parent().filter(|_| data_dir.ends_with(FORMER_DIR))?);
+        let beside = || {
+            store_file(
+                data_dir
+                    .parent()
+                    .filter(|_| data_dir.ends_with(FORMER_DIR))?,
+            )
+        };
         let Some(file) = store_file(data_dir).or_else(beside) else {
             let why = match (StoreFacts::of(&rules), &state_error) {
                 (Some(StoreFacts::Redis), _) => {
                     String::from("its cluster keeps them in Redis; use the backups of Redis")
                 }
-                (Some(StoreFacts::Embedded { node }), _) => format!("its log names node {node} as that of the store"),
+                (Some(StoreFacts::Embedded { node }), _) => {
+                    format!("its log names node {node} as that of the store")
+                }
                 (None, Some(error)) => error.clone(),
                 (None, None) => String::from("its log has no message rule"),
             };
-            return Err(FilesError::Store(format!("{} has no stored messages: {why}", data_dir.display())));
+            return Err(FilesError::Store(format!(
+                "{} has no stored messages: {why}",
+                data_dir.display()
+            )));
         };
-        let store = StoppedStore::open(&file).map_err(|error| FilesError::Store(error.to_string()))?;
-        Ok(Self { store, names: StreamNames::new(rules), file, knows_apps: state_error.is_none() })
+        let store =
+            StoppedStore::open(&file).map_err(|error| FilesError::Store(error.to_string()))?;
+        Ok(Self {
+            store,
+            names: StreamNames::new(rules),
+            file,
+            knows_apps: state_error.is_none(),
+        })
     }
 
     /// Writes the backup. The inner error is one of `to`.
@@ -157,11 +195,15 @@ impl MessageRescue {
     /// # Errors
     /// If the store can't be read.
     pub fn save(&self, to: &mut dyn Write) -> Result<io::Result<(BackupTotals, u64)>, FilesError> {
-        let (mut encoder, mut totals, mut bytes) = (BackupEncoder::default(), BackupTotals::default(), 0);
+        let (mut encoder, mut totals, mut bytes) =
+            (BackupEncoder::default(), BackupTotals::default(), 0);
         let mut write = |frame: Vec<u8>| to.write_all(&frame).map(|()| bytes += frame.len() as u64);
         let mut cursor = Some(ExportCursor::default());
         while let Some(from) = cursor {
-            let page = self.store.page(from).map_err(|error| FilesError::Store(error.to_string()))?;
+            let page = self
+                .store
+                .page(from)
+                .map_err(|error| FilesError::Store(error.to_string()))?;
             let streams = self.names.saved(page.parts);
             totals.add(&streams);
             if let Err(error) = write(encoder.frame(&streams)) {

@@ -6,17 +6,29 @@ use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure};
 use super::Requests;
 
 impl Requests {
-    pub(super) async fn change_attachment(&self, command: AttachmentCommand) -> Result<Answer, Failure> {
+    pub(super) async fn change_attachment(
+        &self,
+        command: AttachmentCommand,
+    ) -> Result<Answer, Failure> {
         if self.state.read().form() < FORM_11 {
             self.check_form(FORM_11)?;
         }
-        match self.gateway_versions.propose(Command::Attachment(command)).await? {
+        match self
+            .gateway_versions
+            .propose(Command::Attachment(command))
+            .await?
+        {
             (revision, Outcome::Attachment(Ok(()))) => Ok(Answer::Changed(Ok(revision))),
             (_, Outcome::Attachment(Err(AttachRefused::Gone))) => Ok(Answer::Gone),
             (_, Outcome::Attachment(Err(why @ AttachRefused::Fenced))) => {
-                Ok(Answer::Changed(Err(ChangeRefused { kind: ChangeRefusal::Conflict, why: why.to_string() })))
+                Ok(Answer::Changed(Err(ChangeRefused {
+                    kind: ChangeRefusal::Conflict,
+                    why: why.to_string(),
+                })))
             }
-            (_, Outcome::Attachment(Err(why))) => Err(Failure::Refused { why: why.to_string() }),
+            (_, Outcome::Attachment(Err(why))) => Err(Failure::Refused {
+                why: why.to_string(),
+            }),
             (_, other) => unreachable!("an attachment has an outcome of its own, not {other:?}"),
         }
     }

@@ -29,7 +29,11 @@ impl Requests {
     }
 
     /// Returns when users who are offline now were last connected.
-    pub(crate) async fn last_seen(&self, users: &[Arc<str>], revision: Revision) -> Result<Answer, Failure> {
+    pub(crate) async fn last_seen(
+        &self,
+        users: &[Arc<str>],
+        revision: Revision,
+    ) -> Result<Answer, Failure> {
         check_count(users.len())?;
         if self.raft.wait_applied(revision, WITHIN).await.is_err() {
             return Err(Failure::NoQuorum);
@@ -42,7 +46,11 @@ impl Requests {
 
 fn check_count(count: usize) -> Result<(), Failure> {
     let why = || format!("{count} users are looked for with one request; the limit is {WHOM_MAX}");
-    if count > WHOM_MAX { Err(Failure::Refused { why: why() }) } else { Ok(()) }
+    if count > WHOM_MAX {
+        Err(Failure::Refused { why: why() })
+    } else {
+        Ok(())
+    }
 }
 
 /// Looks up users in this state.
@@ -52,20 +60,34 @@ pub(crate) fn find(directory: &Directory, whom: &[Who]) -> Result<FoundUsers, Fa
     for who in whom {
         let user = match who {
             Who::User(user) => Some(Arc::clone(user)),
-            Who::Holder(id) => directory.connection(*id).map(|live| Arc::clone(&live.connection.user)),
+            Who::Holder(id) => directory
+                .connection(*id)
+                .map(|live| Arc::clone(&live.connection.user)),
         };
-        let live = user.as_deref().map_or_else(Vec::new, |user| directory.connections_of(user));
+        let live = user
+            .as_deref()
+            .map_or_else(Vec::new, |user| directory.connections_of(user));
         let mut connections = Vec::with_capacity(live.len());
         for live in live {
-            bytes += live.connection.user.len() + live.connection.meta.as_ref().map_or(0, |meta| meta.len()) + 128;
-            sessions.entry(live.id.epoch).or_insert_with(|| Arc::clone(live.session));
+            bytes += live.connection.user.len()
+                + live.connection.meta.as_ref().map_or(0, |meta| meta.len())
+                + 128;
+            sessions
+                .entry(live.id.epoch)
+                .or_insert_with(|| Arc::clone(live.session));
             connections.push((live.id, live.connection));
         }
         users.push(FoundUser { user, connections });
         if bytes > ANSWER_BYTES_MAX {
             let why = "the users that are looked for have more connections than one answer holds; ask for fewer users";
-            return Err(Failure::Refused { why: why.to_owned() });
+            return Err(Failure::Refused {
+                why: why.to_owned(),
+            });
         }
     }
-    Ok(FoundUsers { revision: directory.revision(), sessions: sessions.into_iter().collect(), users })
+    Ok(FoundUsers {
+        revision: directory.revision(),
+        sessions: sessions.into_iter().collect(),
+        users,
+    })
 }

@@ -22,15 +22,26 @@ pub(crate) fn shut_out(raft: &Raft) -> Option<String> {
 
 /// Peer addresses of the known members.
 pub(crate) fn addresses(raft: &Raft) -> Vec<String> {
-    raft.status_changes().borrow().members.iter().map(|member| member.addresses.peer.clone()).collect()
+    raft.status_changes()
+        .borrow()
+        .members
+        .iter()
+        .map(|member| member.addresses.peer.clone())
+        .collect()
 }
 
 /// Current leader, which may be this node.
 pub(crate) fn leader(raft: &Raft) -> Option<Leader> {
     let changes = raft.status_changes();
     let status = changes.borrow();
-    let member = status.members.iter().find(|member| Some(member.id) == status.leader)?;
-    Some(Leader { term: status.term, peer: member.addresses.peer.clone() })
+    let member = status
+        .members
+        .iter()
+        .find(|member| Some(member.id) == status.leader)?;
+    Some(Leader {
+        term: status.term,
+        peer: member.addresses.peer.clone(),
+    })
 }
 
 /// Keeps the client of the other nodes up to date with the members and the leader. Ends when the
@@ -39,7 +50,9 @@ pub(crate) async fn keep_learning(raft: Raft, others: Directory) {
     let mut changes = raft.status_changes();
     loop {
         others.learn(addresses(&raft));
-        leader(&raft).into_iter().for_each(|leader| others.learn_leader(leader));
+        leader(&raft)
+            .into_iter()
+            .for_each(|leader| others.learn_leader(leader));
         if changes.changed().await.is_err() {
             return;
         }
@@ -53,8 +66,12 @@ impl Requests {
         let changed = match change {
             GroupChange::Add { id, peer } => raft.add_learner(id, &peer).await,
             GroupChange::Promote { id } => raft.promote(id).await,
-            GroupChange::Remove { id } | GroupChange::RemoveKeepingStore { id } => raft.remove(id).await,
-            GroupChange::TransferLeader { to } => raft.transfer_leader(to).await.map(|()| raft.applied()),
+            GroupChange::Remove { id } | GroupChange::RemoveKeepingStore { id } => {
+                raft.remove(id).await
+            }
+            GroupChange::TransferLeader { to } => {
+                raft.transfer_leader(to).await.map(|()| raft.applied())
+            }
         };
         let error = match changed {
             Ok(revision) => return Ok(Answer::Changed(Ok(revision))),
@@ -62,7 +79,9 @@ impl Requests {
         };
         let kind = match &error {
             ChangeError::NotLeader { leader } => {
-                let leader = leader.as_ref().map(|(id, addresses)| (*id, addresses.peer.clone()));
+                let leader = leader
+                    .as_ref()
+                    .map(|(id, addresses)| (*id, addresses.peer.clone()));
                 return Err(Failure::NotLeader { leader });
             }
             ChangeError::NoQuorum => return Err(Failure::NoQuorum),
@@ -74,6 +93,9 @@ impl Requests {
             ChangeError::NoMajority { .. } => ChangeRefusal::Unanswered,
             _ => ChangeRefusal::Conflict,
         };
-        Ok(Answer::Changed(Err(ChangeRefused { kind, why: error.to_string() })))
+        Ok(Answer::Changed(Err(ChangeRefused {
+            kind,
+            why: error.to_string(),
+        })))
     }
 }

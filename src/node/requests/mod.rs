@@ -14,8 +14,8 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{BATCH_OPS_MAX, NAME_BYTES_MAX};
 use switchboard_directory::{
-    AppCommand, AppRefused, AuditRecord, Batch, Command, Epoch, FORM_4, FORM_5, FORM_10, KeyRefused, Op, OpenRefused,
-    OpenSession, Outcome, Reason, Revision, Webhook,
+    AppCommand, AppRefused, AuditRecord, Batch, Command, Epoch, FORM_4, FORM_5, FORM_10,
+    KeyRefused, Op, OpenRefused, OpenSession, Outcome, Reason, Revision, Webhook,
 };
 use switchboard_peer::Directory;
 use switchboard_peer::lease;
@@ -24,7 +24,9 @@ use switchboard_raft as raft;
 use switchboard_raft::{MemberRole, MemberState, Raft, Role};
 use switchboard_runtime::secrets;
 use switchboard_wire::http::{Cluster, Member, cluster_id};
-use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, GroupChange, Hello, SPEAKS};
+use switchboard_wire::peer::{
+    Answer, ChangeRefusal, ChangeRefused, Failure, GroupChange, Hello, SPEAKS,
+};
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::store_copy::StoreAnswer;
 
@@ -102,13 +104,21 @@ impl Requests {
         let body = self.with_sealed_secret(request);
         self.adopt_form_for(&body)?;
         match body {
-            DirectoryRequest::Batch(batch) if batch.size() > BATCH_OPS_MAX => Err(Failure::Refused {
-                why: format!("a batch of {} operations and topics; the limit is {BATCH_OPS_MAX}", batch.size()),
-            }),
+            DirectoryRequest::Batch(batch) if batch.size() > BATCH_OPS_MAX => {
+                Err(Failure::Refused {
+                    why: format!(
+                        "a batch of {} operations and topics; the limit is {BATCH_OPS_MAX}",
+                        batch.size()
+                    ),
+                })
+            }
             DirectoryRequest::Batch(batch) => {
                 self.adopt_form_for_takeovers(&batch)?;
                 let names = NewNames::of_custom_gateway(&self.state.read(), &batch);
-                Ok(StartedRequest::Batch(self.proposals.submit(Command::Batch(batch))?, names))
+                Ok(StartedRequest::Batch(
+                    self.proposals.submit(Command::Batch(batch))?,
+                    names,
+                ))
             }
             rest => Ok(StartedRequest::Rest(rest)),
         }
@@ -117,8 +127,8 @@ impl Requests {
     /// Encrypts the secret of a new webhook. The secret stays as it is while a member runs an
     /// earlier release, which could not sign requests as the next leader.
     fn with_sealed_secret(&self, mut request: DirectoryRequest) -> DirectoryRequest {
-        if let DirectoryRequest::PutWebhook(webhook) | DirectoryRequest::PutDelayedWebhook { webhook, .. } =
-            &mut request
+        if let DirectoryRequest::PutWebhook(webhook)
+        | DirectoryRequest::PutDelayedWebhook { webhook, .. } = &mut request
             && let Some(sealed) = self.webhook_secrets.sealed(&webhook.secret)
             && self.raft.cannot_read(FORM_5).is_empty()
         {
@@ -132,11 +142,14 @@ impl Requests {
     fn adopt_form_for(&self, body: &DirectoryRequest) -> Result<(), Failure> {
         let is_longer = |user: &Arc<str>| user.len() > NAME_BYTES_MAX;
         let has_longer = match body {
-            DirectoryRequest::Batch(batch) if batch.size() <= BATCH_OPS_MAX => {
-                batch.ops.iter().any(|op| matches!(op, Op::Register(register) if is_longer(&register.user)))
-            }
+            DirectoryRequest::Batch(batch) if batch.size() <= BATCH_OPS_MAX => batch
+                .ops
+                .iter()
+                .any(|op| matches!(op, Op::Register(register) if is_longer(&register.user))),
             DirectoryRequest::Ban { user, .. } => is_longer(user),
-            DirectoryRequest::PutWebhook(webhook) => webhook.user.iter().chain(&webhook.prefix).any(is_longer),
+            DirectoryRequest::PutWebhook(webhook) => {
+                webhook.user.iter().chain(&webhook.prefix).any(is_longer)
+            }
             _ => false,
         };
         match body {
@@ -153,7 +166,10 @@ impl Requests {
     fn adopt_form_for_takeovers(&self, batch: &Batch) -> Result<(), Failure> {
         let is_needed = {
             let state = self.state.read();
-            batch.ops.iter().any(|op| matches!(op, Op::Register(register) if state.needs_form_10(register)))
+            batch
+                .ops
+                .iter()
+                .any(|op| matches!(op, Op::Register(register) if state.needs_form_10(register)))
         };
         if is_needed && self.raft.cannot_read(FORM_10).is_empty() {
             self.proposals.submit(Command::AdoptForm10)?;
@@ -164,7 +180,11 @@ impl Requests {
     /// Proposes format 5 of the log ahead of a webhook with an encrypted secret. An earlier release
     /// would sign with the encrypted text.
     fn adopt_form_for_secret(&self, webhook: &Webhook) -> Result<(), Failure> {
-        if secrets::is_sealed(webhook.secret.reveal()) { self.adopt_form(FORM_5) } else { Ok(()) }
+        if secrets::is_sealed(webhook.secret.reveal()) {
+            self.adopt_form(FORM_5)
+        } else {
+            Ok(())
+        }
     }
 
     /// Proposes a log format, unless the state has it or a newer one.
@@ -173,12 +193,20 @@ impl Requests {
             return Ok(());
         }
         self.check_form(form)?;
-        self.proposals.submit(if form == FORM_4 { Command::AdoptForm4 } else { Command::AdoptForm5 })?;
+        self.proposals.submit(if form == FORM_4 {
+            Command::AdoptForm4
+        } else {
+            Command::AdoptForm5
+        })?;
         Ok(())
     }
 
     /// Completes a request that has begun, and returns the answer. The caller speaks `version`.
-    pub(super) async fn finish(&self, begun: StartedRequest, version: u8) -> Result<Answer, Failure> {
+    pub(super) async fn finish(
+        &self,
+        begun: StartedRequest,
+        version: u8,
+    ) -> Result<Answer, Failure> {
         let result = match begun {
             StartedRequest::Batch(pending, names) => match pending.decided().await {
                 Ok((_, Outcome::Batch(result))) => {
@@ -202,22 +230,38 @@ impl Requests {
     async fn carry_out(&self, request: DirectoryRequest, version: u8) -> Result<Answer, Failure> {
         match request {
             DirectoryRequest::OpenSession(open) => self.open(open, version).await,
-            DirectoryRequest::EndSession { epoch, reason, fenced } => self.end(epoch, reason, fenced).await,
+            DirectoryRequest::EndSession {
+                epoch,
+                reason,
+                fenced,
+            } => self.end(epoch, reason, fenced).await,
             DirectoryRequest::Renew { epoch, handled } => self.renew(epoch, handled, version).await,
-            DirectoryRequest::Disconnect(disconnect) => self.asked(Command::Disconnect(disconnect)).await,
+            DirectoryRequest::Disconnect(disconnect) => {
+                self.asked(Command::Disconnect(disconnect)).await
+            }
             DirectoryRequest::Ban { user, ban } => {
                 self.adoption.shares().await;
                 self.asked(Command::Ban { user, ban }).await
             }
             DirectoryRequest::Unban { user } => {
-                match self.proposals.propose(Command::Unban { user, made: None }).await {
-                    Ok((revision, Outcome::Unbanned(existed))) => Ok(Answer::Unbanned { existed, revision }),
-                    Ok((_, other)) => unreachable!("lifting a ban has an outcome of its own, not {other:?}"),
+                match self
+                    .proposals
+                    .propose(Command::Unban { user, made: None })
+                    .await
+                {
+                    Ok((revision, Outcome::Unbanned(existed))) => {
+                        Ok(Answer::Unbanned { existed, revision })
+                    }
+                    Ok((_, other)) => {
+                        unreachable!("lifting a ban has an outcome of its own, not {other:?}")
+                    }
                     Err(failure) => Err(failure),
                 }
             }
             DirectoryRequest::Drain(drain) => self.drained(Command::Drain(drain)).await,
-            DirectoryRequest::Undrain { gateway } => self.drained(Command::Undrain { gateway }).await,
+            DirectoryRequest::Undrain { gateway } => {
+                self.drained(Command::Undrain { gateway }).await
+            }
             DirectoryRequest::PutWebhook(webhook) => self.put_webhook(webhook).await,
             DirectoryRequest::RemoveWebhook(id) => self.remove_webhook(id).await,
             DirectoryRequest::Leases => self.remaining_leases().await,
@@ -231,7 +275,9 @@ impl Requests {
             }
             DirectoryRequest::Change(change) => self.change(change).await,
             DirectoryRequest::Find(whom) => self.find(&whom).await,
-            DirectoryRequest::LastSeen { users, revision } => self.last_seen(&users, revision).await,
+            DirectoryRequest::LastSeen { users, revision } => {
+                self.last_seen(&users, revision).await
+            }
             DirectoryRequest::Rule(RuleRequest::MoveStore(node)) => {
                 self.move_store(node, Loss::OfDeadStore, version).await
             }
@@ -239,7 +285,9 @@ impl Requests {
                 self.move_store(node, Loss::Never, version).await
             }
             DirectoryRequest::Rule(request) => self.change_rules(request).await,
-            DirectoryRequest::StoreRestart => Ok(Answer::Store(StoreAnswer::Restart(self.mover.store.planned_stop()))),
+            DirectoryRequest::StoreRestart => Ok(Answer::Store(StoreAnswer::Restart(
+                self.mover.store.planned_stop(),
+            ))),
             DirectoryRequest::Attachment(command) => self.change_attachment(command).await,
             DirectoryRequest::Batch(_) => unreachable!("a batch is begun as one"),
             other => self.in_newer_format(other).await,
@@ -252,19 +300,26 @@ impl Requests {
     pub(super) async fn refuse(&self, failure: Failure) -> Failure {
         let is_a_leaders = matches!(failure, Failure::NoSpace { .. } | Failure::Overloaded);
         match is_a_leaders && !self.has_majority().await {
-            true => self.point_to_leader(Failure::NotLeader { leader: None }).await,
+            true => {
+                self.point_to_leader(Failure::NotLeader { leader: None })
+                    .await
+            }
             false => self.point_to_leader(failure).await,
         }
     }
 
     async fn has_majority(&self) -> bool {
-        matches!(Deadline::after(CONFIRM).limit(self.raft.read_index()).await, Ok(Ok(_)))
+        matches!(
+            Deadline::after(CONFIRM).limit(self.raft.read_index()).await,
+            Ok(Ok(_))
+        )
     }
 
     /// Without a majority no lease is renewed and none ends, so the times would mean nothing.
     async fn remaining_leases(&self) -> Result<Answer, Failure> {
         let leases = self.leases.remaining()?;
-        let is_known = self.view.confirmed.age().is_some_and(|age| age <= CONFIRM) || self.has_majority().await;
+        let is_known = self.view.confirmed.age().is_some_and(|age| age <= CONFIRM)
+            || self.has_majority().await;
         Ok(Answer::Leases(if is_known { leases } else { Vec::new() }))
     }
 
@@ -291,14 +346,24 @@ impl Requests {
             Err(why) => return Ok(Answer::NotOpened { why }),
         };
         for _ in 0..OPEN_ATTEMPTS {
-            let (_, outcome) = self.proposals.propose(Command::OpenSession(open.clone())).await?;
+            let (_, outcome) = self
+                .proposals
+                .propose(Command::OpenSession(open.clone()))
+                .await?;
             match outcome {
                 Outcome::Opened(Ok(epoch)) => {
                     self.leases.opened(epoch, open.lease_ms);
                     self.gateway_versions.note(epoch, version);
-                    return Ok(Answer::Opened { epoch, lease_ms: open.lease_ms });
+                    return Ok(Answer::Opened {
+                        epoch,
+                        lease_ms: open.lease_ms,
+                    });
                 }
-                Outcome::Opened(Err(OpenRefused::Conflict { epoch, nonce, addresses })) => {
+                Outcome::Opened(Err(OpenRefused::Conflict {
+                    epoch,
+                    nonce,
+                    addresses,
+                })) => {
                     let Some(holder) = GatewayPeer::at(&open.gateway, &addresses) else {
                         return Ok(Answer::Taken { epoch });
                     };
@@ -309,7 +374,11 @@ impl Requests {
                     self.end(epoch, Reason::Replaced, false).await?;
                 }
                 Outcome::Opened(Err(OpenRefused::NotAlone)) => {}
-                Outcome::Opened(Err(refused)) => return Ok(Answer::NotOpened { why: refused.to_string() }),
+                Outcome::Opened(Err(refused)) => {
+                    return Ok(Answer::NotOpened {
+                        why: refused.to_string(),
+                    });
+                }
                 other => unreachable!("opening a session has an outcome of its own, not {other:?}"),
             }
         }
@@ -318,36 +387,56 @@ impl Requests {
 
     /// Renews a lease. Ends the session instead if its gateway lacks a feature that is in use.
     async fn renew(&self, epoch: Epoch, handled: Revision, version: u8) -> Result<Answer, Failure> {
-        let is_custom = self.state.read().session(epoch).is_none_or(|live| live.session.addresses.peer.is_none());
+        let is_custom = self
+            .state
+            .read()
+            .session(epoch)
+            .is_none_or(|live| live.session.addresses.peer.is_none());
         let answer = self.leases.renew(epoch, handled, is_custom).await?;
-        let Some(feature) = self.gateway_versions.note(epoch, version) else { return Ok(answer) };
-        let gateway = self.state.read().session(epoch).map(|live| live.session.gateway.to_string());
+        let Some(feature) = self.gateway_versions.note(epoch, version) else {
+            return Ok(answer);
+        };
+        let gateway = self
+            .state
+            .read()
+            .session(epoch)
+            .map(|live| live.session.gateway.to_string());
         tracing::warn!(
             gateway,
             epoch,
             feature,
             "a gateway loses its session: its release lacks a feature that is in use"
         );
-        self.end(epoch, Reason::Expired, false).await.map(|_| Answer::Gone)
+        self.end(epoch, Reason::Expired, false)
+            .await
+            .map(|_| Answer::Gone)
     }
 
     /// Proposes a command that asks gateways to close connections.
     async fn asked(&self, command: Command) -> Result<Answer, Failure> {
         match self.proposals.propose(command).await? {
             (revision, Outcome::Asked(connections) | Outcome::Banned(Ok(connections))) => {
-                Ok(Answer::Asked { connections, revision })
+                Ok(Answer::Asked {
+                    connections,
+                    revision,
+                })
             }
-            (_, Outcome::Banned(Err(why))) => Err(Failure::Refused { why: why.to_string() }),
-            (_, other) => unreachable!("asking for connections has an outcome of its own, not {other:?}"),
+            (_, Outcome::Banned(Err(why))) => Err(Failure::Refused {
+                why: why.to_string(),
+            }),
+            (_, other) => {
+                unreachable!("asking for connections has an outcome of its own, not {other:?}")
+            }
         }
     }
 
     /// Marks a gateway as draining, or removes the mark.
     async fn drained(&self, command: Command) -> Result<Answer, Failure> {
         match self.proposals.propose(command).await? {
-            (revision, Outcome::Drained(marked)) => {
-                Ok(Answer::Drained { revision, changed: marked.map(|since| since == revision) })
-            }
+            (revision, Outcome::Drained(marked)) => Ok(Answer::Drained {
+                revision,
+                changed: marked.map(|since| since == revision),
+            }),
             (revision, Outcome::Undrained(changed)) => Ok(Answer::Drained { revision, changed }),
             (_, other) => unreachable!("draining has an outcome of its own, not {other:?}"),
         }
@@ -369,14 +458,24 @@ impl Requests {
         self.adopt_form_for_secret(&webhook)?;
         match self.proposals.propose(Command::PutWebhook(webhook)).await? {
             (_, Outcome::WebhookPut(id)) => Ok(Answer::WebhookPut(id)),
-            (_, other) => unreachable!("registering a webhook has an outcome of its own, not {other:?}"),
+            (_, other) => {
+                unreachable!("registering a webhook has an outcome of its own, not {other:?}")
+            }
         }
     }
 
     async fn remove_webhook(&self, id: Revision) -> Result<Answer, Failure> {
-        match self.proposals.propose(Command::RemoveWebhook { id }).await? {
-            (revision, Outcome::WebhookRemoved(existed)) => Ok(Answer::WebhookRemoved(existed, revision)),
-            (_, other) => unreachable!("removing a webhook has an outcome of its own, not {other:?}"),
+        match self
+            .proposals
+            .propose(Command::RemoveWebhook { id })
+            .await?
+        {
+            (revision, Outcome::WebhookRemoved(existed)) => {
+                Ok(Answer::WebhookRemoved(existed, revision))
+            }
+            (_, other) => {
+                unreachable!("removing a webhook has an outcome of its own, not {other:?}")
+            }
         }
     }
 
@@ -387,14 +486,24 @@ impl Requests {
         self.adoption.shares().await;
         match &request {
             DirectoryRequest::PutApp(app) if !self.wait_for_end_of_remains(&app.id).await => {
-                let why =
-                    format!("a removed app with the id {} still has connections, bans or logouts; try again", app.id);
+                let why = format!(
+                    "a removed app with the id {} still has connections, bans or logouts; try again",
+                    app.id
+                );
                 refused(ChangeRefusal::Busy, why)
             }
-            DirectoryRequest::RecordAudit(records) if records.iter().any(refusal_quota::is_refusal) => {
-                let turn = Deadline::after(refusal_quota::TURN_WITHIN).limit(self.refusal_turn.lock()).await;
-                let (_turn, directory) = (turn.map_err(|_| Failure::Overloaded)?, self.state.frozen());
-                match records.iter().try_for_each(|record| refusal_quota::check(&directory, record)) {
+            DirectoryRequest::RecordAudit(records)
+                if records.iter().any(refusal_quota::is_refusal) =>
+            {
+                let turn = Deadline::after(refusal_quota::TURN_WITHIN)
+                    .limit(self.refusal_turn.lock())
+                    .await;
+                let (_turn, directory) =
+                    (turn.map_err(|_| Failure::Overloaded)?, self.state.frozen());
+                match records
+                    .iter()
+                    .try_for_each(|record| refusal_quota::check(&directory, record))
+                {
                     Ok(()) => self.propose_in_format(request).await,
                     Err(why) => refused(ChangeRefusal::Conflict, why),
                 }
@@ -406,24 +515,35 @@ impl Requests {
     /// Waits until no removed app with this id has remains. Returns `false` after the time limit.
     async fn wait_for_end_of_remains(&self, id: &str) -> bool {
         let mut applied = self.hub.follow();
-        let gone = async { while self.state.read().has_remains_of(id) && applied.changed().await.is_ok() {} };
+        let gone = async {
+            while self.state.read().has_remains_of(id) && applied.changed().await.is_ok() {}
+        };
         Deadline::after(REMAINS_WITHIN).limit(gone).await.is_ok()
     }
 
     async fn propose_in_format(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let command = match request {
-            DirectoryRequest::RevokeTokens { user, revocation } => Command::RevokeTokens { user, revocation },
-            DirectoryRequest::PutDelayedWebhook { mut webhook, offline_after_ms } => {
+            DirectoryRequest::RevokeTokens { user, revocation } => {
+                Command::RevokeTokens { user, revocation }
+            }
+            DirectoryRequest::PutDelayedWebhook {
+                mut webhook,
+                offline_after_ms,
+            } => {
                 self.seal_url(&mut webhook.url).await;
                 self.adopt_form_for_secret(&webhook)?;
-                Command::PutPatientWebhook { webhook, offline_after_ms }
+                Command::PutPatientWebhook {
+                    webhook,
+                    offline_after_ms,
+                }
             }
             DirectoryRequest::PutApp(app) => {
                 // Each encryption gives another text, so the state can't recognise a repetition.
                 let (apps, _) = self.app_secrets.plain_apps();
                 let stored = self.state.read().apps().get(&app.id).cloned();
                 let repeated = stored.filter(|stored| {
-                    apps.get(&app.id).is_some_and(|plain| plain.version == stored.version && plain.is_same(&app))
+                    apps.get(&app.id)
+                        .is_some_and(|plain| plain.version == stored.version && plain.is_same(&app))
                 });
                 Command::App(AppCommand::Put(match repeated {
                     Some(stored) => stored,
@@ -434,34 +554,54 @@ impl Requests {
             DirectoryRequest::PutKey(key) => Command::PutKey(key),
             DirectoryRequest::RemoveKey { name } => Command::RemoveKey { name },
             DirectoryRequest::RecordAudit(records) if records.len() > BATCH_OPS_MAX => {
-                let why = format!("{} audit records; the limit is {BATCH_OPS_MAX}", records.len());
+                let why = format!(
+                    "{} audit records; the limit is {BATCH_OPS_MAX}",
+                    records.len()
+                );
                 return Err(Failure::Refused { why });
             }
-            DirectoryRequest::RecordAudit(records) => {
-                Command::RecordAudit(records.into_iter().map(AuditRecord::within_limits).collect())
-            }
+            DirectoryRequest::RecordAudit(records) => Command::RecordAudit(
+                records
+                    .into_iter()
+                    .map(AuditRecord::within_limits)
+                    .collect(),
+            ),
             other => unreachable!("{other:?} is carried out without a new format"),
         };
         if self.state.read().form() < command.form() {
             self.check_form(command.form())?;
         }
         let removes_app = matches!(command, Command::App(AppCommand::Remove(_)));
-        let refused = |kind, why: &dyn ToString| Ok(Answer::Changed(Err(ChangeRefused { kind, why: why.to_string() })));
+        let refused = |kind, why: &dyn ToString| {
+            Ok(Answer::Changed(Err(ChangeRefused {
+                kind,
+                why: why.to_string(),
+            })))
+        };
         match self.gateway_versions.propose(command).await? {
-            (revision, Outcome::TokensRevoked(Ok(_)) | Outcome::KeyPut(Ok(_)) | Outcome::KeyRemoved(true)) => {
-                Ok(Answer::Changed(Ok(revision)))
-            }
+            (
+                revision,
+                Outcome::TokensRevoked(Ok(_)) | Outcome::KeyPut(Ok(_)) | Outcome::KeyRemoved(true),
+            ) => Ok(Answer::Changed(Ok(revision))),
             (revision, Outcome::AuditRecorded(true)) => Ok(Answer::Changed(Ok(revision))),
-            (_, Outcome::TokensRevoked(Err(why))) => Err(Failure::Refused { why: why.to_string() }),
+            (_, Outcome::TokensRevoked(Err(why))) => Err(Failure::Refused {
+                why: why.to_string(),
+            }),
             (_, Outcome::WebhookPut(id)) => Ok(Answer::WebhookPut(id)),
-            (_, Outcome::KeyPut(Err(why @ KeyRefused::Invalid))) => Err(Failure::Refused { why: why.to_string() }),
+            (_, Outcome::KeyPut(Err(why @ KeyRefused::Invalid))) => Err(Failure::Refused {
+                why: why.to_string(),
+            }),
             (_, Outcome::KeyPut(Err(why))) => refused(ChangeRefusal::Conflict, &why),
-            (_, Outcome::KeyRemoved(false)) => refused(ChangeRefusal::NoMember, &"there is no key with this name"),
+            (_, Outcome::KeyRemoved(false)) => {
+                refused(ChangeRefusal::NoMember, &"there is no key with this name")
+            }
             (_, Outcome::App(Ok(false))) if removes_app => {
                 refused(ChangeRefusal::NoMember, &"there is no app with this id")
             }
             (revision, Outcome::App(Ok(_))) => Ok(Answer::Changed(Ok(revision))),
-            (_, Outcome::App(Err(why @ AppRefused::Invalid))) => Err(Failure::Refused { why: why.to_string() }),
+            (_, Outcome::App(Err(why @ AppRefused::Invalid))) => Err(Failure::Refused {
+                why: why.to_string(),
+            }),
             (_, Outcome::App(Err(why))) => refused(ChangeRefusal::Conflict, &why),
             (_, other) => unreachable!("none of these has this outcome: {other:?}"),
         }
@@ -485,7 +625,15 @@ impl Requests {
     }
 
     async fn end(&self, epoch: Epoch, reason: Reason, fenced: bool) -> Result<Answer, Failure> {
-        match self.proposals.propose(Command::EndSession { epoch, reason, fenced }).await? {
+        match self
+            .proposals
+            .propose(Command::EndSession {
+                epoch,
+                reason,
+                fenced,
+            })
+            .await?
+        {
             (_, Outcome::Ended(existed)) => Ok(Answer::Ended { existed }),
             (_, other) => unreachable!("ending a session has an outcome of its own, not {other:?}"),
         }
@@ -498,12 +646,17 @@ impl Requests {
         if cluster.leader == cluster.node {
             return cluster;
         }
-        if let Ok(Answer::Cluster(led)) = self.others.ask(DirectoryRequest::Members, MEMBERS_TIMEOUT).await
+        if let Ok(Answer::Cluster(led)) = self
+            .others
+            .ask(DirectoryRequest::Members, MEMBERS_TIMEOUT)
+            .await
             && led.term >= cluster.term
         {
             let own = cluster.node;
             for member in &mut cluster.members {
-                let Some(known) = led.members.iter().find(|known| known.id == member.id) else { continue };
+                let Some(known) = led.members.iter().find(|known| known.id == member.id) else {
+                    continue;
+                };
                 if Some(member.id) == own {
                     member.lag = known.lag;
                 } else {
@@ -529,9 +682,12 @@ impl Requests {
         let status = self.raft.status();
         let last = status.last_log.unwrap_or(0);
         // Only the leader knows the log positions of others.
-        let follows = |member: &&raft::Member| status.role == Role::Leader && member.id != status.id;
+        let follows =
+            |member: &&raft::Member| status.role == Role::Leader && member.id != status.id;
         let lag = |member: &raft::Member| {
-            Some(member).filter(follows).map(|member| last.saturating_sub(member.matched.unwrap_or(0)))
+            Some(member)
+                .filter(follows)
+                .map(|member| last.saturating_sub(member.matched.unwrap_or(0)))
         };
         let members = status.members.iter().map(|member| {
             let here = member.id == status.id;
@@ -540,8 +696,17 @@ impl Requests {
                 role: role_word(member.role).to_owned(),
                 peer: member.addresses.peer.clone(),
                 api: member.addresses.api.clone(),
-                state: if here { own_word(status.role) } else { state_word(member) }.to_owned(),
-                last_log: if here { status.last_log } else { member.matched },
+                state: if here {
+                    own_word(status.role)
+                } else {
+                    state_word(member)
+                }
+                .to_owned(),
+                last_log: if here {
+                    status.last_log
+                } else {
+                    member.matched
+                },
                 applied: here.then_some(status.applied),
                 short_of_space: member.short.as_ref().map(|space| space.free),
                 lag: lag(member),
@@ -583,7 +748,9 @@ impl Requests {
                 let status = self.raft.status();
                 let leads = |member: &&raft::Member| match status.leader {
                     // This node counts as the leader only once it can take requests.
-                    Some(leader) if leader == status.id => member.id == leader && office.borrow().is_some(),
+                    Some(leader) if leader == status.id => {
+                        member.id == leader && office.borrow().is_some()
+                    }
                     leader => leader == Some(member.id),
                 };
                 if let Some(member) = status.members.iter().find(leads) {

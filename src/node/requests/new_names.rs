@@ -18,7 +18,9 @@ pub(crate) struct NewNames {
 impl NewNames {
     /// Names of a batch; `None` for one of our own gateways, which waits for each client alone.
     pub(super) fn of_custom_gateway(directory: &Directory, batch: &Batch) -> Option<Self> {
-        directory.session(batch.epoch).filter(|live| live.session.addresses.peer.is_none())?;
+        directory
+            .session(batch.epoch)
+            .filter(|live| live.session.addresses.peer.is_none())?;
         let mut names = Self::default();
         for op in &batch.ops {
             match op {
@@ -32,6 +34,12 @@ impl NewNames {
 
     /// Waits until every push finds the names, which this revision contains.
     pub(super) async fn until_reachable(&self, view: &NodeView, revision: Revision) {
-        Confirmation { revision, users: &self.users, topics: &self.topics }.until_reachable(view, VIEW_AGE_MAX).await;
+        Confirmation {
+            revision,
+            users: &self.users,
+            topics: &self.topics,
+        }
+        .until_reachable(view, VIEW_AGE_MAX)
+        .await;
     }
 }

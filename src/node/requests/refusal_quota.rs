@@ -20,15 +20,24 @@ pub(super) fn is_refusal(record: &AuditRecord) -> bool {
 pub(super) fn check(directory: &Directory, record: &AuditRecord) -> Result<(), String> {
     let (mut of_key, mut all) = (0, 0);
     let competes = |stored: &AuditRecord| {
-        directory.form() < FORM_8 || stored.key == record.key || stored.action_and_app().1 == record.action_and_app().1
+        directory.form() < FORM_8
+            || stored.key == record.key
+            || stored.action_and_app().1 == record.action_and_app().1
     };
-    for (_, stored) in directory.audit_before(None).filter(|(_, stored)| is_refusal(stored) && competes(stored)) {
+    for (_, stored) in directory
+        .audit_before(None)
+        .filter(|(_, stored)| is_refusal(stored) && competes(stored))
+    {
         of_key += usize::from(stored.key == record.key);
         all += 1;
         if of_key >= REFUSALS_MAX.0 {
-            return Err(format!("the audit log has {of_key} refused requests of this key, and takes no more"));
+            return Err(format!(
+                "the audit log has {of_key} refused requests of this key, and takes no more"
+            ));
         } else if all >= REFUSALS_MAX.1 {
-            return Err(format!("the audit log has {all} refused requests, and takes no more"));
+            return Err(format!(
+                "the audit log has {all} refused requests, and takes no more"
+            ));
         }
     }
     Ok(())

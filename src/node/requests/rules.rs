@@ -29,16 +29,33 @@ impl Requests {
         if self.state.read().form() < FORM_9 {
             self.check_form(FORM_9)?;
         }
-        let refused = |kind, why: RuleRefused| Err(ChangeRefused { kind, why: why.to_string() });
-        Ok(Answer::Changed(match self.gateway_versions.propose(Command::Rule(command)).await? {
-            (revision, Outcome::Rule(Ok(_))) => Ok(revision),
-            (_, Outcome::Rule(Err(why @ RuleRefused::Invalid))) => {
-                return Err(Failure::Refused { why: why.to_string() });
-            }
-            (_, Outcome::Rule(Err(why @ RuleRefused::NoApp))) => refused(ChangeRefusal::NoMember, why),
-            (_, Outcome::Rule(Err(why @ RuleRefused::TooMany))) => refused(ChangeRefusal::Conflict, why),
-            (_, other) => unreachable!("a rule has an outcome of its own, not {other:?}"),
-        }))
+        let refused = |kind, why: RuleRefused| {
+            Err(ChangeRefused {
+                kind,
+                why: why.to_string(),
+            })
+        };
+        Ok(Answer::Changed(
+            match self
+                .gateway_versions
+                .propose(Command::Rule(command))
+                .await?
+            {
+                (revision, Outcome::Rule(Ok(_))) => Ok(revision),
+                (_, Outcome::Rule(Err(why @ RuleRefused::Invalid))) => {
+                    return Err(Failure::Refused {
+                        why: why.to_string(),
+                    });
+                }
+                (_, Outcome::Rule(Err(why @ RuleRefused::NoApp))) => {
+                    refused(ChangeRefusal::NoMember, why)
+                }
+                (_, Outcome::Rule(Err(why @ RuleRefused::TooMany))) => {
+                    refused(ChangeRefusal::Conflict, why)
+                }
+                (_, other) => unreachable!("a rule has an outcome of its own, not {other:?}"),
+            },
+        ))
     }
 
     /// Command for a request. A refusal here writes no entry, and so leaves the format as it is.
@@ -48,8 +65,13 @@ impl Requests {
         match request {
             RuleRequest::Put(rule) => Ok(self.stores.put(rule)),
             RuleRequest::Remove(name) => match rules.of_app(scope::app_of(&name)) {
-                Some(of_app) if of_app.rules.iter().any(|rule| rule.name == name) => Ok(RuleCommand::Remove(name)),
-                _ => refused(ChangeRefusal::NoMember, format!("there is no message rule {}", scope::bare(&name))),
+                Some(of_app) if of_app.rules.iter().any(|rule| rule.name == name) => {
+                    Ok(RuleCommand::Remove(name))
+                }
+                _ => refused(
+                    ChangeRefusal::NoMember,
+                    format!("there is no message rule {}", scope::bare(&name)),
+                ),
             },
             RuleRequest::MoveStore(_) | RuleRequest::MoveKeepingStore(_) => {
                 unreachable!("a move is carried out as one")

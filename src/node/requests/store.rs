@@ -27,7 +27,10 @@ fn refused(kind: ChangeRefusal, why: String) -> Result<Answer, Failure> {
 fn moving(version: u8) -> Result<Answer, Failure> {
     match version {
         STORE_MOVES.. => Ok(Answer::Store(StoreAnswer::Moving)),
-        _ => refused(ChangeRefusal::Busy, String::from("the message store is being copied; repeat the request")),
+        _ => refused(
+            ChangeRefusal::Busy,
+            String::from("the message store is being copied; repeat the request"),
+        ),
     }
 }
 
@@ -44,59 +47,118 @@ fn keeping_store(why: &str) -> Result<Answer, Failure> {
 
 /// Adds the cause of a loss to the answer of a change that was made.
 fn with_loss(answer: Answer, loss: Option<MoveFailure>, version: u8) -> Answer {
-    let (&Answer::Changed(Ok(revision)), Some(MoveFailure { why, .. })) = (&answer, loss) else { return answer };
-    tracing::warn!(why, "the message store leaves its node without its messages");
-    if version >= STORE_MOVES { Answer::Store(StoreAnswer::Lost { revision, why }) } else { answer }
+    let (&Answer::Changed(Ok(revision)), Some(MoveFailure { why, .. })) = (&answer, loss) else {
+        return answer;
+    };
+    tracing::warn!(
+        why,
+        "the message store leaves its node without its messages"
+    );
+    if version >= STORE_MOVES {
+        Answer::Store(StoreAnswer::Lost { revision, why })
+    } else {
+        answer
+    }
 }
 
 impl Requests {
     /// Removes a member, after the store has moved away from it.
-    pub(super) async fn remove_with_store(&self, id: u64, allowed: Loss, version: u8) -> Result<Answer, Failure> {
+    pub(super) async fn remove_with_store(
+        &self,
+        id: u64,
+        allowed: Loss,
+        version: u8,
+    ) -> Result<Answer, Failure> {
         let (removal, destination) = (GroupChange::Remove { id }, Destination::AwayFrom(id));
         let members = self.raft.status().members;
-        let has_other_voter = members.iter().any(|member| member.id != id && member.role == MemberRole::Voter);
+        let has_other_voter = members
+            .iter()
+            .any(|member| member.id != id && member.role == MemberRole::Voter);
         if !has_other_voter || members.iter().all(|member| member.id != id) {
             return self.change(removal).await;
         }
         // Without a store to lose, the change itself names the obstacle.
         if let Err(failure) = self.confirm_leadership().await
-            && self.view.store_choice().is_some_and(|store| !store.is_external)
+            && self
+                .view
+                .store_choice()
+                .is_some_and(|store| !store.is_external)
         {
             return Err(failure);
         }
 
-        let failure = self.mover.advance(destination, allowed, ANSWER_WITHIN.0).await.err();
+        let failure = self
+            .mover
+            .advance(destination, allowed, ANSWER_WITHIN.0)
+            .await
+            .err();
         let _turn = self.mover.turn.lock().await;
         match (self.mover.misplaced(destination), failure) {
             (None, _) => self.change(removal).await,
             (Some(_), None) => moving(version),
-            (Some(_), Some(MoveFailure { why, is_store_alive: true })) => keeping_store(&why),
+            (
+                Some(_),
+                Some(MoveFailure {
+                    why,
+                    is_store_alive: true,
+                }),
+            ) => keeping_store(&why),
             (Some(_), loss) => Ok(with_loss(self.change(removal).await?, loss, version)),
         }
     }
 
     /// Gives the embedded store to a node.
-    pub(super) async fn move_store(&self, node: u64, allowed: Loss, version: u8) -> Result<Answer, Failure> {
+    pub(super) async fn move_store(
+        &self,
+        node: u64,
+        allowed: Loss,
+        version: u8,
+    ) -> Result<Answer, Failure> {
         self.confirm_leadership().await?;
         if self.stores.is_external {
-            let why = "the cluster stores messages in Redis, and no node has them; see --message-store";
+            let why =
+                "the cluster stores messages in Redis, and no node has them; see --message-store";
             return refused(ChangeRefusal::Conflict, why.to_owned());
         }
-        if self.raft.status().members.iter().all(|member| member.id != node) {
-            return refused(ChangeRefusal::NoMember, format!("node {node} is no member of the cluster"));
+        if self
+            .raft
+            .status()
+            .members
+            .iter()
+            .all(|member| member.id != node)
+        {
+            return refused(
+                ChangeRefusal::NoMember,
+                format!("node {node} is no member of the cluster"),
+            );
         }
         let answer_by = Deadline::after(ANSWER_WITHIN.1);
-        let loss = self.mover.advance(Destination::Node(node), allowed, answer_by.left()).await.err();
+        let loss = self
+            .mover
+            .advance(Destination::Node(node), allowed, answer_by.left())
+            .await
+            .err();
         // A caller of an earlier release would not ask again.
-        if loss.is_none() && version >= STORE_MOVES && answer_by.limit(self.mover.turn.lock()).await.is_err() {
+        if loss.is_none()
+            && version >= STORE_MOVES
+            && answer_by.limit(self.mover.turn.lock()).await.is_err()
+        {
             return moving(version);
         }
         let former = self.view.store_choice();
         match loss {
-            None if former.is_some_and(|store| !store.is_external && store.node != node) => moving(version),
-            Some(MoveFailure { why, is_store_alive: true }) => keeping_store(&why),
+            None if former.is_some_and(|store| !store.is_external && store.node != node) => {
+                moving(version)
+            }
+            Some(MoveFailure {
+                why,
+                is_store_alive: true,
+            }) => keeping_store(&why),
             loss => {
-                let command = RuleCommand::ChooseStore { store: StoreChoice::new(node, false), former };
+                let command = RuleCommand::ChooseStore {
+                    store: StoreChoice::new(node, false),
+                    former,
+                };
                 Ok(with_loss(self.propose_rule(command).await?, loss, version))
             }
         }

@@ -48,7 +48,11 @@ fn names(directory: &Directory) -> Option<Vec<String>> {
 async fn until_keys(directory: &Directory, watch: &mut WatchStream, expected: &[&str]) {
     let since = Instant::now();
     while names(directory).is_none_or(|names| names != expected) {
-        assert!(since.elapsed() < patience(), "{:?} instead of {expected:?}", names(directory));
+        assert!(
+            since.elapsed() < patience(),
+            "{:?} instead of {expected:?}",
+            names(directory)
+        );
         frame(watch).await;
     }
 }
@@ -58,10 +62,16 @@ async fn watches_at_all_nodes_report_all_keys_and_each_change() {
     let group = group(3).await;
     let directory = &group.directory;
     assert_eq!(names(directory), None, "nothing is known without a watch");
-    assert!(matches!(ask(directory, DirectoryRequest::PutKey(key("shop", "a"))).await, Answer::Changed(Ok(_))));
+    assert!(matches!(
+        ask(directory, DirectoryRequest::PutKey(key("shop", "a"))).await,
+        Answer::Changed(Ok(_))
+    ));
     for (name, text) in [("shop", "b"), ("other", "a")] {
         let refused = ask(directory, DirectoryRequest::PutKey(key(name, text))).await;
-        assert!(matches!(&refused, Answer::Changed(Err(why)) if why.kind == ChangeRefusal::Conflict), "{refused:?}");
+        assert!(
+            matches!(&refused, Answer::Changed(Err(why)) if why.kind == ChangeRefusal::Conflict),
+            "{refused:?}"
+        );
     }
     for _ in &group.nodes {
         // Each watch goes to another node.
@@ -69,14 +79,26 @@ async fn watches_at_all_nodes_report_all_keys_and_each_change() {
         until_keys(directory, &mut watch, &["shop"]).await;
         ask(directory, DirectoryRequest::PutKey(key("chat", "c"))).await;
         until_keys(directory, &mut watch, &["chat", "shop"]).await;
-        assert!(matches!(ask(directory, remove("chat")).await, Answer::Changed(Ok(_))));
+        assert!(matches!(
+            ask(directory, remove("chat")).await,
+            Answer::Changed(Ok(_))
+        ));
         until_keys(directory, &mut watch, &["shop"]).await;
     }
     let unknown = ask(directory, remove("chat")).await;
-    assert!(matches!(&unknown, Answer::Changed(Err(why)) if why.kind == ChangeRefusal::NoMember), "{unknown:?}");
+    assert!(
+        matches!(&unknown, Answer::Changed(Err(why)) if why.kind == ChangeRefusal::NoMember),
+        "{unknown:?}"
+    );
 
-    let invalid = DirectoryRequest::PutKey(ApiKey { roles: Vec::new(), ..key("none", "n") });
-    assert!(matches!(directory.ask(invalid, patience()).await, Err(Failure::Refused { .. })));
+    let invalid = DirectoryRequest::PutKey(ApiKey {
+        roles: Vec::new(),
+        ..key("none", "n")
+    });
+    assert!(matches!(
+        directory.ask(invalid, patience()).await,
+        Err(Failure::Refused { .. })
+    ));
     let record = AuditRecord {
         at_ms: 1,
         key: Some("shop".into()),
@@ -87,7 +109,10 @@ async fn watches_at_all_nodes_report_all_keys_and_each_change() {
         status: 200,
         request_id: "r".into(),
     };
-    assert!(matches!(ask(directory, DirectoryRequest::RecordAudit(vec![record])).await, Answer::Changed(Ok(_))));
+    assert!(matches!(
+        ask(directory, DirectoryRequest::RecordAudit(vec![record])).await,
+        Answer::Changed(Ok(_))
+    ));
 }
 
 /// Cluster of one node, which can be restarted.
@@ -99,7 +124,10 @@ struct LoneMember {
 
 impl LoneMember {
     async fn start(data: &Path, first_key: &str) -> Self {
-        let (api, peer) = (Listener::bind("127.0.0.1:0").await.unwrap(), Listener::bind("127.0.0.1:0").await.unwrap());
+        let (api, peer) = (
+            Listener::bind("127.0.0.1:0").await.unwrap(),
+            Listener::bind("127.0.0.1:0").await.unwrap(),
+        );
         let address = peer.address().to_string();
         let settings = Settings {
             id: 1,
@@ -111,26 +139,62 @@ impl LoneMember {
             ..Settings::default()
         };
         let stop = CancellationToken::new();
-        let node = Node::start_on(settings, api, peer, stop.clone()).await.unwrap();
+        let node = Node::start_on(settings, api, peer, stop.clone())
+            .await
+            .unwrap();
         let (cluster, name) = ("test".to_owned(), "a test".to_owned());
-        Self { node, stop, directory: Directory::new(ClientSettings { cluster, name, nodes: vec![address] }) }
+        Self {
+            node,
+            stop,
+            directory: Directory::new(ClientSettings {
+                cluster,
+                name,
+                nodes: vec![address],
+            }),
+        }
     }
 
     /// Opens a watch as soon as the node can confirm its state.
     async fn watch(&self) -> WatchStream {
-        self.directory.ask(DirectoryRequest::Leases, patience()).await.unwrap();
+        self.directory
+            .ask(DirectoryRequest::Leases, patience())
+            .await
+            .unwrap();
         self.directory.watch(WatchFrom::Sessions).await.unwrap()
     }
 
     /// Waits until the leader has done its upkeep: it handles the first key before it lifts bans.
     async fn upkeep(&self) {
-        let ban = Ban { until_ms: Some(1), reason: None };
-        self.directory.ask(DirectoryRequest::Ban { user: "eve".into(), ban }, patience()).await.unwrap();
+        let ban = Ban {
+            until_ms: Some(1),
+            reason: None,
+        };
+        self.directory
+            .ask(
+                DirectoryRequest::Ban {
+                    user: "eve".into(),
+                    ban,
+                },
+                patience(),
+            )
+            .await
+            .unwrap();
         let (http, url) = (Client::new(), format!("http://{}/v1/bans", self.node.api));
         let since = Instant::now();
         loop {
-            let answer = http.request(Method::GET, &url, HeaderMap::new(), Bytes::new(), patience()).await.unwrap();
-            if answer.status == StatusCode::OK && !String::from_utf8_lossy(&answer.body).contains("eve") {
+            let answer = http
+                .request(
+                    Method::GET,
+                    &url,
+                    HeaderMap::new(),
+                    Bytes::new(),
+                    patience(),
+                )
+                .await
+                .unwrap();
+            if answer.status == StatusCode::OK
+                && !String::from_utf8_lossy(&answer.body).contains("eve")
+            {
                 return;
             }
             assert!(since.elapsed() < patience(), "a ban that is over is lifted");
@@ -148,7 +212,10 @@ async fn a_first_key_is_stored_once_and_another_one_lets_the_operator_in_again()
     let data = tempfile::tempdir().unwrap();
     let member = LoneMember::start(data.path(), "one").await;
     until_keys(&member.directory, &mut member.watch().await, &["first"]).await;
-    assert!(matches!(ask(&member.directory, remove("first")).await, Answer::Changed(Ok(_))));
+    assert!(matches!(
+        ask(&member.directory, remove("first")).await,
+        Answer::Changed(Ok(_))
+    ));
     member.stop().await;
 
     let member = LoneMember::start(data.path(), "one").await;

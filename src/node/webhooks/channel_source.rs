@@ -30,7 +30,10 @@ impl ChannelSource {
     /// Adds the next change of the log.
     pub(super) fn add(&mut self, place: FeedPlace, at_ms: u64, change: ChannelChange) {
         self.release(at_ms);
-        let (channel, subject) = (Arc::clone(&change.channel), (Arc::clone(&change.channel), change.user.clone()));
+        let (channel, subject) = (
+            Arc::clone(&change.channel),
+            (Arc::clone(&change.channel), change.user.clone()),
+        );
         let is_departure = change.movement == Movement::Departure;
         if is_departure {
             self.departures.insert(subject, place);
@@ -40,7 +43,11 @@ impl ChannelSource {
         }
         self.changes.insert(place, change);
         if is_departure || self.held_channels.contains_key(&channel) {
-            self.held.push_back((place, Arc::clone(&channel), if is_departure { at_ms + RETURN_MS } else { 0 }));
+            self.held.push_back((
+                place,
+                Arc::clone(&channel),
+                if is_departure { at_ms + RETURN_MS } else { 0 },
+            ));
             self.held_channels.insert(channel, place);
         } else {
             self.due.push_back(place);
@@ -49,9 +56,9 @@ impl ChannelSource {
 
     /// Ends the waits up to a time before which all changes were added.
     pub(super) fn release(&mut self, now_ms: u64) {
-        while let Some((place, channel, _)) =
-            self.held.pop_front_if(|(place, _, until_ms)| *until_ms <= now_ms || !self.changes.contains_key(place))
-        {
+        while let Some((place, channel, _)) = self.held.pop_front_if(|(place, _, until_ms)| {
+            *until_ms <= now_ms || !self.changes.contains_key(place)
+        }) {
             if self.held_channels.get(&channel) == Some(&place) {
                 self.held_channels.remove(&channel);
             }
@@ -83,18 +90,38 @@ mod tests {
     fn a_departure_waits_with_its_channel_and_a_return_cancels_it() {
         use Movement::{Arrival, Departure};
         let mut source = ChannelSource::default();
-        let changes = [("a", "ann", Departure), ("a", "bob", Arrival), ("b", "ann", Arrival), ("b", "cat", Departure)];
-        for (revision, (channel, user, movement)) in (1..).zip(changes.into_iter().chain([("b", "cat", Arrival)])) {
-            let change =
-                ChannelChange { app: "app".into(), channel: channel.into(), user: Some(user.into()), movement };
+        let changes = [
+            ("a", "ann", Departure),
+            ("a", "bob", Arrival),
+            ("b", "ann", Arrival),
+            ("b", "cat", Departure),
+        ];
+        for (revision, (channel, user, movement)) in
+            (1..).zip(changes.into_iter().chain([("b", "cat", Arrival)]))
+        {
+            let change = ChannelChange {
+                app: "app".into(),
+                channel: channel.into(),
+                user: Some(user.into()),
+                movement,
+            };
             source.add(FeedPlace { revision, n: 0 }, 100 * revision, change);
         }
         let mut taken = |now_ms| {
             source.release(now_ms);
-            let taken: Vec<u64> = std::iter::from_fn(|| source.take()).map(|(place, _)| place.revision).collect();
+            let taken: Vec<u64> = std::iter::from_fn(|| source.take())
+                .map(|(place, _)| place.revision)
+                .collect();
             (taken, source.first().map(|place| place.revision))
         };
-        assert_eq!([taken(3099), taken(3100)], [(vec![3], Some(1)), (vec![1, 2], None)]);
-        assert!(source.held.is_empty() && source.held_channels.is_empty() && source.departures.is_empty());
+        assert_eq!(
+            [taken(3099), taken(3100)],
+            [(vec![3], Some(1)), (vec![1, 2], None)]
+        );
+        assert!(
+            source.held.is_empty()
+                && source.held_channels.is_empty()
+                && source.departures.is_empty()
+        );
     }
 }

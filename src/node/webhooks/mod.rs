@@ -66,7 +66,15 @@ impl Webhooks {
         Self {
             state,
             leases,
-            shared: CourierContext { feeds, http, secrets, record, retry_policy, report_every: REPORT_EVERY, process },
+            shared: CourierContext {
+                feeds,
+                http,
+                secrets,
+                record,
+                retry_policy,
+                report_every: REPORT_EVERY,
+                process,
+            },
         }
     }
 
@@ -91,7 +99,11 @@ impl Webhooks {
                     tracing::error!(%error, "deliveries to a webhook failed; they continue from the last recorded progress");
                 }
             }
-            let registered = if leadership.is_some() { self.registered() } else { BTreeMap::new() };
+            let registered = if leadership.is_some() {
+                self.registered()
+            } else {
+                BTreeMap::new()
+            };
             couriers.retain(|id, courier| {
                 let goes_on = registered.contains_key(id) && !courier.is_finished();
                 if !goes_on {
@@ -100,7 +112,9 @@ impl Webhooks {
                 goes_on
             });
             for (id, (registered, grace)) in registered {
-                couriers.entry(id).or_insert_with(|| tasks.spawn(self.shared.courier(id, &registered, grace).run()));
+                couriers.entry(id).or_insert_with(|| {
+                    tasks.spawn(self.shared.courier(id, &registered, grace).run())
+                });
             }
         }
     }
@@ -110,11 +124,17 @@ impl Webhooks {
     fn registered(&self) -> BTreeMap<Revision, (Arc<Registered>, Duration)> {
         let directory = self.state.read();
         let grace = |id| Duration::from_millis(directory.offline_after_ms(id).into());
-        directory.webhooks().map(|(id, registered)| (id, (Arc::clone(registered), grace(id)))).collect()
+        directory
+            .webhooks()
+            .map(|(id, registered)| (id, (Arc::clone(registered), grace(id))))
+            .collect()
     }
 }
 
 async fn record(proposals: Proposals, command: Command) -> bool {
     // The next report makes up for one that was refused or whose outcome is unknown.
-    matches!(proposals.propose(command).await, Ok((_, Outcome::WebhookReported(true))))
+    matches!(
+        proposals.propose(command).await,
+        Ok((_, Outcome::WebhookReported(true)))
+    )
 }

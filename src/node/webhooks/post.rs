@@ -35,9 +35,21 @@ pub(super) struct Post {
 }
 
 impl Post {
-    pub(super) fn new(http: Client, secrets: WebhookSecrets, id: Revision, webhook: &Webhook) -> Self {
+    pub(super) fn new(
+        http: Client,
+        secrets: WebhookSecrets,
+        id: Revision,
+        webhook: &Webhook,
+    ) -> Self {
         let (url, secret) = (secrets.urls().plain(&webhook.url), webhook.secret.clone());
-        let post = Self { http, id: format!("w-{id}"), url, secret, secrets, signed: OnceLock::new() };
+        let post = Self {
+            http,
+            id: format!("w-{id}"),
+            url,
+            secret,
+            secrets,
+            signed: OnceLock::new(),
+        };
         // The cluster secret that decrypts this one may be replaced before the first request.
         let _ = post.signed();
         post
@@ -58,21 +70,33 @@ impl Post {
 
     /// Sends a batch of changes. Succeeds if the receiver took it.
     pub(super) async fn send(&self, events: &[Bytes]) -> Result<(), PostError> {
-        let signed = self.signed().map_err(|why| PostError::refused(&why.to_string()))?;
+        let signed = self
+            .signed()
+            .map_err(|why| PostError::refused(&why.to_string()))?;
         let body = body(&self.id, events);
         // The same changes get the same id, also when another leader sends them again.
-        let name: String = Sha256::digest(&body).iter().take(NAME_BYTES).map(|byte| format!("{byte:02x}")).collect();
+        let name: String = Sha256::digest(&body)
+            .iter()
+            .take(NAME_BYTES)
+            .map(|byte| format!("{byte:02x}"))
+            .collect();
         let (id, now_s) = (format!("{}.{name}", self.id), clock::wall_ms() / 1000);
         let send = |mut headers: HeaderMap, within| {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            self.http.request(Method::POST, &self.url, headers, body.clone(), within)
+            self.http
+                .request(Method::POST, &self.url, headers, body.clone(), within)
         };
-        PostError::check(signed.post((&id, now_s, &body), WITHIN, send, |answer| answer.status).await)
+        PostError::check(
+            signed
+                .post((&id, now_s, &body), WITHIN, send, |answer| answer.status)
+                .await,
+        )
     }
 }
 
 fn body(id: &str, events: &[Bytes]) -> Bytes {
-    let mut body = BytesMut::with_capacity(64 + events.iter().map(|event| event.len() + 1).sum::<usize>());
+    let mut body =
+        BytesMut::with_capacity(64 + events.iter().map(|event| event.len() + 1).sum::<usize>());
     body.put_slice(format!(r#"{{"webhook":"{id}","events":["#).as_bytes());
     for (n, event) in events.iter().enumerate() {
         if n > 0 {
@@ -90,7 +114,13 @@ mod tests {
 
     #[test]
     fn a_body_holds_the_lines_of_a_watch() {
-        let events = [Bytes::from_static(b"{\"n\":0}"), Bytes::from_static(b"{\"n\":1}")];
-        assert_eq!(body("w-12", &events), r#"{"webhook":"w-12","events":[{"n":0},{"n":1}]}"#);
+        let events = [
+            Bytes::from_static(b"{\"n\":0}"),
+            Bytes::from_static(b"{\"n\":1}"),
+        ];
+        assert_eq!(
+            body("w-12", &events),
+            r#"{"webhook":"w-12","events":[{"n":0},{"n":1}]}"#
+        );
     }
 }

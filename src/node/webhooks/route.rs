@@ -47,15 +47,30 @@ pub(super) struct ChangeRoute {
 impl CourierContext {
     /// Courier that continues where the last report ended. The receiver is told of an offline user
     /// only after `grace`.
-    pub(super) fn courier(&self, id: Revision, registered: &Registered, grace: Duration) -> Courier<ChangeRoute> {
-        Courier::new(self.retry_policy, self.report_every, registered.report.clone(), |from| ChangeRoute {
-            id,
-            post: Arc::new(Post::new(self.http.clone(), self.secrets.clone(), id, &registered.webhook)),
-            source: Source::new(Arc::clone(&self.feeds), &registered.webhook, grace, from),
-            record: Arc::clone(&self.record),
-            metrics: WebhookMetrics::new(&self.process),
-            losses: LogThrottle::default(),
-        })
+    pub(super) fn courier(
+        &self,
+        id: Revision,
+        registered: &Registered,
+        grace: Duration,
+    ) -> Courier<ChangeRoute> {
+        Courier::new(
+            self.retry_policy,
+            self.report_every,
+            registered.report.clone(),
+            |from| ChangeRoute {
+                id,
+                post: Arc::new(Post::new(
+                    self.http.clone(),
+                    self.secrets.clone(),
+                    id,
+                    &registered.webhook,
+                )),
+                source: Source::new(Arc::clone(&self.feeds), &registered.webhook, grace, from),
+                record: Arc::clone(&self.record),
+                metrics: WebhookMetrics::new(&self.process),
+                losses: LogThrottle::default(),
+            },
+        )
     }
 }
 
@@ -66,7 +81,9 @@ impl Route for ChangeRoute {
 
     async fn next(&mut self) -> SourceItem {
         match self.source.next().await {
-            source::SourceItem::Line(place, shown) => SourceItem::Event(shown.user, place, shown.item.json),
+            source::SourceItem::Line(place, shown) => {
+                SourceItem::Event(shown.user, place, shown.item.json)
+            }
             source::SourceItem::Nothing => SourceItem::Nothing,
             source::SourceItem::Compacted(oldest) => {
                 if self.losses.is_due() {
@@ -96,7 +113,11 @@ impl Route for ChangeRoute {
     }
 
     fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool> {
-        (self.record)(Command::ReportWebhook { id: self.id, report, letters })
+        (self.record)(Command::ReportWebhook {
+            id: self.id,
+            report,
+            letters,
+        })
     }
 
     fn note(&mut self, news: CourierNews<'_>) {

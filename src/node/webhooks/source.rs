@@ -36,7 +36,12 @@ pub(super) enum SourceItem {
 }
 
 impl Source {
-    pub(super) fn new(feeds: Arc<Feeds>, webhook: &Webhook, offline_after: Duration, from: FeedPlace) -> Self {
+    pub(super) fn new(
+        feeds: Arc<Feeds>,
+        webhook: &Webhook,
+        offline_after: Duration,
+        from: FeedPlace,
+    ) -> Self {
         let text = |text: &Arc<str>| text.to_string();
         let wanted = FeedRequest {
             from: None,
@@ -46,7 +51,13 @@ impl Source {
             offline_after,
             settled: None,
         };
-        Self { feeds, wanted, read: from, waits: None, feed: None }
+        Self {
+            feeds,
+            wanted,
+            read: from,
+            waits: None,
+            feed: None,
+        }
     }
 
     /// Place before which every change was returned or is not wanted.
@@ -61,7 +72,9 @@ impl Source {
                 if let Some(shown) = feed.next().await {
                     self.read = FeedPlace::after(shown.item.mark);
                     self.waits = shown.waits;
-                    return shown.place.map_or(SourceItem::Nothing, |place| SourceItem::Line(place, shown));
+                    return shown
+                        .place
+                        .map_or(SourceItem::Nothing, |place| SourceItem::Line(place, shown));
                 }
                 self.feed = None;
                 tokio::time::sleep(REOPEN_AFTER).await;
@@ -70,14 +83,20 @@ impl Source {
             // The log may have recorded a place that the hub reaches a moment later.
             self.feeds.hub.reached(from.0).await;
             let settled = Some(self.settled().mark());
-            match self.feeds.follow(FeedRequest { from: Some(from), settled, ..self.wanted.clone() }) {
+            match self.feeds.follow(FeedRequest {
+                from: Some(from),
+                settled,
+                ..self.wanted.clone()
+            }) {
                 Ok(feed) => self.feed = Some(feed),
                 Err(FeedError::Compacted { oldest }) => {
                     self.read = self.read.max(FeedPlace::after((oldest, None)));
                     self.waits = None;
                     return SourceItem::Compacted(oldest);
                 }
-                Err(FeedError::Ahead { .. } | FeedError::Unavailable(_)) => tokio::time::sleep(REOPEN_AFTER).await,
+                Err(FeedError::Ahead { .. } | FeedError::Unavailable(_)) => {
+                    tokio::time::sleep(REOPEN_AFTER).await
+                }
             }
         }
     }

@@ -13,7 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use switchboard_wire::peer::{
-    ClusterMark, FRAME_BYTES_MAX, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, common_version,
+    ClusterMark, FRAME_BYTES_MAX, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS,
+    common_version,
 };
 use switchboard_wire::tagged;
 use switchboard_wire::versions::TAGGED_FRAMES;
@@ -54,14 +55,20 @@ pub struct CallerLimit {
 impl CallerLimit {
     /// Allows `max` callers at once, and `per_address_max` of them from one address.
     pub fn new(max: usize, per_address_max: u32) -> Self {
-        Self { open: Arc::new(Semaphore::new(max)), per_address: Arc::new(AddressLimit::new(per_address_max)) }
+        Self {
+            open: Arc::new(Semaphore::new(max)),
+            per_address: Arc::new(AddressLimit::new(per_address_max)),
+        }
     }
 
     /// Takes a permit for a caller. Without one, the connection should be closed at once.
     pub fn take(&self, address: IpAddr) -> Option<CallerPermit> {
         let of_address = self.per_address.take(address)?;
         let open = Arc::clone(&self.open).try_acquire_owned().ok()?;
-        Some(CallerPermit { _open: open, _of_address: of_address })
+        Some(CallerPermit {
+            _open: open,
+            _of_address: of_address,
+        })
     }
 }
 
@@ -94,7 +101,10 @@ pub struct OutgoingLink {
 
 /// Incoming link that was accepted.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant, reason = "each stream has one, for a moment; streams of simulations are larger")]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "each stream has one, for a moment; streams of simulations are larger"
+)]
 pub enum IncomingLink {
     /// The link belongs to `raft/`. Only its preamble has been read.
     Raft(Stream),
@@ -133,7 +143,15 @@ pub(super) async fn greet_at(mut stream: Stream, hello: &Hello) -> io::Result<Ou
     if version >= LIVELY {
         reader.set_silence_max(LIVELY_SILENCE_MAX);
     }
-    Ok(OutgoingLink { reader, writer, name, nonce, cluster, version, relayed: false })
+    Ok(OutgoingLink {
+        reader,
+        writer,
+        name,
+        nonce,
+        cluster,
+        version,
+        relayed: false,
+    })
 }
 
 /// Name, random id, version and cluster of the process that accepted a link.
@@ -142,11 +160,16 @@ type PeerDetails = (String, Arc<str>, u8, Option<ClusterMark>);
 pub(super) fn taken_up(answer: HelloAnswer) -> io::Result<PeerDetails> {
     let refused = |why| Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
     match answer {
-        HelloAnswer::Accepted { name, nonce, version, cluster } => match common_version((version, version)) {
+        HelloAnswer::Accepted {
+            name,
+            nonce,
+            version,
+            cluster,
+        } => match common_version((version, version)) {
             Some(_) => Ok((name, nonce, version, cluster)),
-            None => {
-                refused(format!("{name} wants to speak version {version} of the protocol, this process {SPEAKS:?}"))
-            }
+            None => refused(format!(
+                "{name} wants to speak version {version} of the protocol, this process {SPEAKS:?}"
+            )),
         },
         HelloAnswer::Refused { why } => refused(why),
     }
@@ -158,14 +181,27 @@ pub(super) fn taken_up(answer: HelloAnswer) -> io::Result<PeerDetails> {
 /// # Errors
 /// If the caller does not speak the protocol, takes too long, or belongs to another cluster. In the
 /// last case it is told.
-pub async fn greet(stream: Stream, me: &Identity, cluster: Option<ClusterMark>) -> io::Result<IncomingLink> {
+pub async fn greet(
+    stream: Stream,
+    me: &Identity,
+    cluster: Option<ClusterMark>,
+) -> io::Result<IncomingLink> {
     Deadline::after(START_TIMEOUT)
         .limit(greet_in_time(stream, me, cluster))
         .await
-        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the caller did not say hello in time")))
+        .unwrap_or_else(|_| {
+            Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the caller did not say hello in time",
+            ))
+        })
 }
 
-async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<ClusterMark>) -> io::Result<IncomingLink> {
+async fn greet_in_time(
+    mut stream: Stream,
+    me: &Identity,
+    cluster: Option<ClusterMark>,
+) -> io::Result<IncomingLink> {
     let mut preamble = [0; 5];
     stream.read_exact(&mut preamble).await?;
     let caller = match &me.tls {
@@ -180,7 +216,10 @@ async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<Cluste
     };
     if preamble == RAFT_PREAMBLE {
         return match caller {
-            Some(PeerName { role: PeerRole::Gateway, .. }) => Err(denied("only directory nodes replicate the log")),
+            Some(PeerName {
+                role: PeerRole::Gateway,
+                ..
+            }) => Err(denied("only directory nodes replicate the log")),
             _ => Ok(IncomingLink::Raft(stream)),
         };
     }
@@ -189,7 +228,10 @@ async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<Cluste
     }
     let (read, mut writer) = stream.into_split();
     if preamble[..4] == PREAMBLE[..4] && preamble != PREAMBLE {
-        let why = format!("the caller uses handshake version {}, {} uses {}", preamble[4], me.name, PREAMBLE[4]);
+        let why = format!(
+            "the caller uses handshake version {}, {} uses {}",
+            preamble[4], me.name, PREAMBLE[4]
+        );
         return refuse(&mut writer, "a caller", why).await;
     }
     if preamble != PREAMBLE {
@@ -199,37 +241,75 @@ async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<Cluste
     let mut reader = FrameReader::new(read, HELLO_BYTES_MAX);
     let hello: Hello = reader.expect().await?;
     if hello.cluster != me.cluster {
-        let why =
-            format!("this is {} of cluster {:?}, the caller is of cluster {:?}", me.name, me.cluster, hello.cluster);
+        let why = format!(
+            "this is {} of cluster {:?}, the caller is of cluster {:?}",
+            me.name, me.cluster, hello.cluster
+        );
         return refuse(&mut writer, &hello.from, why).await;
     }
-    if let Some(caller) = caller.as_ref().filter(|caller| caller.to_string() != hello.from) {
-        let why = format!("the certificate is that of {caller}, and the caller says that it is {}", hello.from);
+    if let Some(caller) = caller
+        .as_ref()
+        .filter(|caller| caller.to_string() != hello.from)
+    {
+        let why = format!(
+            "the certificate is that of {caller}, and the caller says that it is {}",
+            hello.from
+        );
         return refuse(&mut writer, &hello.from, why).await;
     }
     let Some(version) = common_version(hello.speaks) else {
-        let why = format!("{} speaks versions {SPEAKS:?} of the protocol, the caller {:?}", me.name, hello.speaks);
-        return refuse(&mut writer, &hello.from, format!("{why}; upgrade the older process")).await;
+        let why = format!(
+            "{} speaks versions {SPEAKS:?} of the protocol, the caller {:?}",
+            me.name, hello.speaks
+        );
+        return refuse(
+            &mut writer,
+            &hello.from,
+            format!("{why}; upgrade the older process"),
+        )
+        .await;
     };
-    let answer = HelloAnswer::Accepted { name: me.name.clone(), nonce: Arc::clone(&me.nonce), version, cluster };
+    let answer = HelloAnswer::Accepted {
+        name: me.name.clone(),
+        nonce: Arc::clone(&me.nonce),
+        version,
+        cluster,
+    };
     framed::write(&mut writer, &answer).await?;
     reader.set_limit(frame_bytes_max(&hello.purpose, version));
-    Ok(IncomingLink::Peer { hello, caller, version, reader, writer })
+    Ok(IncomingLink::Peer {
+        hello,
+        caller,
+        version,
+        reader,
+        writer,
+    })
 }
 
 /// Maximum length of the frames after the hello.
 fn frame_bytes_max(purpose: &Purpose, version: u8) -> usize {
     let is_tagged = matches!(purpose, Purpose::Link | Purpose::Ask) && version >= TAGGED_FRAMES;
-    if is_tagged { tagged::FRAME_BYTES_MAX } else { FRAME_BYTES_MAX }
+    if is_tagged {
+        tagged::FRAME_BYTES_MAX
+    } else {
+        FRAME_BYTES_MAX
+    }
 }
 
 /// Refuses a caller without TLS, and tells it why if it speaks the protocol.
-async fn refuse_plain(stream: Stream, me: &Identity, preamble: [u8; 5]) -> io::Result<IncomingLink> {
+async fn refuse_plain(
+    stream: Stream,
+    me: &Identity,
+    preamble: [u8; 5],
+) -> io::Result<IncomingLink> {
     if preamble != PREAMBLE {
         return Err(denied("the caller speaks no TLS"));
     }
     let (_read, mut writer) = stream.into_split();
-    let why = format!("{} accepts only encrypted streams; give all processes the same --cluster-secret-file", me.name);
+    let why = format!(
+        "{} accepts only encrypted streams; give all processes the same --cluster-secret-file",
+        me.name
+    );
     refuse(&mut writer, "a caller without TLS", why).await
 }
 
@@ -242,7 +322,9 @@ fn denied(why: &str) -> io::Error {
 pub(super) fn check_peer(peer: Option<&PeerName>, purpose: &Purpose, name: &str) -> io::Result<()> {
     let Some(peer) = peer else { return Ok(()) };
     if peer.to_string() != name {
-        return Err(denied(&format!("it says that it is {name}, and has the certificate of {peer}")));
+        return Err(denied(&format!(
+            "it says that it is {name}, and has the certificate of {peer}"
+        )));
     }
     match purpose {
         Purpose::Control | Purpose::Leases | Purpose::Watch(_) | Purpose::Relay { .. }
@@ -257,5 +339,8 @@ pub(super) fn check_peer(peer: Option<&PeerName>, purpose: &Purpose, name: &str)
 /// Refuses a caller, and tells it why.
 async fn refuse(writer: &mut WriteHalf, caller: &str, why: String) -> io::Result<IncomingLink> {
     framed::write(writer, &HelloAnswer::Refused { why: why.clone() }).await?;
-    Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("{caller}: {why}")))
+    Err(io::Error::new(
+        io::ErrorKind::PermissionDenied,
+        format!("{caller}: {why}"),
+    ))
 }

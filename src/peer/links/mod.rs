@@ -10,7 +10,8 @@ mod routes;
 mod tests;
 
 pub use greeting::{
-    CallerLimit, CallerPermit, HTTP_PREAMBLE, Identity, IncomingLink, OutgoingLink, RAFT_PREAMBLE, greet,
+    CallerLimit, CallerPermit, HTTP_PREAMBLE, Identity, IncomingLink, OutgoingLink, RAFT_PREAMBLE,
+    greet,
 };
 pub use persistent_link::PersistentLink;
 pub use request_link::{BrokenLink, PendingRequest, RequestLink, TaggedAnswer};

@@ -56,18 +56,36 @@ impl Names {
         }
         let deadline = Deadline::after(CONNECT_TIMEOUT);
         let (lookup, began, last) = self.look_up(address);
-        let wait = if last.is_some() { Deadline::since(began, LOOKUP_WAIT) } else { deadline };
+        let wait = if last.is_some() {
+            Deadline::since(began, LOOKUP_WAIT)
+        } else {
+            deadline
+        };
         let found = wait.limit(lookup).await;
-        self.0.lock().get_mut(address).into_iter().for_each(|name| name.settle(address));
+        self.0
+            .lock()
+            .get_mut(address)
+            .into_iter()
+            .for_each(|name| name.settle(address));
         let why = match found {
             Ok(Ok(addresses)) => return deadline.limit(connect_any(&addresses)).await?,
             Ok(Err(error)) => error.to_string(),
             Err(_) => String::from("the lookup of its name gets no answer"),
         };
-        let Some(last) = last else { return Err(io::Error::other(why)) };
-        let connected = deadline.limit(connect_any(&last)).await.unwrap_or_else(|late| Err(late.into()));
+        let Some(last) = last else {
+            return Err(io::Error::other(why));
+        };
+        let connected = deadline
+            .limit(connect_any(&last))
+            .await
+            .unwrap_or_else(|late| Err(late.into()));
         // The process may have moved, so a refusal there must not pass for its end.
-        connected.map_err(|error| io::Error::other(format!("{why}; at its last address {}: {error}", last.join(", "))))
+        connected.map_err(|error| {
+            io::Error::other(format!(
+                "{why}; at its last address {}: {error}",
+                last.join(", ")
+            ))
+        })
     }
 
     /// Looks up the names among `addresses` that are new or due, without waiting for the results.
@@ -95,12 +113,20 @@ impl Names {
     /// Running lookup of a name, or a new one, with its start and the last addresses.
     fn look_up(&self, address: &str) -> (Lookup, Instant, Option<Addresses>) {
         let mut names = self.0.lock();
-        let unknown = || Name { last: None, running: None, began: Instant::now(), is_failing: false };
+        let unknown = || Name {
+            last: None,
+            running: None,
+            began: Instant::now(),
+            is_failing: false,
+        };
         let name = names.entry(address.to_owned()).or_insert_with(unknown);
         name.settle(address);
         let lookup = name.running.get_or_insert_with(|| {
             name.began = Instant::now();
-            net::resolve(address.to_owned()).map(|found| found.map(Addresses::from).map_err(Arc::new)).boxed().shared()
+            net::resolve(address.to_owned())
+                .map(|found| found.map(Addresses::from).map_err(Arc::new))
+                .boxed()
+                .shared()
         });
         (lookup.clone(), name.began, name.last.clone())
     }
@@ -109,7 +135,9 @@ impl Names {
 impl Name {
     /// Takes the result of the running lookup, if that has ended.
     fn settle(&mut self, address: &str) {
-        let Some(found) = self.running.clone().and_then(FutureExt::now_or_never) else { return };
+        let Some(found) = self.running.clone().and_then(FutureExt::now_or_never) else {
+            return;
+        };
         self.running = None;
         let was_failing = std::mem::replace(&mut self.is_failing, found.is_err());
         match (found, &self.last) {
@@ -148,7 +176,12 @@ mod tests {
     /// Names with a lookup of [`NAME`] that never ends.
     fn hanging(last: Option<String>) -> Names {
         let running = Some(std::future::pending().boxed().shared());
-        let name = Name { last: last.map(|last| [last].into()), running, began: Instant::now(), is_failing: false };
+        let name = Name {
+            last: last.map(|last| [last].into()),
+            running,
+            began: Instant::now(),
+            is_failing: false,
+        };
         Names(Lock::new(HashMap::from([(NAME.to_owned(), name)])))
     }
 
@@ -159,13 +192,23 @@ mod tests {
         names.connect(NAME).await.unwrap();
         drop(listener);
         let error = names.connect(NAME).await.unwrap_err();
-        assert!(error.kind() == io::ErrorKind::Other && error.to_string().contains("last address"), "{error}");
+        assert!(
+            error.kind() == io::ErrorKind::Other && error.to_string().contains("last address"),
+            "{error}"
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_name_that_nobody_needs_is_forgotten() {
         let names = hanging(None);
-        assert!(names.connect(NAME).await.unwrap_err().to_string().contains("no answer"));
+        assert!(
+            names
+                .connect(NAME)
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("no answer")
+        );
         tokio::time::advance(FORGOTTEN_AFTER).await;
         names.refresh(&[String::from("127.0.0.1:7200"), String::from("[::1]:7200")]);
         assert!(names.0.lock().is_empty());

@@ -42,20 +42,38 @@ impl<A: TaggedAnswer> PersistentLink<A> {
     ///
     /// # Errors
     /// If no route reaches the other side, or the other side refuses.
-    pub async fn open(routes: &Routes, address: &str, hello: &Hello, connect_within: Duration) -> io::Result<Self> {
-        let target =
-            Target { routes: routes.clone(), address: address.to_owned(), hello: hello.clone(), connect_within };
+    pub async fn open(
+        routes: &Routes,
+        address: &str,
+        hello: &Hello,
+        connect_within: Duration,
+    ) -> io::Result<Self> {
+        let target = Target {
+            routes: routes.clone(),
+            address: address.to_owned(),
+            hello: hello.clone(),
+            connect_within,
+        };
         let credentials = target.credentials();
         let calls = Arc::new(target.connect().await?);
-        let mut stream = Self { calls, target, credentials, replacement: JoinSet::new() };
+        let mut stream = Self {
+            calls,
+            target,
+            credentials,
+            replacement: JoinSet::new(),
+        };
         stream.look_for_direct_route();
         Ok(stream)
     }
 
     fn look_for_direct_route(&mut self) {
         if self.calls.is_relayed() {
-            let direct = Target { routes: self.target.routes.without_relays(), ..self.target.clone() };
-            self.replacement.spawn(direct.keep_connecting(self.calls.name().to_owned(), LOOK_FIRST));
+            let direct = Target {
+                routes: self.target.routes.without_relays(),
+                ..self.target.clone()
+            };
+            self.replacement
+                .spawn(direct.keep_connecting(self.calls.name().to_owned(), LOOK_FIRST));
         }
     }
 
@@ -92,7 +110,11 @@ impl<A: TaggedAnswer> PersistentLink<A> {
         let credentials = self.target.credentials();
         if std::mem::replace(&mut self.credentials, credentials) != credentials {
             self.replacement = JoinSet::new();
-            self.replacement.spawn(self.target.clone().keep_connecting(self.calls.name().to_owned(), Duration::ZERO));
+            self.replacement.spawn(
+                self.target
+                    .clone()
+                    .keep_connecting(self.calls.name().to_owned(), Duration::ZERO),
+            );
         }
         if !self.replacement.is_empty()
             && self.calls.is_idle()
@@ -111,12 +133,22 @@ impl Target {
     }
 
     async fn connect<A: TaggedAnswer>(&self) -> io::Result<RequestLink<A>> {
-        RequestLink::connect(&self.routes, &self.address, &self.hello, Deadline::after(self.connect_within)).await
+        RequestLink::connect(
+            &self.routes,
+            &self.address,
+            &self.hello,
+            Deadline::after(self.connect_within),
+        )
+        .await
     }
 
     /// Connects after a pause, and again until the process with this `name` answers. A stale host
     /// name may lead to another one.
-    async fn keep_connecting<A: TaggedAnswer>(self, name: String, mut pause: Duration) -> RequestLink<A> {
+    async fn keep_connecting<A: TaggedAnswer>(
+        self,
+        name: String,
+        mut pause: Duration,
+    ) -> RequestLink<A> {
         loop {
             sleep(random::jittered(pause, 0.3)).await;
             if let Ok(calls) = self.connect::<A>().await

@@ -17,7 +17,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use super::{OutgoingLink, Routes};
-use switchboard_wire::frames::{DeliverFrame, LinkAnswer, LinkRequest, QueryAnswer, QueryRequest, Reply};
+use switchboard_wire::frames::{
+    DeliverFrame, LinkAnswer, LinkRequest, QueryAnswer, QueryRequest, Reply,
+};
 use switchboard_wire::peer::{ClusterMark, Delivered, GatewayRequest, GatewayResponse, Hello};
 use switchboard_wire::request::RequestFrame;
 use switchboard_wire::store_link::{STOP_NOTICE, StoreRequest, StoreResponse};
@@ -158,8 +160,16 @@ impl<A: TaggedAnswer> RequestLink<A> {
     ///
     /// # Errors
     /// If no route reaches the other side, or the other side refuses.
-    pub async fn connect(routes: &Routes, address: &str, hello: &Hello, deadline: Deadline) -> io::Result<Self> {
-        Ok(Self::over(routes.dial(address, hello, deadline).await?, address))
+    pub async fn connect(
+        routes: &Routes,
+        address: &str,
+        hello: &Hello,
+        deadline: Deadline,
+    ) -> io::Result<Self> {
+        Ok(Self::over(
+            routes.dial(address, hello, deadline).await?,
+            address,
+        ))
     }
 
     /// Sends requests over a link to `address` that the other side has accepted.
@@ -176,7 +186,16 @@ impl<A: TaggedAnswer> RequestLink<A> {
         let writing = tasks.spawn(write(dialed.writer, writes, Arc::clone(&shared)));
         tasks.spawn(read(dialed.reader, Arc::clone(&shared), writing));
         let (cluster, version, relayed) = (dialed.cluster, dialed.version, dialed.relayed);
-        Self { shared, queue, address: address.to_owned(), name: dialed.name, cluster, version, relayed, _tasks: tasks }
+        Self {
+            shared,
+            queue,
+            address: address.to_owned(),
+            name: dialed.name,
+            cluster,
+            version,
+            relayed,
+            _tasks: tasks,
+        }
     }
 
     /// Cluster id and revision of a directory node at the start of the link. `None` for other
@@ -208,7 +227,10 @@ impl<A: TaggedAnswer> RequestLink<A> {
 
     /// Whether no request is in flight.
     pub fn is_idle(&self) -> bool {
-        self.shared.waiting.iter().all(|shard| shard.lock().is_empty())
+        self.shared
+            .waiting
+            .iter()
+            .all(|shard| shard.lock().is_empty())
     }
 
     /// Address of the other side.
@@ -222,18 +244,29 @@ impl<A: TaggedAnswer> RequestLink<A> {
     }
 
     /// Sends the request that `body` makes from its id. Requests leave in the order of these calls.
-    pub async fn send<Q: Into<A::Request>>(&self, body: impl FnOnce(u64) -> Q) -> PendingRequest<A> {
+    pub async fn send<Q: Into<A::Request>>(
+        &self,
+        body: impl FnOnce(u64) -> Q,
+    ) -> PendingRequest<A> {
         // A caller that gives up this wait leaves nothing behind.
         let place = self.queue.reserve().await;
         let id = self.shared.next.fetch_add(1, Ordering::Relaxed);
         let (tell, answer) = oneshot::channel();
         self.shared.shard(id).lock().insert(id, tell);
         let received_before = self.shared.received.load(Ordering::Acquire);
-        if place.map(|place| place.send(framed::encode(&body(id).into()))).is_err() || !self.is_open() {
+        if place
+            .map(|place| place.send(framed::encode(&body(id).into())))
+            .is_err()
+            || !self.is_open()
+        {
             // The reader may have cleared the table before this request entered it.
             self.shared.give_up();
         }
-        PendingRequest { answer, received_before, id }
+        PendingRequest {
+            answer,
+            received_before,
+            id,
+        }
     }
 
     /// Waits for an answer. The reading task detects a silent link by itself, whatever the
@@ -268,14 +301,22 @@ impl<A> LinkState<A> {
     }
 }
 
-async fn write<Q, A>(to: WriteHalf, mut queue: mpsc::Receiver<Encoded<Q>>, shared: Arc<LinkState<A>>) {
+async fn write<Q, A>(
+    to: WriteHalf,
+    mut queue: mpsc::Receiver<Encoded<Q>>,
+    shared: Arc<LinkState<A>>,
+) {
     if let Err(error) = framed::write_all(to, &mut queue, WRITE_STALL).await {
         tracing::debug!(%error, "a stream of requests broke while writing");
     }
     shared.give_up();
 }
 
-async fn read<A: TaggedAnswer>(mut from: FrameReader<ReadHalf>, shared: Arc<LinkState<A>>, writing: AbortHandle) {
+async fn read<A: TaggedAnswer>(
+    mut from: FrameReader<ReadHalf>,
+    shared: Arc<LinkState<A>>,
+    writing: AbortHandle,
+) {
     loop {
         match from.next::<A>().await {
             Ok(Some(answer)) if answer.is_farewell() => {

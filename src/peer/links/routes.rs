@@ -132,7 +132,11 @@ impl Routes {
     #[must_use]
     pub fn without_relays(&self) -> Self {
         // A failure without relays says nothing about links that may use them.
-        Self { known: Arc::default(), dials: attempts(), ..self.clone() }
+        Self {
+            known: Arc::default(),
+            dials: attempts(),
+            ..self.clone()
+        }
     }
 
     /// Version of the credentials of this process; 0 without any.
@@ -166,9 +170,17 @@ impl Routes {
     /// # Errors
     /// `PermissionDenied` with the reason of the other side if it refuses; otherwise the network
     /// error of the direct route.
-    pub async fn dial(&self, address: &str, hello: &Hello, deadline: Deadline) -> io::Result<OutgoingLink> {
-        let dialed = async { greet(self.encrypted(address, Way::Best, deadline).await?, hello).await };
-        deadline.limit(limited(&self.dials, address, dialed.boxed())).await?
+    pub async fn dial(
+        &self,
+        address: &str,
+        hello: &Hello,
+        deadline: Deadline,
+    ) -> io::Result<OutgoingLink> {
+        let dialed =
+            async { greet(self.encrypted(address, Way::Best, deadline).await?, hello).await };
+        deadline
+            .limit(limited(&self.dials, address, dialed.boxed()))
+            .await?
     }
 
     /// As [`Self::dial`], relayed by the directory node at `relay`.
@@ -182,7 +194,9 @@ impl Routes {
         hello: &Hello,
         deadline: Deadline,
     ) -> io::Result<OutgoingLink> {
-        let connected = deadline.limit(self.encrypted(address, Way::Relay(relay), deadline)).await??;
+        let connected = deadline
+            .limit(self.encrypted(address, Way::Relay(relay), deadline))
+            .await??;
         deadline.limit(greet(connected, hello)).await?
     }
 
@@ -191,7 +205,9 @@ impl Routes {
     /// # Errors
     /// The network error of the direct route.
     pub async fn connect(&self, address: &str, deadline: Deadline) -> io::Result<RoutedLink> {
-        deadline.limit(self.encrypted(address, Way::Best, deadline)).await?
+        deadline
+            .limit(self.encrypted(address, Way::Best, deadline))
+            .await?
     }
 
     /// Opens a link for HTTP requests to the directory node with this id and peer address. They
@@ -199,10 +215,20 @@ impl Routes {
     ///
     /// # Errors
     /// Those of [`Self::connect`], and `Unsupported` if the link is not encrypted.
-    pub async fn connect_http(&self, node: u64, address: &str, deadline: Deadline) -> io::Result<Stream> {
-        let RoutedLink { mut stream, peer, .. } = self.connect(address, deadline).await?;
+    pub async fn connect_http(
+        &self,
+        node: u64,
+        address: &str,
+        deadline: Deadline,
+    ) -> io::Result<Stream> {
+        let RoutedLink {
+            mut stream, peer, ..
+        } = self.connect(address, deadline).await?;
         let Some(peer) = peer.filter(|peer| peer.role == PeerRole::Node) else {
-            return Err(io::Error::new(io::ErrorKind::Unsupported, "no directory node proves itself there"));
+            return Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "no directory node proves itself there",
+            ));
         };
         if peer != PeerName::node(node) {
             return Err(io::Error::other(format!("{peer} answers at {address}")));
@@ -214,28 +240,51 @@ impl Routes {
 
     /// Opens an encrypted link to `address`. A process without TLS closes the first one. If such
     /// processes are accepted, the next one stays plain.
-    async fn encrypted(&self, address: &str, way: Way<'_>, deadline: Deadline) -> io::Result<RoutedLink> {
+    async fn encrypted(
+        &self,
+        address: &str,
+        way: Way<'_>,
+        deadline: Deadline,
+    ) -> io::Result<RoutedLink> {
         let routed = self.open(address, way, deadline).await?;
-        let Some(tls) = self.tls.as_ref().filter(|tls| !tls.accepts_plain() || !self.is_plain(address)) else {
+        let Some(tls) = self
+            .tls
+            .as_ref()
+            .filter(|tls| !tls.accepts_plain() || !self.is_plain(address))
+        else {
             return Ok(routed);
         };
         match tls.connect(routed.stream).await {
-            Ok((stream, peer)) => Ok(RoutedLink { stream, peer: Some(peer), relayed: routed.relayed }),
+            Ok((stream, peer)) => Ok(RoutedLink {
+                stream,
+                peer: Some(peer),
+                relayed: routed.relayed,
+            }),
             Err(error) if tls.accepts_plain() && is_closed(&error) => {
                 tracing::debug!(%address, "a process speaks no TLS yet");
-                self.known().plain.insert(address.to_owned(), Instant::now());
+                self.known()
+                    .plain
+                    .insert(address.to_owned(), Instant::now());
                 self.open(address, way, deadline).await
             }
             Err(error) if is_closed(&error) => {
                 let advice = "if this lasts, it speaks no TLS: give all processes the same --cluster-secret-file";
-                Err(io::Error::new(error.kind(), format!("it closed the stream; {advice}")))
+                Err(io::Error::new(
+                    error.kind(),
+                    format!("it closed the stream; {advice}"),
+                ))
             }
             Err(error) => Err(error),
         }
     }
 
     /// Opens a link without encryption.
-    fn open<'a>(&'a self, address: &'a str, way: Way<'a>, deadline: Deadline) -> BoxFuture<'a, io::Result<RoutedLink>> {
+    fn open<'a>(
+        &'a self,
+        address: &'a str,
+        way: Way<'a>,
+        deadline: Deadline,
+    ) -> BoxFuture<'a, io::Result<RoutedLink>> {
         match way {
             Way::Best => self.connect_within(address, HOPS_MAX, deadline).boxed(),
             Way::Direct => self.direct(address).boxed(),
@@ -255,10 +304,16 @@ impl Routes {
     ///
     /// # Errors
     /// As there.
-    pub async fn connect_within(&self, address: &str, hops: u8, deadline: Deadline) -> io::Result<RoutedLink> {
+    pub async fn connect_within(
+        &self,
+        address: &str,
+        hops: u8,
+        deadline: Deadline,
+    ) -> io::Result<RoutedLink> {
         let (mut relays, head_start) = self.relays_to(address, hops);
         let tries_relays = !relays.is_empty();
-        let direct: BoxFuture<'_, Attempt> = self.direct(address).map(|ended| (ended, true)).boxed();
+        let direct: BoxFuture<'_, Attempt> =
+            self.direct(address).map(|ended| (ended, true)).boxed();
         let mut attempts = FuturesUnordered::from_iter([direct]);
         let mut next = Instant::now() + head_start;
         let mut why: Option<io::Error> = None;
@@ -297,10 +352,15 @@ impl Routes {
         // its relay is the next one to restart.
         if connected.is_some()
             && why.is_some()
-            && let Ok(Ok(stream)) =
-                Deadline::after(HEAD_START.min(deadline.left() / 2)).limit(self.names.connect(address)).await
+            && let Ok(Ok(stream)) = Deadline::after(HEAD_START.min(deadline.left() / 2))
+                .limit(self.names.connect(address))
+                .await
         {
-            connected = Some(RoutedLink { stream, peer: None, relayed: false });
+            connected = Some(RoutedLink {
+                stream,
+                peer: None,
+                relayed: false,
+            });
         }
         // A failure of the direct route alone must not prolong the time without relays.
         if tries_relays || connected.is_some() {
@@ -311,23 +371,49 @@ impl Routes {
 
     async fn direct(&self, address: &str) -> io::Result<RoutedLink> {
         let stream = limited(&self.connects, address, self.names.connect(address)).await?;
-        Ok(RoutedLink { stream, peer: None, relayed: false })
+        Ok(RoutedLink {
+            stream,
+            peer: None,
+            relayed: false,
+        })
     }
 
     /// Asks the directory node at `relay` to relay a link to `to`, through at most `hops` further
     /// nodes.
-    async fn through(&self, relay: String, to: &str, hops: u8, deadline: Deadline) -> io::Result<RoutedLink> {
+    async fn through(
+        &self,
+        relay: String,
+        to: &str,
+        hops: u8,
+        deadline: Deadline,
+    ) -> io::Result<RoutedLink> {
         let within_ms = u32::try_from(deadline.left().as_millis()).unwrap_or(u32::MAX);
-        let purpose = Purpose::Relay { to: to.to_owned(), hops, within_ms };
-        let hello = Hello { purpose, ..Hello::clone(&self.caller) };
+        let purpose = Purpose::Relay {
+            to: to.to_owned(),
+            hops,
+            within_ms,
+        };
+        let hello = Hello {
+            purpose,
+            ..Hello::clone(&self.caller)
+        };
         let connected = self.encrypted(&relay, Way::Direct, deadline).await?;
-        let OutgoingLink { mut reader, writer, .. } = greet(connected, &hello).await?;
+        let OutgoingLink {
+            mut reader, writer, ..
+        } = greet(connected, &hello).await?;
         taken_up(reader.expect::<HelloAnswer>().await?)?;
         let (read, early) = reader.into_parts();
         if !early.is_empty() {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "the other side spoke first"));
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                "the other side spoke first",
+            ));
         }
-        Ok(RoutedLink { stream: read.reunite(writer)?, peer: None, relayed: true })
+        Ok(RoutedLink {
+            stream: read.reunite(writer)?,
+            peer: None,
+            relayed: true,
+        })
     }
 
     /// Nodes that may relay a link, in random order, and the lead of the direct route.
@@ -337,9 +423,18 @@ impl Routes {
         if hops == 0 || matches!(note, Some(Note::Unreachable(at)) if at.elapsed() < HOPELESS_FOR) {
             return (Vec::new(), Duration::ZERO);
         }
-        let mut relays: Vec<String> = known.nodes.iter().filter(|node| *node != address).cloned().collect();
+        let mut relays: Vec<String> = known
+            .nodes
+            .iter()
+            .filter(|node| *node != address)
+            .cloned()
+            .collect();
         random::shuffle(&mut relays);
-        let head_start = if note == Some(&Note::Relayed) { Duration::ZERO } else { HEAD_START };
+        let head_start = if note == Some(&Note::Relayed) {
+            Duration::ZERO
+        } else {
+            HEAD_START
+        };
         (relays, head_start)
     }
 
@@ -364,13 +459,17 @@ impl Routes {
             (Some(Note::Relayed), before) if before != note => {
                 tracing::warn!(%address, "a process can't be reached directly; a directory node passes the stream on");
             }
-            (None, Some(Note::Relayed)) => tracing::info!(%address, "a process is reached directly again"),
+            (None, Some(Note::Relayed)) => {
+                tracing::info!(%address, "a process is reached directly again")
+            }
             _ => {}
         }
     }
 
     fn known(&self) -> MutexGuard<'_, RouteTable> {
-        self.known.lock().expect("no code panics while holding this lock")
+        self.known
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
@@ -379,8 +478,14 @@ fn attempts() -> Arc<Attempts> {
 }
 
 /// Makes an attempt within a limit. A caller that is held back gets the error of another's attempt.
-async fn limited<T>(limit: &Attempts, address: &str, attempt: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let held_back = |HeldBack::<Arc<io::Error>>(error)| error.map_or(io::ErrorKind::TimedOut.into(), |it| copy(&it));
+async fn limited<T>(
+    limit: &Attempts,
+    address: &str,
+    attempt: impl Future<Output = io::Result<T>>,
+) -> io::Result<T> {
+    let held_back = |HeldBack::<Arc<io::Error>>(error)| {
+        error.map_or(io::ErrorKind::TimedOut.into(), |it| copy(&it))
+    };
     let permission = limit.begin(address).await.map_err(held_back)?;
     let result = attempt.await;
     permission.end(result.as_ref().err().map(|error| Arc::new(copy(error))));
@@ -389,11 +494,18 @@ async fn limited<T>(limit: &Attempts, address: &str, attempt: impl Future<Output
 
 /// Error with the same kind, number and text.
 fn copy(error: &io::Error) -> io::Error {
-    error.raw_os_error().map_or_else(|| io::Error::new(error.kind(), error.to_string()), io::Error::from_raw_os_error)
+    error.raw_os_error().map_or_else(
+        || io::Error::new(error.kind(), error.to_string()),
+        io::Error::from_raw_os_error,
+    )
 }
 
 async fn greet(connected: RoutedLink, hello: &Hello) -> io::Result<OutgoingLink> {
-    let RoutedLink { stream, peer, relayed } = connected;
+    let RoutedLink {
+        stream,
+        peer,
+        relayed,
+    } = connected;
     let greeted = greet_at(stream, hello).await?;
     check_peer(peer.as_ref(), &hello.purpose, &greeted.name)?;
     Ok(OutgoingLink { relayed, ..greeted })
@@ -402,7 +514,10 @@ async fn greet(connected: RoutedLink, hello: &Hello) -> io::Result<OutgoingLink>
 /// Whether the other side has closed the link, as processes without TLS do.
 fn is_closed(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
-    matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
+    matches!(
+        error.kind(),
+        BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+    )
 }
 
 /// Result of an attempt, and whether it was the direct one.

@@ -34,7 +34,9 @@ fn credentials(name: PeerName, kind: Kind) -> Option<Arc<PeerTls>> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), "0123456789abcdef0123456789abcdef").unwrap();
     let secrets = Arc::new(ClusterSecrets::read(&[file.path().to_owned()]).unwrap());
-    Some(Arc::new(PeerTls::load(PeerCredentials::Secret(secrets), name, accepts_plain).unwrap()))
+    Some(Arc::new(
+        PeerTls::load(PeerCredentials::Secret(secrets), name, accepts_plain).unwrap(),
+    ))
 }
 
 /// Listener of a process. It sends the outcome of each greeting as text.
@@ -64,20 +66,28 @@ impl Process {
                 let outcome = match &greeted {
                     Ok(IncomingLink::Raft(_)) => String::from("raft"),
                     Ok(IncomingLink::Http(_)) => String::from("http"),
-                    Ok(IncomingLink::Peer { caller, .. }) => {
-                        caller.as_ref().map_or_else(|| String::from("plain"), ToString::to_string)
-                    }
+                    Ok(IncomingLink::Peer { caller, .. }) => caller
+                        .as_ref()
+                        .map_or_else(|| String::from("plain"), ToString::to_string),
                     Err(error) => error.to_string(),
                 };
                 let _ = tell.send(outcome);
                 open.push(greeted);
             }
         });
-        Self { address, greetings, _tasks: tasks }
+        Self {
+            address,
+            greetings,
+            _tasks: tasks,
+        }
     }
 
     async fn greeting(&mut self) -> String {
-        within().limit(self.greetings.recv()).await.expect("a caller comes in time").unwrap()
+        within()
+            .limit(self.greetings.recv())
+            .await
+            .expect("a caller comes in time")
+            .unwrap()
     }
 }
 
@@ -89,9 +99,17 @@ fn routes(name: PeerName, kind: Kind) -> Routes {
     Routes::new("test", &name.to_string()).with_tls(credentials(name, kind))
 }
 
-async fn dial(routes: &Routes, process: &Process, from: &PeerName, purpose: Purpose) -> io::Result<String> {
+async fn dial(
+    routes: &Routes,
+    process: &Process,
+    from: &PeerName,
+    purpose: Purpose,
+) -> io::Result<String> {
     let hello = Hello::new("test", from.to_string(), purpose);
-    routes.dial(&process.address, &hello, within()).await.map(|dialed| dialed.name)
+    routes
+        .dial(&process.address, &hello, within())
+        .await
+        .map(|dialed| dialed.name)
 }
 
 #[tokio::test]
@@ -110,7 +128,13 @@ async fn processes_reach_each_other_while_their_cluster_is_secured() {
         (Secure, Plain, None),
     ] {
         let mut node = Process::start(PeerName::node(1), other).await;
-        let dialed = dial(&routes(gateway.clone(), caller), &node, &gateway, Purpose::Identify).await;
+        let dialed = dial(
+            &routes(gateway.clone(), caller),
+            &node,
+            &gateway,
+            Purpose::Identify,
+        )
+        .await;
         match heard {
             Some(heard) => {
                 assert_eq!(dialed.unwrap(), "node 1");
@@ -135,12 +159,21 @@ async fn a_gateway_neither_replicates_nor_answers_for_the_directory() {
     let (gateway, node) = (PeerName::gateway("gw-1"), PeerName::node(2));
     let mut other = Process::start(PeerName::node(1), Kind::Secure).await;
     for (name, preamble, heard) in [
-        (&gateway, RAFT_PREAMBLE, "only directory nodes replicate the log"),
+        (
+            &gateway,
+            RAFT_PREAMBLE,
+            "only directory nodes replicate the log",
+        ),
         (&node, RAFT_PREAMBLE, "raft"),
         (&gateway, HTTP_PREAMBLE, "http"),
     ] {
-        let connected = routes(name.clone(), Kind::Secure).connect(&other.address, within()).await.unwrap();
-        let RoutedLink { mut stream, peer, .. } = connected;
+        let connected = routes(name.clone(), Kind::Secure)
+            .connect(&other.address, within())
+            .await
+            .unwrap();
+        let RoutedLink {
+            mut stream, peer, ..
+        } = connected;
         assert_eq!(peer, Some(PeerName::node(1)));
         stream.write_all(&preamble).await.unwrap();
         stream.flush().await.unwrap();
@@ -148,16 +181,42 @@ async fn a_gateway_neither_replicates_nor_answers_for_the_directory() {
     }
 
     let pretender = Process::start(gateway.clone(), Kind::Secure).await;
-    let refused = dial(&routes(node.clone(), Kind::Secure), &pretender, &node, Purpose::Control).await.unwrap_err();
-    assert!(refused.to_string().contains("gateway gw-1 does not answer for the directory"), "{refused}");
-    let refused = dial(&routes(gateway, Kind::Secure), &other, &node, Purpose::Identify).await.unwrap_err();
-    assert!(refused.to_string().contains("the certificate is that of gateway gw-1"), "{refused}");
+    let refused = dial(
+        &routes(node.clone(), Kind::Secure),
+        &pretender,
+        &node,
+        Purpose::Control,
+    )
+    .await
+    .unwrap_err();
+    assert!(
+        refused
+            .to_string()
+            .contains("gateway gw-1 does not answer for the directory"),
+        "{refused}"
+    );
+    let refused = dial(
+        &routes(gateway, Kind::Secure),
+        &other,
+        &node,
+        Purpose::Identify,
+    )
+    .await
+    .unwrap_err();
+    assert!(
+        refused
+            .to_string()
+            .contains("the certificate is that of gateway gw-1"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
 async fn http_without_a_certificate_is_refused() {
     let mut node = Process::start(PeerName::node(1), Kind::Migrating).await;
-    let mut stream = switchboard_runtime::net::connect(&node.address).await.unwrap();
+    let mut stream = switchboard_runtime::net::connect(&node.address)
+        .await
+        .unwrap();
     stream.write_all(&HTTP_PREAMBLE).await.unwrap();
     assert!(node.greeting().await.contains("another protocol"));
 }
@@ -174,9 +233,17 @@ async fn relays_are_tried_again_however_often_the_direct_route_fails() {
     let (deadline, mut relayed) = (Deadline::after(Duration::from_secs(30)), 0);
     let mut ticks = tokio::time::interval(Duration::from_millis(50));
     while relayed < 2 {
-        assert!(!deadline.has_passed(), "the relay was asked {relayed} times");
+        assert!(
+            !deadline.has_passed(),
+            "the relay was asked {relayed} times"
+        );
         ticks.tick().await;
-        assert!(routes.connect(&address, Deadline::after(Duration::from_millis(200))).await.is_err());
+        assert!(
+            routes
+                .connect(&address, Deadline::after(Duration::from_millis(200)))
+                .await
+                .is_err()
+        );
         relayed += usize::from(relay.greetings.try_recv().is_ok());
     }
 }
@@ -190,11 +257,31 @@ async fn a_process_that_starts_between_two_attempts_is_reached_directly() {
     let routes = routes(PeerName::gateway("gw-1"), Kind::Plain);
     routes.learn(vec![relay.address().to_string()]);
     let relayed = async {
-        let identity = Identity { cluster: "test".into(), name: "node 1".into(), nonce: "nonce".into(), tls: None };
-        let greeted = greet(relay.accept().await.0, &identity, None).await.unwrap();
-        let IncomingLink::Peer { version, reader, mut writer, .. } = greeted else { panic!("no hello") };
+        let identity = Identity {
+            cluster: "test".into(),
+            name: "node 1".into(),
+            nonce: "nonce".into(),
+            tls: None,
+        };
+        let greeted = greet(relay.accept().await.0, &identity, None)
+            .await
+            .unwrap();
+        let IncomingLink::Peer {
+            version,
+            reader,
+            mut writer,
+            ..
+        } = greeted
+        else {
+            panic!("no hello")
+        };
         let started = starting.listen(1).unwrap();
-        let answer = HelloAnswer::Accepted { name: identity.name, nonce: identity.nonce, version, cluster: None };
+        let answer = HelloAnswer::Accepted {
+            name: identity.name,
+            nonce: identity.nonce,
+            version,
+            cluster: None,
+        };
         framed::write(&mut writer, &answer).await.unwrap();
         (started, reader, writer)
     };

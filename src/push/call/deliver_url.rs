@@ -16,8 +16,14 @@ const ANSWER_BYTES_MAX: usize = (16 << 20) + 1024;
 pub(super) async fn call(http: &Client, url: &str, call: &Call) -> CallOutcome {
     let trace = call.trace.as_deref();
     let body = serde_json::to_vec(&CallBody::new(call)).expect("the body has a JSON form");
-    let (http, within) = (http.clone().answer_bytes_max(ANSWER_BYTES_MAX), call.answer_within() + ANSWER_GRACE);
-    let error = match http.request(Method::POST, url, json_headers(trace), body.into(), within).await {
+    let (http, within) = (
+        http.clone().answer_bytes_max(ANSWER_BYTES_MAX),
+        call.answer_within() + ANSWER_GRACE,
+    );
+    let error = match http
+        .request(Method::POST, url, json_headers(trace), body.into(), within)
+        .await
+    {
         Ok(response) => return outcome(&response),
         Err(error) => error,
     };
@@ -25,7 +31,9 @@ pub(super) async fn call(http: &Client, url: &str, call: &Call) -> CallOutcome {
     match error {
         _ if error.not_sent() => Obstacle::Unreachable.into(),
         ClientError::Timeout { .. } => Interruption::Timeout.into(),
-        ClientError::TooLarge { .. } => CallOutcome::Answered(CallAnswer::error("too_large", &error.to_string(), None)),
+        ClientError::TooLarge { .. } => {
+            CallOutcome::Answered(CallAnswer::error("too_large", &error.to_string(), None))
+        }
         _ => Interruption::GatewayLost.into(),
     }
 }

@@ -46,8 +46,16 @@ impl<V: View, L: Local> Router<V, L> {
     pub async fn call(&self, request: &CallRequest) -> CallResult {
         let result = self.call_when_connected(request).await;
         if let Some(trace) = &request.trace {
-            let word = result.as_ref().map_or_else(CallFailure::reason, |report| report.answer.word());
-            log_hop!(PUSH_LOG, trace, message_id = &*request.message.id, result = word, "finished a call");
+            let word = result
+                .as_ref()
+                .map_or_else(CallFailure::reason, |report| report.answer.word());
+            log_hop!(
+                PUSH_LOG,
+                trace,
+                message_id = &*request.message.id,
+                result = word,
+                "finished a call"
+            );
         }
         result
     }
@@ -59,26 +67,47 @@ impl<V: View, L: Local> Router<V, L> {
             Who::User(user) => Arc::clone(user),
             Who::Holder(id) => Box::pin(self.owner_of(*id)).await?,
         };
-        let (mut changes, mut pause, mut is_confirmed) = (self.view.waiters().follow(user), PAUSE_FIRST, false);
+        let (mut changes, mut pause, mut is_confirmed) =
+            (self.view.waiters().follow(user), PAUSE_FIRST, false);
         loop {
             let failure = match self.try_call(request, &mut changes).await {
                 Ok(report) => return Ok(report),
                 Err(failure) => failure,
             };
-            let Some(patience) = patience(request, &failure) else { return Err(failure) };
+            let Some(patience) = patience(request, &failure) else {
+                return Err(failure);
+            };
             let deadline = Deadline::since(began, patience);
             if !deadline.has_passed() {
-                let is_shown = matches!(failure, CallFailure::Offline { .. } | CallFailure::Several(_));
-                let next_try = Deadline::after(if is_shown { patience } else { random::jittered(pause, 0.2) });
-                pause = if is_shown { PAUSE_FIRST } else { (pause * 2).min(PAUSE_LONGEST) };
-                let waited = request.stop.run_until_cancelled(next_try.min(deadline).limit(changes.next()));
+                let is_shown = matches!(
+                    failure,
+                    CallFailure::Offline { .. } | CallFailure::Several(_)
+                );
+                let next_try = Deadline::after(if is_shown {
+                    patience
+                } else {
+                    random::jittered(pause, 0.2)
+                });
+                pause = if is_shown {
+                    PAUSE_FIRST
+                } else {
+                    (pause * 2).min(PAUSE_LONGEST)
+                };
+                let waited = request
+                    .stop
+                    .run_until_cancelled(next_try.min(deadline).limit(changes.next()));
                 let _ = Box::pin(waited).await.ok_or(CallFailure::Stopping)?;
                 is_confirmed = false;
-            } else if std::mem::replace(&mut is_confirmed, true) || is_too_late(&failure, deadline) {
+            } else if std::mem::replace(&mut is_confirmed, true) || is_too_late(&failure, deadline)
+            {
                 return Err(failure);
             } else if let Err(stale) = self.view.refresh(LINEARIZE_MAX).await {
                 // Only a linearizable read shows that a user has no connection, or several.
-                return Err(if matches!(failure, CallFailure::NotSent(..)) { failure } else { stale.into() });
+                return Err(if matches!(failure, CallFailure::NotSent(..)) {
+                    failure
+                } else {
+                    stale.into()
+                });
             }
         }
     }
@@ -90,7 +119,9 @@ impl<V: View, L: Local> Router<V, L> {
             found = self.view.connection(id).await?;
         }
         let user = found.value.map(|found| Arc::clone(&found.connection.user));
-        user.ok_or(CallFailure::Offline { as_of: found.revision })
+        user.ok_or(CallFailure::Offline {
+            as_of: found.revision,
+        })
     }
 
     /// Sends the call to its receiver, if the view shows exactly one.
@@ -101,13 +132,20 @@ impl<V: View, L: Local> Router<V, L> {
             resolved,
             message: Arc::clone(&request.message),
             trace: request.trace.clone(),
-            attachment: receiver.session.attachment.as_ref().map(|attachment| attachment.number),
+            attachment: receiver
+                .session
+                .attachment
+                .as_ref()
+                .map(|attachment| attachment.number),
             granted: receiver.granted_for_gateway(),
         };
 
         request.is_sent.store(true, Ordering::Relaxed);
         let outcome = self.send_call(call, &receiver, changes).await;
-        request.is_sent.store(!matches!(outcome, CallOutcome::NotSent(_)), Ordering::Relaxed);
+        request.is_sent.store(
+            !matches!(outcome, CallOutcome::NotSent(_)),
+            Ordering::Relaxed,
+        );
 
         match outcome {
             CallOutcome::Answered(answer) => Ok(CallReport { receiver, answer }),
@@ -116,14 +154,25 @@ impl<V: View, L: Local> Router<V, L> {
         }
     }
 
-    async fn receiver(&self, request: &CallRequest, user: &str) -> Result<(Endpoint, Revision), CallFailure> {
-        let AtRevision { value: mut found, revision } = self.view.user(user).await?.endpoints();
+    async fn receiver(
+        &self,
+        request: &CallRequest,
+        user: &str,
+    ) -> Result<(Endpoint, Revision), CallFailure> {
+        let AtRevision {
+            value: mut found,
+            revision,
+        } = self.view.user(user).await?.endpoints();
         found.retain(|found| request.is_for(found));
         if found.len() > 1 {
             // A client that leaves a drained gateway has both sockets for a moment.
             let drains = self.view.drains();
             let is_staying = |found: &Endpoint| !drains.contains_key(&found.session.gateway);
-            let staying: Vec<_> = found.iter().filter(|of| is_staying(of)).map(|of| Arc::clone(&of.device)).collect();
+            let staying: Vec<_> = found
+                .iter()
+                .filter(|of| is_staying(of))
+                .map(|of| Arc::clone(&of.device))
+                .collect();
             found.retain(|found| is_staying(found) || !staying.contains(&found.device));
         }
         match found.len() {
@@ -134,16 +183,33 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Sends a call by whichever way its gateway has.
-    async fn send_call(&self, call: Call, receiver: &Endpoint, changes: &mut NameChanges) -> CallOutcome {
+    async fn send_call(
+        &self,
+        call: Call,
+        receiver: &Endpoint,
+        changes: &mut NameChanges,
+    ) -> CallOutcome {
         let session = &receiver.session;
         if let Some(trace) = &call.trace {
-            log_hop!(PUSH_LOG, trace, message_id = &*call.message.id, gateway = &*session.gateway, "sending a call");
+            log_hop!(
+                PUSH_LOG,
+                trace,
+                message_id = &*call.message.id,
+                gateway = &*session.gateway,
+                "sending a call"
+            );
         }
         if self.local.epoch() == Some(call.to.epoch) {
-            self.while_connected(call.to, changes, self.local.call(call)).await
-        } else if let Some(to) = GatewayPeer::of(session).or_else(|| GatewayPeer::carrier_of(session)) {
+            self.while_connected(call.to, changes, self.local.call(call))
+                .await
+        } else if let Some(to) =
+            GatewayPeer::of(session).or_else(|| GatewayPeer::carrier_of(session))
+        {
             match self.call_links.open(&to, &call).await {
-                Ok(link) => self.while_connected(call.to, changes, self.call_links.call(link, call)).await,
+                Ok(link) => {
+                    self.while_connected(call.to, changes, self.call_links.call(link, call))
+                        .await
+                }
                 Err(obstacle) => obstacle.into(),
             }
         } else if let Some(url) = &session.addresses.deliver_url {
@@ -169,7 +235,12 @@ impl<V: View, L: Local> Router<V, L> {
         }
         let ended = async {
             loop {
-                match self.view.user(&changes.name).await.map(|at| at.value.iter().any(|of| of.id == id)) {
+                match self
+                    .view
+                    .user(&changes.name)
+                    .await
+                    .map(|at| at.value.iter().any(|of| of.id == id))
+                {
                     Ok(true) => changes.next().await,
                     Ok(false) => break,
                     // The change that a partial replica could not look up may have been the end.
@@ -177,8 +248,17 @@ impl<V: View, L: Local> Router<V, L> {
                 }
             }
             sleep(LAST_ANSWER_WITHIN).await;
-            let has_session = self.view.sessions().value.iter().any(|(epoch, ..)| *epoch == id.epoch);
-            if has_session { Interruption::Disconnected } else { Interruption::GatewayLost }
+            let has_session = self
+                .view
+                .sessions()
+                .value
+                .iter()
+                .any(|(epoch, ..)| *epoch == id.epoch);
+            if has_session {
+                Interruption::Disconnected
+            } else {
+                Interruption::GatewayLost
+            }
         };
         tokio::select! {
             biased;
@@ -191,7 +271,8 @@ impl<V: View, L: Local> Router<V, L> {
 /// Whether a call has spent a part of its timeout in the queue of a socket that then closed.
 /// Another try would have the whole timeout again, and its caller does not wait that long.
 fn is_too_late(failure: &CallFailure, end_of_wait: Deadline) -> bool {
-    matches!(failure, CallFailure::NotSent(..)) && end_of_wait.extended(LAST_TRY_WITHIN).has_passed()
+    matches!(failure, CallFailure::NotSent(..))
+        && end_of_wait.extended(LAST_TRY_WITHIN).has_passed()
 }
 
 /// Time from the start of a call in which it goes on after this failure; `None` if it ends at once.
@@ -199,7 +280,9 @@ fn is_too_late(failure: &CallFailure, end_of_wait: Deadline) -> bool {
 fn patience(request: &CallRequest, failure: &CallFailure) -> Option<Duration> {
     match failure {
         // Connections of one device may be those of a client that has reconnected.
-        CallFailure::Several(all) if all.iter().any(|of| of.device != all[0].device) => Some(Duration::ZERO),
+        CallFailure::Several(all) if all.iter().any(|of| of.device != all[0].device) => {
+            Some(Duration::ZERO)
+        }
         CallFailure::NotSent(Obstacle::Gone, _) => Some(request.wait.max(UNREGISTERED_WITHIN)),
         CallFailure::Offline { .. }
         | CallFailure::Several(_)

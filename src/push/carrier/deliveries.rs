@@ -52,11 +52,17 @@ impl EnteredDeliveries {
 /// clients needs its numbers.
 fn all_written(delivery: &Delivery) -> DeliveryResult {
     match &delivery.to {
-        Recipients::Broadcast(filter) if filter.is_for_process => {
-            BroadcastTotals { delivered: 1, ..BroadcastTotals::default() }.into()
+        Recipients::Broadcast(filter) if filter.is_for_process => BroadcastTotals {
+            delivered: 1,
+            ..BroadcastTotals::default()
         }
+        .into(),
         Recipients::Broadcast(_) => DeliveryFailure::NoAnswer.into(),
-        _ => delivery.connections().iter().map(|id| Receipt::new(*id, TargetStatus::Written)).collect(),
+        _ => delivery
+            .connections()
+            .iter()
+            .map(|id| Receipt::new(*id, TargetStatus::Written))
+            .collect(),
     }
 }
 
@@ -74,7 +80,10 @@ impl CarriedStream {
     pub fn enter(&self, deliveries: &[Delivery], trace: Option<&Trace>) -> EnteredDeliveries {
         let send = |delivery: &Delivery| {
             let mut body = PushBody::new(self.id.epoch, delivery).with_terms(&delivery.message);
-            let payload = body.data_b64.take().map(|text| STANDARD.decode(text).unwrap_or_default());
+            let payload = body
+                .data_b64
+                .take()
+                .map(|text| STANDARD.decode(text).unwrap_or_default());
             let within = Duration::from_millis(delivery.message.timeout_ms.into());
             let mut request = Request::new((DELIVER, &body), trace, within, OnStall::Send);
             request.payload = payload;
@@ -86,7 +95,12 @@ impl CarriedStream {
     pub(super) async fn call(&self, call: &Call) -> CallOutcome {
         let result = async {
             let (trace, within) = (call.trace.as_deref(), call.answer_within());
-            let sent = self.send(&Request::new((DELIVER, &CallBody::new(call)), trace, within, OnStall::Persist))?;
+            let sent = self.send(&Request::new(
+                (DELIVER, &CallBody::new(call)),
+                trace,
+                within,
+                OnStall::Persist,
+            ))?;
             let _open = OpenCall(self, sent.seq);
             sent.result().await
         };
@@ -101,8 +115,16 @@ impl CarriedStream {
     }
 
     pub(super) fn release(&self, id: ConnectionId, release: &Release) {
-        let body = ReleaseBody { kind: String::from("release"), request: ReleaseRequest::new(id, release) };
+        let body = ReleaseBody {
+            kind: String::from("release"),
+            request: ReleaseRequest::new(id, release),
+        };
         // The process confirms it with an `unregister`.
-        let _ = self.send(&Request::new((DELIVER, &body), None, Duration::ZERO, OnStall::Send));
+        let _ = self.send(&Request::new(
+            (DELIVER, &body),
+            None,
+            Duration::ZERO,
+            OnStall::Send,
+        ));
     }
 }

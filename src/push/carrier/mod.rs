@@ -54,12 +54,24 @@ impl Carrier {
     /// Creates the carrier of a gateway with this name and peer address.
     pub fn new(name: Arc<str>, peer: Arc<str>, is_draining: watch::Receiver<bool>) -> Self {
         let tasks = Arc::new(TaskSet::new("session streams"));
-        Self { name, peer, is_draining, tasks, streams: ReadMostly::default(), queued: Shares::new(QUEUED_BYTES_MAX) }
+        Self {
+            name,
+            peer,
+            is_draining,
+            tasks,
+            streams: ReadMostly::default(),
+            queued: Shares::new(QUEUED_BYTES_MAX),
+        }
     }
 
     /// Adds a stream of this app, whose session has this lease.
     /// `None` if another one has the same id.
-    pub fn add(self: &Arc<Self>, id: AttachmentId, app: Option<Arc<str>>, lease: Duration) -> Option<StreamPlace> {
+    pub fn add(
+        self: &Arc<Self>,
+        id: AttachmentId,
+        app: Option<Arc<str>>,
+        lease: Duration,
+    ) -> Option<StreamPlace> {
         let streams = &mut *self.streams.write();
         if streams.contains_key(&id) {
             return None;
@@ -67,7 +79,10 @@ impl Carrier {
         let share = QueueShare::new(&self.queued, app.as_deref());
         let stream = Arc::new(CarriedStream::new(id, app, lease, share));
         streams.insert(id, Arc::clone(&stream));
-        Some(StreamPlace { carrier: Arc::clone(self), stream })
+        Some(StreamPlace {
+            carrier: Arc::clone(self),
+            stream,
+        })
     }
 
     /// Stream with this id. An old attachment still leads to the right process while it is open.
@@ -82,7 +97,12 @@ impl Carrier {
 
     /// Passes a call to the process of its attachment, and waits for the outcome.
     pub async fn call(&self, call: Call) -> CallOutcome {
-        match call.attachment.and_then(|number| self.stream(AttachmentId { epoch: call.to.epoch, number })) {
+        match call.attachment.and_then(|number| {
+            self.stream(AttachmentId {
+                epoch: call.to.epoch,
+                number,
+            })
+        }) {
             Some(stream) => stream.call(&call).await,
             None => Obstacle::Unreachable.into(),
         }
@@ -90,16 +110,27 @@ impl Carrier {
 
     /// Passes a query to a process, and waits for the answer.
     pub async fn ask(&self, id: AttachmentId, ask: GatewayAsk) -> GatewayAnswer {
-        let Some(stream) = self.stream(id) else { return GatewayAnswer::Unanswered };
+        let Some(stream) = self.stream(id) else {
+            return GatewayAnswer::Unanswered;
+        };
         stream.ask(ask).await.unwrap_or(GatewayAnswer::Unanswered)
     }
 
     /// Passes the release requests among these changes on. Each `sync` repeats them.
     pub fn watched(&self, events: &[Event]) {
         for event in events {
-            let Event::ReleaseAsked { id, release, .. } = event else { continue };
-            let of_session = |number| AttachmentId { epoch: id.epoch, number };
-            for (_, stream) in self.streams.read().range(of_session(0)..=of_session(u64::MAX)) {
+            let Event::ReleaseAsked { id, release, .. } = event else {
+                continue;
+            };
+            let of_session = |number| AttachmentId {
+                epoch: id.epoch,
+                number,
+            };
+            for (_, stream) in self
+                .streams
+                .read()
+                .range(of_session(0)..=of_session(u64::MAX))
+            {
                 stream.release(*id, release);
             }
         }

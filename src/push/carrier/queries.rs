@@ -73,18 +73,41 @@ impl CarriedStream {
                 .await
                 .map(|_| GatewayAnswer::Noted)?,
             GatewayAsk::Counts(topics) => GatewayAnswer::Counts(self.counts(&topics).await?),
-            GatewayAsk::Most { prefix, .. } if !self.owns(&prefix) => GatewayAnswer::Most(Vec::new()),
-            GatewayAsk::Most { prefix, limit } => self.topics(scope::bare(&prefix), limit, None).await?,
-            GatewayAsk::TopicsOf(connections) => self.topics("", u32::MAX, Some(&connections)).await?,
-            GatewayAsk::Members { topic, after, limit } => {
+            GatewayAsk::Most { prefix, .. } if !self.owns(&prefix) => {
+                GatewayAnswer::Most(Vec::new())
+            }
+            GatewayAsk::Most { prefix, limit } => {
+                self.topics(scope::bare(&prefix), limit, None).await?
+            }
+            GatewayAsk::TopicsOf(connections) => {
+                self.topics("", u32::MAX, Some(&connections)).await?
+            }
+            GatewayAsk::Members {
+                topic,
+                after,
+                limit,
+            } => {
                 let limit = limit.min(ENTRIES_MAX);
                 let query = json!({ "query": "members", "topic": scope::bare(&topic), "after": after, "limit": limit });
                 let Members { members, more, .. } = self.query(query, 0).await?;
-                GatewayAnswer::Members { members: self.checked(members, after, limit as usize), more }
+                GatewayAnswer::Members {
+                    members: self.checked(members, after, limit as usize),
+                    more,
+                }
             }
-            GatewayAsk::Presence { topic, known, timeout_ms } => self.presence(&topic, known, timeout_ms).await?,
-            GatewayAsk::Subscribe { connections, topics, begins, timeout_ms } => {
-                self.subscribe(&connections, &topics, begins, timeout_ms).await?
+            GatewayAsk::Presence {
+                topic,
+                known,
+                timeout_ms,
+            } => self.presence(&topic, known, timeout_ms).await?,
+            GatewayAsk::Subscribe {
+                connections,
+                topics,
+                begins,
+                timeout_ms,
+            } => {
+                self.subscribe(&connections, &topics, begins, timeout_ms)
+                    .await?
             }
             _ => return None,
         })
@@ -95,46 +118,107 @@ impl CarriedStream {
     }
 
     async fn counts(&self, topics: &[Arc<str>]) -> Option<Vec<u64>> {
-        let own: Vec<_> = topics.iter().filter(|topic| self.owns(topic)).map(|topic| scope::bare(topic)).collect();
+        let own: Vec<_> = topics
+            .iter()
+            .filter(|topic| self.owns(topic))
+            .map(|topic| scope::bare(topic))
+            .collect();
         let Counts { counts } = match own.is_empty() {
             true => Counts { counts: Vec::new() },
-            false => self.query(json!({ "query": "counts", "topics": own }), 0).await?,
+            false => {
+                self.query(json!({ "query": "counts", "topics": own }), 0)
+                    .await?
+            }
         };
         let mut counts = counts.into_iter();
-        topics.iter().map(|topic| if self.owns(topic) { counts.next().map(u64::from) } else { Some(0) }).collect()
+        topics
+            .iter()
+            .map(|topic| {
+                if self.owns(topic) {
+                    counts.next().map(u64::from)
+                } else {
+                    Some(0)
+                }
+            })
+            .collect()
     }
 
-    async fn topics(&self, prefix: &str, limit: u32, connections: Option<&[ConnectionId]>) -> Option<GatewayAnswer> {
+    async fn topics(
+        &self,
+        prefix: &str,
+        limit: u32,
+        connections: Option<&[ConnectionId]>,
+    ) -> Option<GatewayAnswer> {
         let (app, limit) = (self.app.as_deref(), limit.min(10 * ENTRIES_MAX));
         let query = json!({ "query": "topics", "prefix": prefix, "limit": limit, "connections": connections.map(ids) });
         let Topics { topics } = self.query(query, 0).await?;
-        let valid = topics.into_iter().filter(|(name, _)| scope::is_topic(app, name) && name.starts_with(prefix));
-        let stored = valid.take(limit as usize).map(|(name, count)| (scope::stored(app, &name), count.into()));
+        let valid = topics
+            .into_iter()
+            .filter(|(name, _)| scope::is_topic(app, name) && name.starts_with(prefix));
+        let stored = valid
+            .take(limit as usize)
+            .map(|(name, count)| (scope::stored(app, &name), count.into()));
         Some(GatewayAnswer::Most(stored.collect()))
     }
 
-    async fn presence(&self, topic: &str, known: Option<u64>, timeout_ms: u32) -> Option<GatewayAnswer> {
+    async fn presence(
+        &self,
+        topic: &str,
+        known: Option<u64>,
+        timeout_ms: u32,
+    ) -> Option<GatewayAnswer> {
         let (topic, limit) = (scope::bare(topic), PRESENCE_MEMBERS_MAX);
-        let query =
-            json!({ "query": "members", "topic": topic, "limit": limit, "known": known, "timeout_ms": timeout_ms });
+        let query = json!({ "query": "members", "topic": topic, "limit": limit, "known": known, "timeout_ms": timeout_ms });
         let mut request = query_request(query, timeout_ms);
         request.is_repeatable = true;
-        let Members { members, more, count, version } = self.exchange(&request).await?;
+        let Members {
+            members,
+            more,
+            count,
+            version,
+        } = self.exchange(&request).await?;
         let members = self.checked(members, None, if more { 0 } else { limit });
-        let members = (known != Some(version)).then(|| members.into_iter().map(Into::into).collect());
-        Some(GatewayAnswer::Subscribers { version, count: count.into(), members, left: None, cursor: None })
+        let members =
+            (known != Some(version)).then(|| members.into_iter().map(Into::into).collect());
+        Some(GatewayAnswer::Subscribers {
+            version,
+            count: count.into(),
+            members,
+            left: None,
+            cursor: None,
+        })
     }
 
     /// Valid members after a serial, in order.
-    fn checked(&self, mut members: Vec<MemberFields>, after: Option<Serial>, limit: usize) -> Vec<Member> {
+    fn checked(
+        &self,
+        mut members: Vec<MemberFields>,
+        after: Option<Serial>,
+        limit: usize,
+    ) -> Vec<Member> {
         members.retain(|member| Some(member.serial) > after && is_user(&member.user));
         members.sort_by_key(|member| member.serial);
         let is_shown = |meta: &&str| meta.starts_with('{') && meta.len() <= PRESENCE_META_BYTES_MAX;
-        let member = |MemberFields { serial, user, device, meta }| Member {
-            id: ConnectionId { epoch: self.id.epoch, serial },
+        let member = |MemberFields {
+                          serial,
+                          user,
+                          device,
+                          meta,
+                      }| Member {
+            id: ConnectionId {
+                epoch: self.id.epoch,
+                serial,
+            },
             user: scope::stored(self.app.as_deref(), &user),
-            device: device.filter(|device| is_optional_name(device)).unwrap_or_default().into(),
-            meta: meta.as_deref().map(RawValue::get).filter(is_shown).map(Into::into),
+            device: device
+                .filter(|device| is_optional_name(device))
+                .unwrap_or_default()
+                .into(),
+            meta: meta
+                .as_deref()
+                .map(RawValue::get)
+                .filter(is_shown)
+                .map(Into::into),
         };
         members.into_iter().take(limit).map(member).collect()
     }
@@ -148,18 +232,23 @@ impl CarriedStream {
     ) -> Option<GatewayAnswer> {
         let topics: Vec<_> = topics.iter().map(|topic| scope::bare(topic)).collect();
         let word = if begins { "subscribe" } else { "unsubscribe" };
-        let query =
-            json!({ "query": word, "connections": ids(connections), "topics": topics, "timeout_ms": timeout_ms });
+        let query = json!({ "query": word, "connections": ids(connections), "topics": topics, "timeout_ms": timeout_ms });
         let Changes { results, revision } = self.query(query, timeout_ms).await?;
         let result = |change| match change {
             Change::Done => Subscribed::At(revision),
             Change::Gone => Subscribed::Gone,
             Change::Refused => {
                 let why = String::from("the server of this connection could not join the topics");
-                Subscribed::Refused { code: String::from("unavailable"), why, temporary: true }
+                Subscribed::Refused {
+                    code: String::from("unavailable"),
+                    why,
+                    temporary: true,
+                }
             }
         };
-        Some(GatewayAnswer::Subscribed(results.into_iter().map(result).collect()))
+        Some(GatewayAnswer::Subscribed(
+            results.into_iter().map(result).collect(),
+        ))
     }
 
     async fn query<T: DeserializeOwned>(&self, body: Value, wait_ms: u32) -> Option<T> {

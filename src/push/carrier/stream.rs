@@ -112,14 +112,23 @@ impl Request {
             fields.extend_from_slice(name.as_bytes());
             value(&mut fields).expect("bodies of ours have a JSON form");
         };
-        let texts =
-            [(",\"traceparent\":", trace.and_then(Trace::parent)), (",\"tracestate\":", trace.and_then(Trace::state))];
+        let texts = [
+            (",\"traceparent\":", trace.and_then(Trace::parent)),
+            (",\"tracestate\":", trace.and_then(Trace::state)),
+        ];
         for (name, text) in texts.into_iter().filter(|(_, text)| text.is_some()) {
             add(name, &|to| serde_json::to_writer(to, &text));
         }
         add(",\"body\":", &|to| serde_json::to_writer(to, body));
         fields.push(b'}');
-        Self { kind, fields, payload: None, is_repeatable: false, within, on_stall }
+        Self {
+            kind,
+            fields,
+            payload: None,
+            is_repeatable: false,
+            within,
+            on_stall,
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -128,11 +137,22 @@ impl Request {
 
     fn numbered(&self, seq: u64) -> Frame {
         let mut bytes = Vec::with_capacity(self.bytes());
-        bytes.resize(if self.payload.is_some() { size_of::<u32>() } else { 0 }, 0);
-        write!(bytes, "{{\"type\":\"{}\",\"seq\":{seq}", self.kind).expect("a vector takes all bytes");
+        bytes.resize(
+            if self.payload.is_some() {
+                size_of::<u32>()
+            } else {
+                0
+            },
+            0,
+        );
+        write!(bytes, "{{\"type\":\"{}\",\"seq\":{seq}", self.kind)
+            .expect("a vector takes all bytes");
         bytes.extend_from_slice(&self.fields);
-        let Some(payload) = &self.payload else { return Frame::Text(bytes) };
-        let length = u32::try_from(bytes.len() - size_of::<u32>()).expect("the credit has limited the frame");
+        let Some(payload) = &self.payload else {
+            return Frame::Text(bytes);
+        };
+        let length = u32::try_from(bytes.len() - size_of::<u32>())
+            .expect("the credit has limited the frame");
         bytes[..size_of::<u32>()].copy_from_slice(&length.to_be_bytes());
         bytes.extend_from_slice(payload);
         Frame::Binary(bytes)
@@ -203,7 +223,9 @@ impl State {
     }
 
     fn needs_ticks(&self) -> bool {
-        self.has_unhurried || !self.open.is_empty() || (!self.unacknowledged.is_empty() && !self.is_stalled())
+        self.has_unhurried
+            || !self.open.is_empty()
+            || (!self.unacknowledged.is_empty() && !self.is_stalled())
     }
 
     fn admit(&mut self, request: &Request) -> Result<(), NoResult> {
@@ -227,7 +249,9 @@ impl State {
     /// Counts the waiting frames against the share of the app. Returns whether it has room.
     fn update_share(&mut self) -> bool {
         let bytes = self.unacknowledged_bytes.max(self.unwritten_bytes);
-        self.share.as_mut().is_none_or(|share| share.try_cover(bytes))
+        self.share
+            .as_mut()
+            .is_none_or(|share| share.try_cover(bytes))
     }
 
     fn queue(&mut self, frame: Frame) {
@@ -248,19 +272,32 @@ impl State {
     }
 
     fn take_open(&mut self, seq: u64) -> Option<OpenFrame> {
-        self.open.remove(&seq).inspect(|open| self.open_bytes -= open.bytes)
+        self.open
+            .remove(&seq)
+            .inspect(|open| self.open_bytes -= open.bytes)
     }
 }
 
 impl CarriedStream {
-    pub(super) fn new(id: AttachmentId, app: Option<Arc<str>>, lease: Duration, share: QueueShare) -> Self {
+    pub(super) fn new(
+        id: AttachmentId,
+        app: Option<Arc<str>>,
+        lease: Duration,
+        share: QueueShare,
+    ) -> Self {
         let ticks = u32::try_from(lease.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX);
         let state = State {
             silent_ticks_max: (ticks / STALLS_IN_LEASE).max(STALL_TICKS_MIN),
             share: Some(share),
             ..State::default()
         };
-        Self { id, app, state: Lock::new(state), unwritten: Notify::new(), busy: Notify::new() }
+        Self {
+            id,
+            app,
+            state: Lock::new(state),
+            unwritten: Notify::new(),
+            busy: Notify::new(),
+        }
     }
 
     /// Numbers a frame, and queues it for the socket.
@@ -281,7 +318,16 @@ impl CarriedStream {
         let ((sender, result), bytes) = (oneshot::channel(), request.bytes() + OPEN_OVERHEAD);
         let (deadline, on_stall) = (Deadline::after(request.within), request.on_stall);
         let is_repeatable = request.is_repeatable;
-        state.open.insert(seq, OpenFrame { result: sender, deadline, on_stall, is_repeatable, bytes });
+        state.open.insert(
+            seq,
+            OpenFrame {
+                result: sender,
+                deadline,
+                on_stall,
+                is_repeatable,
+                bytes,
+            },
+        );
         state.open_bytes += bytes;
         Ok(SentFrame { seq, result })
     }
@@ -315,8 +361,11 @@ impl CarriedStream {
     /// Whether the process has left more responses unread than a stream keeps.
     pub fn is_overrun(&self) -> bool {
         let state = &mut *self.state.lock();
-        let responses = state.unwritten_bytes.saturating_sub(state.unacknowledged_bytes);
-        state.unwritten_bytes > UNWRITTEN_BYTES_MAX || (responses > RESPONSES_FREE_BYTES && !state.update_share())
+        let responses = state
+            .unwritten_bytes
+            .saturating_sub(state.unacknowledged_bytes);
+        state.unwritten_bytes > UNWRITTEN_BYTES_MAX
+            || (responses > RESPONSES_FREE_BYTES && !state.update_share())
     }
 
     /// Takes the frames that wait for the socket.
@@ -365,7 +414,9 @@ impl CarriedStream {
             self.unwritten.notify_one();
         }
         let was_stalled = state.is_stalled();
-        state.silent_ticks = state.silent_ticks.saturating_add((!state.unacknowledged.is_empty()).into());
+        state.silent_ticks = state
+            .silent_ticks
+            .saturating_add((!state.unacknowledged.is_empty()).into());
         let is_stalled = state.is_stalled();
         let is_late = |_: &u64, open: &mut OpenFrame| {
             open.deadline.has_passed() || (is_stalled && open.on_stall != OnStall::Persist)
@@ -386,7 +437,10 @@ impl CarriedStream {
     }
 
     pub(super) fn close(&self) {
-        *self.state.lock() = State { is_closed: true, ..State::default() };
+        *self.state.lock() = State {
+            is_closed: true,
+            ..State::default()
+        };
     }
 }
 
@@ -403,15 +457,28 @@ mod tests {
 
     fn stream_with(shares: &Arc<Shares>) -> CarriedStream {
         let share = QueueShare::new(shares, None);
-        CarriedStream::new(AttachmentId { epoch: 1, number: 1 }, None, Duration::from_secs(3), share)
+        CarriedStream::new(
+            AttachmentId {
+                epoch: 1,
+                number: 1,
+            },
+            None,
+            Duration::from_secs(3),
+            share,
+        )
     }
 
     #[tokio::test]
     async fn streams_that_do_not_read_share_one_budget_and_leave_room_for_one_that_does() {
         let shares = Shares::new(4 << 20);
-        let large = Request { payload: Some(vec![0; 1 << 20]), ..request(OnStall::Send) };
+        let large = Request {
+            payload: Some(vec![0; 1 << 20]),
+            ..request(OnStall::Send)
+        };
         let stalled = [(); 3].map(|()| stream_with(&shares));
-        let taken = stalled.each_ref().map(|stream| (0..9).take_while(|_| stream.send(&large).is_ok()).count());
+        let taken = stalled
+            .each_ref()
+            .map(|stream| (0..9).take_while(|_| stream.send(&large).is_ok()).count());
         assert_eq!(taken, [5, 1, 1]);
 
         let healthy = stream_with(&shares);
@@ -433,13 +500,24 @@ mod tests {
     async fn a_stall_frees_senders_keeps_calls_and_ends_with_an_acknowledgement() {
         let stream = stream();
         let [push, query, call] = [OnStall::Send, OnStall::Refuse, OnStall::Persist];
-        let [sent, asked, called] = [push, query, call].map(|on_stall| stream.send(&request(on_stall)).unwrap());
+        let [sent, asked, called] =
+            [push, query, call].map(|on_stall| stream.send(&request(on_stall)).unwrap());
         assert!((0..STALL_TICKS_MIN).all(|_| !stream.tick()));
         assert!(stream.tick());
-        assert_eq!([sent.result().await, asked.result().await], [Err(NoResult::Late), Err(NoResult::Late)]);
-        let refusals = [push, query, call].map(|on_stall| stream.send(&request(on_stall)).unwrap_err());
-        assert_eq!(refusals, [NoResult::Late, NoResult::Stalled, NoResult::Stalled]);
-        assert_eq!(stream.take_unwritten()[3], Frame::Text(br#"{"type":"deliver","seq":4,"body":7}"#.to_vec()));
+        assert_eq!(
+            [sent.result().await, asked.result().await],
+            [Err(NoResult::Late), Err(NoResult::Late)]
+        );
+        let refusals =
+            [push, query, call].map(|on_stall| stream.send(&request(on_stall)).unwrap_err());
+        assert_eq!(
+            refusals,
+            [NoResult::Late, NoResult::Stalled, NoResult::Stalled]
+        );
+        assert_eq!(
+            stream.take_unwritten()[3],
+            Frame::Text(br#"{"type":"deliver","seq":4,"body":7}"#.to_vec())
+        );
         stream.settle(3, Some("1".into()));
         assert_eq!(called.result().await, Ok("1".into()));
         assert_eq!(stream.send(&request(call)).unwrap().seq, 5);
@@ -449,15 +527,24 @@ mod tests {
     async fn credit_returns_with_acknowledgements_of_frames_that_were_sent() {
         let stream = stream();
         (0..CREDIT.0).for_each(|_| drop(stream.send(&request(OnStall::Send)).unwrap()));
-        assert_eq!(stream.send(&request(OnStall::Send)).unwrap_err(), NoResult::Full);
+        assert_eq!(
+            stream.send(&request(OnStall::Send)).unwrap_err(),
+            NoResult::Full
+        );
         stream.acknowledge(u64::MAX);
         let next = stream.send(&request(OnStall::Send)).unwrap();
         assert_eq!(next.seq, CREDIT.0 as u64 + 1);
-        let large = Request { payload: Some(vec![0; CREDIT.1]), ..request(OnStall::Send) };
+        let large = Request {
+            payload: Some(vec![0; CREDIT.1]),
+            ..request(OnStall::Send)
+        };
         assert_eq!(stream.send(&large).unwrap_err(), NoResult::Full);
         assert!(!stream.close_if_idle());
         stream.close();
         assert_eq!(next.result().now_or_never(), Some(Err(NoResult::Lost)));
-        assert_eq!(stream.send(&request(OnStall::Send)).unwrap_err(), NoResult::Closed);
+        assert_eq!(
+            stream.send(&request(OnStall::Send)).unwrap_err(),
+            NoResult::Closed
+        );
     }
 }

@@ -90,54 +90,117 @@ struct Backlog {
 
 impl Backlog {
     fn add(&mut self, more: MissedPushes, failure: Failure) {
-        let MissedPushes { connections, topics, all } = &mut self.missed;
+        let MissedPushes {
+            connections,
+            topics,
+            all,
+        } = &mut self.missed;
         connections.extend(more.connections);
         topics.extend(more.topics);
         if *all || more.all || connections.len() + topics.len() > NAMES_MAX.get() {
-            self.missed = MissedPushes { all: true, ..MissedPushes::default() };
+            self.missed = MissedPushes {
+                all: true,
+                ..MissedPushes::default()
+            };
         }
         if failure.is_stall() {
-            self.stall.get_or_insert_with(|| (Deadline::after(PROMPT), watch::Sender::new(())));
+            self.stall
+                .get_or_insert_with(|| (Deadline::after(PROMPT), watch::Sender::new(())));
         }
     }
 }
 
 impl MissedNotices {
-    pub(crate) fn new(http: Client, links: QueryLinks, view: Arc<dyn View>, process: Arc<str>) -> Self {
+    pub(crate) fn new(
+        http: Client,
+        links: QueryLinks,
+        view: Arc<dyn View>,
+        process: Arc<str>,
+    ) -> Self {
         let (warnings, by_session) = (LogThrottle::every(WARN_EVERY), Lock::default());
-        let backlogs = Arc::new(Backlogs { http, links, view, process, warnings, by_session });
-        Self { backlogs, tasks: TaskSet::new("notices of missed pushes") }
+        let backlogs = Arc::new(Backlogs {
+            http,
+            links,
+            view,
+            process,
+            warnings,
+            by_session,
+        });
+        Self {
+            backlogs,
+            tasks: TaskSet::new("notices of missed pushes"),
+        }
     }
 
     /// Whether a gateway answers nothing. Waits a moment if a request has just timed out.
     pub(crate) async fn is_stalled(&self, epoch: Epoch) -> bool {
-        let stall = |backlog: &Backlog| backlog.stall.as_ref().map(|(deadline, end)| (*deadline, end.subscribe()));
+        let stall = |backlog: &Backlog| {
+            backlog
+                .stall
+                .as_ref()
+                .map(|(deadline, end)| (*deadline, end.subscribe()))
+        };
         let stall = self.backlogs.by_session.lock().get(&epoch).and_then(stall);
-        let Some((deadline, mut end)) = stall else { return false };
+        let Some((deadline, mut end)) = stall else {
+            return false;
+        };
         deadline.has_passed() || deadline.limit(end.changed()).await.is_err()
     }
 
     /// Records a push that failed, and has the gateway told.
-    pub(crate) fn add(&self, (epoch, way): (Epoch, Way), push: &Delivery, trace: Option<&Trace>, failure: Failure) {
-        let Backlogs { process, warnings, by_session, .. } = &*self.backlogs;
+    pub(crate) fn add(
+        &self,
+        (epoch, way): (Epoch, Way),
+        push: &Delivery,
+        trace: Option<&Trace>,
+        failure: Failure,
+    ) {
+        let Backlogs {
+            process,
+            warnings,
+            by_session,
+            ..
+        } = &*self.backlogs;
         if push.message.is_volatile {
-            metrics::counter!("switchboard_gateway_volatile_drops_total", &[("process", Arc::clone(process))])
-                .increment(1);
+            metrics::counter!(
+                "switchboard_gateway_volatile_drops_total",
+                &[("process", Arc::clone(process))]
+            )
+            .increment(1);
             return;
         }
-        metrics::counter!("switchboard_custom_gateway_misses_total", &[("process", Arc::clone(process))]).increment(1);
+        metrics::counter!(
+            "switchboard_custom_gateway_misses_total",
+            &[("process", Arc::clone(process))]
+        )
+        .increment(1);
         if failure == Failure::Unusable {
             return;
         }
         if warnings.is_due() {
-            let url = if let Way::Url(url) = &way { Some(without_secrets(url)) } else { None };
-            log_traced!(WARN, trace, epoch, url, ?failure, "a custom gateway may miss pushes");
+            let url = if let Way::Url(url) = &way {
+                Some(without_secrets(url))
+            } else {
+                None
+            };
+            log_traced!(
+                WARN,
+                trace,
+                epoch,
+                url,
+                ?failure,
+                "a custom gateway may miss pushes"
+            );
         }
         let start = || {
             self.tasks.run(Arc::clone(&self.backlogs).tell(epoch, way));
             Backlog::default()
         };
-        by_session.lock().entry(epoch).or_insert_with(start).add(receivers(push), failure);
+        by_session
+            .lock()
+            .entry(epoch)
+            .or_insert_with(start)
+            .add(receivers(push), failure);
     }
 }
 
@@ -146,7 +209,12 @@ impl Backlogs {
     async fn tell(self: Arc<Self>, epoch: Epoch, way: Way) {
         while let Some(missed) = self.take(epoch) {
             let (failure, pause) = match &way {
-                Way::Url(url) => (post(&self.http, url, &notice(&missed), None, NOTICE_TIMEOUT).await.err(), PAUSE),
+                Way::Url(url) => (
+                    post(&self.http, url, &notice(&missed), None, NOTICE_TIMEOUT)
+                        .await
+                        .err(),
+                    PAUSE,
+                ),
                 Way::Stream => (self.tell_on_stream(epoch, &missed).await.err(), ON_STREAM.1),
             };
             let failure = failure.filter(|failure| *failure != Failure::Unusable);
@@ -159,7 +227,15 @@ impl Backlogs {
 
     async fn tell_on_stream(&self, epoch: Epoch, missed: &MissedPushes) -> Result<(), Failure> {
         let session = self.view.session(epoch).value.ok_or(Failure::Unusable)?;
-        let answer = self.links.ask_session(epoch, &session, GatewayAsk::Missed(missed.clone()), ON_STREAM.0).await;
+        let answer = self
+            .links
+            .ask_session(
+                epoch,
+                &session,
+                GatewayAsk::Missed(missed.clone()),
+                ON_STREAM.0,
+            )
+            .await;
         answer.map(drop).ok_or(Failure::Broken)
     }
 
@@ -177,7 +253,9 @@ impl Backlogs {
 
     fn conclude(&self, epoch: Epoch, missed: MissedPushes, failure: Option<Failure>) {
         let by_session = &mut *self.by_session.lock();
-        let backlog = by_session.get_mut(&epoch).expect("only this task removes its backlog");
+        let backlog = by_session
+            .get_mut(&epoch)
+            .expect("only this task removes its backlog");
         if !failure.is_some_and(Failure::is_stall) {
             backlog.stall = None;
         }

@@ -16,7 +16,9 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use switchboard_directory::{ConnectionId, Revision};
 use switchboard_runtime::limit::Limit;
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DetachedRecipients, Message, Receipt, Recipients};
+use switchboard_wire::delivery::{
+    Batch, Delivery, DeliveryFailure, DetachedRecipients, Message, Receipt, Recipients,
+};
 use switchboard_wire::legacy::CONNECTIONS_MAX;
 use switchboard_wire::peer::{TargetStatus, Who};
 
@@ -52,7 +54,10 @@ fn has_left(result: &Receipt) -> bool {
 
 /// Whether a push has a final result for a connection.
 fn has_result(pushed: &PushReport, id: ConnectionId) -> bool {
-    pushed.results.iter().any(|result| result.id == id && !has_left(result))
+    pushed
+        .results
+        .iter()
+        .any(|result| result.id == id && !has_left(result))
 }
 
 impl<V: View, L: Local> Router<V, L> {
@@ -76,7 +81,10 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Whether gateways may have detached clients for a request that this process does not know.
     fn has_candidates(&self, request: &PushRequest) -> bool {
-        request.target.who().is_some_and(|who| !self.search.candidates(&who).is_empty())
+        request
+            .target
+            .who()
+            .is_some_and(|who| !self.search.candidates(&who).is_empty())
     }
 
     /// Asks the gateways for detached clients that [`View::departed`] may lack. A caller reads that
@@ -95,7 +103,13 @@ impl<V: View, L: Local> Router<V, L> {
     ) -> PushResult {
         let (mut pushed, is_offline) = match answer {
             Ok(pushed) => (pushed, false),
-            Err(PushRefused::Offline { as_of, .. }) => (PushReport { revision: as_of, ..PushReport::default() }, true),
+            Err(PushRefused::Offline { as_of, .. }) => (
+                PushReport {
+                    revision: as_of,
+                    ..PushReport::default()
+                },
+                true,
+            ),
             Err(PushRefused::Unavailable(_)) => {
                 self.report_failure(request, terms).await;
                 return answer;
@@ -113,35 +127,64 @@ impl<V: View, L: Local> Router<V, L> {
             if sought.is_empty() || moves_followed == MOVES_MAX.get() {
                 break;
             }
-            let found = self.find_detached(request, std::mem::take(&mut sought), &mut unsettled, terms).await?;
+            let found = self
+                .find_detached(request, std::mem::take(&mut sought), &mut unsettled, terms)
+                .await?;
             let mut moves = note_receipts(request, found, &mut pushed);
             if let Some(gateway) = unsettled.ended.take() {
-                moves.extend(self.moves_from_ended(request, &gateway, pushed.revision).await);
+                moves.extend(
+                    self.moves_from_ended(request, &gateway, pushed.revision)
+                        .await,
+                );
             }
-            sought = self.follow(request, moves, &mut pushed, &mut unsettled, terms).await?;
+            sought = self
+                .follow(request, moves, &mut pushed, &mut unsettled, terms)
+                .await?;
         }
         unsettled.gateways.extend(sought.into_values());
         if !unsettled.gateways.is_empty() {
             self.settle_later(request, &mut pushed, unsettled)?;
         }
         match is_offline && pushed.results.is_empty() {
-            true => Err(PushRefused::Offline { as_of: pushed.revision, queued: 0, is_stale: pushed.is_stale }),
+            true => Err(PushRefused::Offline {
+                as_of: pushed.revision,
+                queued: 0,
+                is_stale: pushed.is_stale,
+            }),
             false => {
                 let is_waiting = |result: &Receipt| result.status == TargetStatus::Queued;
-                Ok(PushReport { is_offline: is_offline && pushed.results.iter().all(is_waiting), ..pushed })
+                Ok(PushReport {
+                    is_offline: is_offline && pushed.results.iter().all(is_waiting),
+                    ..pushed
+                })
             }
         }
     }
 
     /// Connections that a user has opened since a push was resolved. Each may continue a client of
     /// a gateway that has ended since.
-    async fn moves_from_ended(&self, request: &PushRequest, gateway: &Arc<str>, resolved: Revision) -> Vec<Move> {
+    async fn moves_from_ended(
+        &self,
+        request: &PushRequest,
+        gateway: &Arc<str>,
+        resolved: Revision,
+    ) -> Vec<Move> {
         if !matches!(request.target, Target::User(_)) || self.view.revision() <= resolved {
             return Vec::new();
         }
-        let all = self.resolve(&request.target).await.map(|at| at.value).unwrap_or_default();
+        let all = self
+            .resolve(&request.target)
+            .await
+            .map(|at| at.value)
+            .unwrap_or_default();
         let later = all.iter().filter(|found| found.granted > resolved);
-        later.map(|found| Move { from: None, gateway: Arc::clone(gateway), to: found.id }).collect()
+        later
+            .map(|found| Move {
+                from: None,
+                gateway: Arc::clone(gateway),
+                to: found.id,
+            })
+            .collect()
     }
 
     /// Tells the sender of an unsettled push now, and the gateways later.
@@ -155,22 +198,36 @@ impl<V: View, L: Local> Router<V, L> {
         if request.may_wait && pushed.results.is_empty() {
             return Err(match unsettled.is_in_doubt {
                 true => PushRefused::Timeout,
-                false => PushRefused::Unreached { gateways: unsettled.gateways.into_iter().collect() },
+                false => PushRefused::Unreached {
+                    gateways: unsettled.gateways.into_iter().collect(),
+                },
             });
         }
-        self.search.report(&unsettled.gateways, &request.target, &request.devices, pushed.revision);
+        self.search.report(
+            &unsettled.gateways,
+            &request.target,
+            &request.devices,
+            pushed.revision,
+        );
         pushed.is_stale = true;
         Ok(())
     }
 
     /// Former connections that have to hear of a request: the known ones, and those that the
     /// gateways name.
-    async fn sought(&self, request: &PushRequest, resolved: Revision, unsettled: &mut Unsettled) -> DetachedCandidates {
+    async fn sought(
+        &self,
+        request: &PushRequest,
+        resolved: Revision,
+        unsettled: &mut Unsettled,
+    ) -> DetachedCandidates {
         let mut sought = self.departed(request, resolved);
         let is_found = |who: &Who| matches!(who, Who::Holder(_)) && !sought.is_empty();
         if let Some(who) = request.target.who().filter(|who| !is_found(who)) {
             let SearchResult { found, unanswered } = self.search.find(&who).await;
-            let meant = found.into_iter().filter(|ended| !request.except.contains(&ended.id));
+            let meant = found
+                .into_iter()
+                .filter(|ended| !request.except.contains(&ended.id));
             sought.extend(meant.map(|ended| (ended.id, ended.gateway)));
             unsettled.gateways.extend(unanswered);
         }
@@ -180,14 +237,27 @@ impl<V: View, L: Local> Router<V, L> {
     /// Reports a push that failed for lack of a majority. The directory can't remove connections
     /// then, so it still lists those whose clients are detached.
     async fn report_failure(&self, request: &PushRequest, terms: Terms<'_>) {
-        let request = PushRequest { may_wait: false, ..request.clone() };
-        let listed =
-            self.resolve(&request.target).now_or_never().and_then(Result::ok).map(|at| at.value).unwrap_or_default();
+        let request = PushRequest {
+            may_wait: false,
+            ..request.clone()
+        };
+        let listed = self
+            .resolve(&request.target)
+            .now_or_never()
+            .and_then(Result::ok)
+            .map(|at| at.value)
+            .unwrap_or_default();
         let mut unsettled = Unsettled::default();
         let mut sought = self.sought(&request, 0, &mut unsettled).await;
-        sought.extend(request.select(&listed).map(|found| (found.id, Arc::clone(&found.session.gateway))));
+        sought.extend(
+            request
+                .select(&listed)
+                .map(|found| (found.id, Arc::clone(&found.session.gateway))),
+        );
         // The caller learns of the failure in any case.
-        let _ = self.find_detached(&request, sought, &mut unsettled, terms).await;
+        let _ = self
+            .find_detached(&request, sought, &mut unsettled, terms)
+            .await;
     }
 
     /// Former connections whose gateways have to hear of a request, resolved at this revision.
@@ -195,14 +265,21 @@ impl<V: View, L: Local> Router<V, L> {
         let former = match &request.target {
             Target::User(user) => self.view.departed().of_user(user),
             Target::Connection(id) => self.view.departed().connection(*id).into_iter().collect(),
-            Target::Topic(_) | Target::All | Target::Topics(_) | Target::Session(_) | Target::Processes(_) => {
-                Vec::new()
-            }
+            Target::Topic(_)
+            | Target::All
+            | Target::Topics(_)
+            | Target::Session(_)
+            | Target::Processes(_) => Vec::new(),
         };
         let is_meant = |former: &FormerConnection| {
-            (request.may_wait || resolved < former.notified_from) && !request.except.contains(&former.id)
+            (request.may_wait || resolved < former.notified_from)
+                && !request.except.contains(&former.id)
         };
-        former.into_iter().filter(is_meant).map(|former| (former.id, former.gateway)).collect()
+        former
+            .into_iter()
+            .filter(is_meant)
+            .map(|former| (former.id, former.gateway))
+            .collect()
     }
 
     /// Asks the last gateways of these clients to keep a message for those who are detached.
@@ -220,7 +297,10 @@ impl<V: View, L: Local> Router<V, L> {
         let mut found = Vec::new();
         for (gateway, ids) in by_gateway {
             for ids in ids.chunks(CONNECTIONS_MAX) {
-                found.extend(self.queue_at(request, &gateway, ids, unsettled, terms).await?);
+                found.extend(
+                    self.queue_at(request, &gateway, ids, unsettled, terms)
+                        .await?,
+                );
             }
         }
         Ok(found)
@@ -238,7 +318,10 @@ impl<V: View, L: Local> Router<V, L> {
     ) -> Result<Batch<Receipt>, PushRefused> {
         let sessions = self.view.sessions().value.into_iter();
         // The same process may have a new session by now, so the name counts and not the epoch.
-        let Some((epoch, session, _)) = sessions.into_iter().find(|(_, session, _)| session.gateway == *gateway) else {
+        let Some((epoch, session, _)) = sessions
+            .into_iter()
+            .find(|(_, session, _)| session.gateway == *gateway)
+        else {
             unsettled.ended = Some(Arc::clone(gateway));
             return Ok(Batch::new());
         };
@@ -256,16 +339,23 @@ impl<V: View, L: Local> Router<V, L> {
         let result = batch.results.remove(0);
         match result.failure {
             // Other gateways may have the message already, because connected clients come first.
-            Some(DeliveryFailure::KeyReused) => return Err(PushRefused::KeyReused { partly: true }),
+            Some(DeliveryFailure::KeyReused) => {
+                return Err(PushRefused::KeyReused { partly: true });
+            }
             Some(failure) => {
                 self.search.note_silence(epoch);
                 unsettled.gateways.insert(Arc::clone(gateway));
                 unsettled.is_in_doubt |= failure == DeliveryFailure::NoAnswer;
             }
             // A client that recovers a stored message has still missed nothing.
-            None if request.may_wait || !request.devices.is_empty() || request.message.link.is_some() => {}
+            None if request.may_wait
+                || !request.devices.is_empty()
+                || request.message.link.is_some() => {}
             None => {
-                let stayed = result.receipts.iter().filter(|receipt| receipt.moved_to.is_none());
+                let stayed = result
+                    .receipts
+                    .iter()
+                    .filter(|receipt| receipt.moved_to.is_none());
                 stayed.for_each(|receipt| self.view.departed().set_notified(receipt.id, 0));
             }
         }
@@ -283,19 +373,34 @@ impl<V: View, L: Local> Router<V, L> {
         terms: Terms<'_>,
     ) -> Result<DetachedCandidates, PushRefused> {
         let mut sought = DetachedCandidates::new();
-        let is_current =
-            moves.iter().all(|of| has_result(pushed, of.to)) || self.view.refresh(LINEARIZE_MAX).await.is_ok();
-        for Move { from, gateway: old_gateway, to: id } in moves {
+        let is_current = moves.iter().all(|of| has_result(pushed, of.to))
+            || self.view.refresh(LINEARIZE_MAX).await.is_ok();
+        for Move {
+            from,
+            gateway: old_gateway,
+            to: id,
+        } in moves
+        {
             if !has_result(pushed, id) {
-                let found = if is_current { self.view.connection(id).await.ok() } else { None };
+                let found = if is_current {
+                    self.view.connection(id).await.ok()
+                } else {
+                    None
+                };
                 let Some(found) = found else {
                     unsettled.gateways.insert(old_gateway);
                     continue;
                 };
-                let left = self.push_to_next(request, id, found.endpoints(), pushed, terms).await?;
+                let left = self
+                    .push_to_next(request, id, found.endpoints(), pushed, terms)
+                    .await?;
                 sought.extend(left.map(|gateway| (id, gateway)));
             }
-            from.into_iter().for_each(|from| self.view.departed().set_notified(from, self.view.revision()));
+            from.into_iter().for_each(|from| {
+                self.view
+                    .departed()
+                    .set_notified(from, self.view.revision())
+            });
         }
         Ok(sought)
     }
@@ -311,9 +416,21 @@ impl<V: View, L: Local> Router<V, L> {
         terms: Terms<'_>,
     ) -> Result<Option<Arc<str>>, PushRefused> {
         if found.value.is_empty() {
-            let session = self.view.sessions().value.into_iter().find(|(epoch, ..)| *epoch == id.epoch);
-            let remembered = || self.view.departed().connection(id).map(|former| former.gateway);
-            return Ok(session.map(|(_, session, _)| Arc::clone(&session.gateway)).or_else(remembered));
+            let session = self
+                .view
+                .sessions()
+                .value
+                .into_iter()
+                .find(|(epoch, ..)| *epoch == id.epoch);
+            let remembered = || {
+                self.view
+                    .departed()
+                    .connection(id)
+                    .map(|former| former.gateway)
+            };
+            return Ok(session
+                .map(|(_, session, _)| Arc::clone(&session.gateway))
+                .or_else(remembered));
         }
         let mut attempt = [Attempt::new(request, Ok(found))];
         self.attempt(&mut attempt, terms).await;
@@ -321,7 +438,9 @@ impl<V: View, L: Local> Router<V, L> {
             return Err(PushRefused::KeyReused { partly: true });
         }
         match attempt[0].receipts.pop() {
-            Some(receipt) if receipt.status == TargetStatus::Gone => return Ok(Some(receipt.gateway)),
+            Some(receipt) if receipt.status == TargetStatus::Gone => {
+                return Ok(Some(receipt.gateway));
+            }
             receipt => pushed.results.extend(receipt),
         }
         Ok(None)
@@ -344,23 +463,59 @@ fn note_receipts(request: &PushRequest, found: Vec<Receipt>, pushed: &mut PushRe
     for receipt in found {
         let id = receipt.id;
         match receipt.moved_to {
-            Some(_) if !request.may_wait && matches!(request.target, Target::Connection(_)) => continue,
-            Some(to) => moves.push(Move { from: Some(id), gateway: receipt.gateway, to }),
-            None if request.may_wait && receipt.status == TargetStatus::Queued => pushed.results.push(receipt),
+            Some(_) if !request.may_wait && matches!(request.target, Target::Connection(_)) => {
+                continue;
+            }
+            Some(to) => moves.push(Move {
+                from: Some(id),
+                gateway: receipt.gateway,
+                to,
+            }),
+            None if request.may_wait && receipt.status == TargetStatus::Queued => {
+                pushed.results.push(receipt)
+            }
             None => continue,
         }
-        pushed.results.retain(|result| result.id != id || !has_left(result));
+        pushed
+            .results
+            .retain(|result| result.id != id || !has_left(result));
     }
     moves
 }
 
 /// Delivery to the detached clients of these connections.
-fn for_detached(PushRequest { message, devices, may_wait, .. }: &PushRequest, ids: &[ConnectionId]) -> Delivery {
+fn for_detached(
+    PushRequest {
+        message,
+        devices,
+        may_wait,
+        ..
+    }: &PushRequest,
+    ids: &[ConnectionId],
+) -> Delivery {
     let without_payload = || {
         let (id, link) = (message.id.clone(), message.link);
-        Arc::new(Message { id, link, timeout_ms: NOTICE_TIMEOUT_MS, ..Message::default() })
+        Arc::new(Message {
+            id,
+            link,
+            timeout_ms: NOTICE_TIMEOUT_MS,
+            ..Message::default()
+        })
     };
-    let message = if *may_wait { Arc::clone(message) } else { without_payload() };
-    let to = DetachedRecipients { connections: ids.to_vec(), devices: Arc::clone(devices), may_wait: *may_wait };
-    Delivery { message, to: Recipients::Detached(Box::new(to)), resolved: 0, granted: 0 }
+    let message = if *may_wait {
+        Arc::clone(message)
+    } else {
+        without_payload()
+    };
+    let to = DetachedRecipients {
+        connections: ids.to_vec(),
+        devices: Arc::clone(devices),
+        may_wait: *may_wait,
+    };
+    Delivery {
+        message,
+        to: Recipients::Detached(Box::new(to)),
+        resolved: 0,
+        granted: 0,
+    }
 }

@@ -50,21 +50,39 @@ struct State {
 
 impl Default for FormerConnections {
     fn default() -> Self {
-        Self { state: ReadMostly::default(), gap_grown: Notify::new(), began: Instant::now(), most: DEPARTED_MAX.get() }
+        Self {
+            state: ReadMostly::default(),
+            gap_grown: Notify::new(),
+            began: Instant::now(),
+            most: DEPARTED_MAX.get(),
+        }
     }
 }
 
 /// Whether the client of a connection that ended for this reason may resume. A superseded one may,
 /// because its own reconnect may have taken its place.
 fn may_resume(reason: Reason) -> bool {
-    matches!(reason, Reason::Closed | Reason::NoPong | Reason::SlowConsumer | Reason::Drained | Reason::Superseded)
+    matches!(
+        reason,
+        Reason::Closed
+            | Reason::NoPong
+            | Reason::SlowConsumer
+            | Reason::Drained
+            | Reason::Superseded
+    )
 }
 
 impl FormerConnections {
     /// Adds the connections that the events of a revision end. Call this before reads show them.
     pub fn note(&self, revision: Revision, events: &[Event]) {
         for event in events {
-            if let Event::Closed { id, user, gateway, reason, .. } = event
+            if let Event::Closed {
+                id,
+                user,
+                gateway,
+                reason,
+                ..
+            } = event
                 && may_resume(*reason)
             {
                 self.add(revision, *id, user, gateway);
@@ -94,7 +112,12 @@ impl FormerConnections {
     /// Former connections of a user, in the order in which they ended.
     pub fn of_user(&self, user: &str) -> Vec<FormerConnection> {
         let state = self.state.read();
-        let mut former: Vec<_> = state.ring.of_user(user).filter(|end| self.is_recent(end)).map(former).collect();
+        let mut former: Vec<_> = state
+            .ring
+            .of_user(user)
+            .filter(|end| self.is_recent(end))
+            .map(former)
+            .collect();
         former.reverse();
         former
     }
@@ -106,12 +129,22 @@ impl FormerConnections {
 
     /// User of a former connection, if it is remembered.
     pub fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
-        self.state.read().ring.get(id).filter(|end| self.is_recent(end)).map(|end| end.user.into())
+        self.state
+            .read()
+            .ring
+            .get(id)
+            .filter(|end| self.is_recent(end))
+            .map(|end| end.user.into())
     }
 
     /// Former connection by id, if it is remembered.
     pub fn connection(&self, id: ConnectionId) -> Option<FormerConnection> {
-        self.state.read().ring.get(id).filter(|end| self.is_recent(end)).map(former)
+        self.state
+            .read()
+            .ring
+            .get(id)
+            .filter(|end| self.is_recent(end))
+            .map(former)
     }
 
     /// Number of ends that were dropped early since the last call.
@@ -130,12 +163,23 @@ impl FormerConnections {
                 _ => break,
             }
         }
-        if let Some(End { revision, .. }) = state.ring.oldest().filter(|_| state.ring.len() >= self.most) {
+        if let Some(End { revision, .. }) = state
+            .ring
+            .oldest()
+            .filter(|_| state.ring.len() >= self.most)
+        {
             state.ring.pop();
             state.dropped += 1;
             self.widen_gap(state, revision);
         }
-        state.ring.push(End { id, user, gateway, notified_from: Revision::MAX, revision, expiry_s: expiry(now_s) });
+        state.ring.push(End {
+            id,
+            user,
+            gateway,
+            notified_from: Revision::MAX,
+            revision,
+            expiry_s: expiry(now_s),
+        });
     }
 
     fn widen_gap(&self, state: &mut State, revision: Revision) {
@@ -160,7 +204,11 @@ fn expiry(now_s: u32) -> u32 {
 }
 
 fn former(end: End<'_>) -> FormerConnection {
-    FormerConnection { id: end.id, gateway: Arc::clone(end.gateway), notified_from: end.notified_from }
+    FormerConnection {
+        id: end.id,
+        gateway: Arc::clone(end.gateway),
+        notified_from: end.notified_from,
+    }
 }
 
 #[cfg(test)]
@@ -171,21 +219,44 @@ mod tests {
 
     fn closed(serial: u64, user: &str, reason: Reason) -> Event {
         let id = ConnectionId { epoch: 1, serial };
-        Event::Closed { id, user: user.into(), gateway: "gw-1".into(), granted: 1, reason, last: true }
+        Event::Closed {
+            id,
+            user: user.into(),
+            gateway: "gw-1".into(),
+            granted: 1,
+            reason,
+            last: true,
+        }
     }
 
     fn serials(departed: &FormerConnections, user: &str) -> Vec<u64> {
-        departed.of_user(user).iter().map(|former| former.id.serial).collect()
+        departed
+            .of_user(user)
+            .iter()
+            .map(|former| former.id.serial)
+            .collect()
     }
 
     #[tokio::test(start_paused = true)]
     async fn whoever_may_come_back_is_remembered_for_a_while() {
         let departed = FormerConnections::default();
-        departed.note(1, &[closed(1, "a", Reason::Closed), closed(2, "a", Reason::Kicked)]);
+        departed.note(
+            1,
+            &[
+                closed(1, "a", Reason::Closed),
+                closed(2, "a", Reason::Kicked),
+            ],
+        );
         tokio::time::advance(RESUME_WINDOW_MAX).await;
         departed.note(2, &[closed(3, "a", Reason::Drained)]);
         assert_eq!(serials(&departed, "a"), [1, 3]);
-        assert_eq!(departed.connection(ConnectionId { epoch: 1, serial: 2 }), None);
+        assert_eq!(
+            departed.connection(ConnectionId {
+                epoch: 1,
+                serial: 2
+            }),
+            None
+        );
         tokio::time::advance(SECOND).await;
         assert_eq!(serials(&departed, "a"), [3]);
         departed.note(3, &[closed(4, "b", Reason::Closed)]);
@@ -197,15 +268,31 @@ mod tests {
     async fn a_large_drain_displaces_nobody() {
         let departed = FormerConnections::default();
         departed.note(1, &[closed(0, "a", Reason::Closed)]);
-        (1..=110_000).for_each(|serial| departed.note(2, &[closed(serial, &serial.to_string(), Reason::Drained)]));
-        assert_eq!((serials(&departed, "a"), serials(&departed, "77"), departed.gap()), (vec![0], vec![77], None));
+        (1..=110_000).for_each(|serial| {
+            departed.note(2, &[closed(serial, &serial.to_string(), Reason::Drained)])
+        });
+        assert_eq!(
+            (
+                serials(&departed, "a"),
+                serials(&departed, "77"),
+                departed.gap()
+            ),
+            (vec![0], vec![77], None)
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_dropped_end_leaves_a_gap_until_its_client_can_resume_no_more() {
-        let departed = FormerConnections { most: 2, ..FormerConnections::default() };
-        (1..=3).for_each(|serial| departed.note(10 * serial, &[closed(serial, "a", Reason::Closed)]));
-        assert_eq!((serials(&departed, "a"), departed.take_dropped()), (vec![2, 3], 1));
+        let departed = FormerConnections {
+            most: 2,
+            ..FormerConnections::default()
+        };
+        (1..=3)
+            .for_each(|serial| departed.note(10 * serial, &[closed(serial, "a", Reason::Closed)]));
+        assert_eq!(
+            (serials(&departed, "a"), departed.take_dropped()),
+            (vec![2, 3], 1)
+        );
         tokio::time::advance(RESUME_WINDOW_MAX).await;
         assert!(departed.gap() >= Some(10));
         departed.note_gap(5);

@@ -49,7 +49,8 @@ const REPORT_MAX: usize = 1024;
 const DEVICES_MAX: usize = 8;
 
 /// Answers of this process's own gateway; `None` if it does not have the session.
-pub(crate) type OwnGateway = Box<dyn Fn(Epoch, &DetachedAsk) -> Option<DetachedAnswer> + Send + Sync>;
+pub(crate) type OwnGateway =
+    Box<dyn Fn(Epoch, &DetachedAsk) -> Option<DetachedAnswer> + Send + Sync>;
 
 /// Detached clients that the gateways have named.
 #[derive(Debug, Default)]
@@ -110,16 +111,34 @@ impl GatewayState {
 }
 
 impl GatewaySearch {
-    pub(crate) fn new(view: Arc<dyn View>, own: OwnGateway, links: QueryLinks, process: Arc<str>) -> Self {
+    pub(crate) fn new(
+        view: Arc<dyn View>,
+        own: OwnGateway,
+        links: QueryLinks,
+        process: Arc<str>,
+    ) -> Self {
         let (state, warnings) = (Lock::default(), LogThrottle::every(WARN_EVERY));
-        Self { view, own, links, process, state, has_work: Notify::new(), warnings }
+        Self {
+            view,
+            own,
+            links,
+            process,
+            state,
+            has_work: Notify::new(),
+            warnings,
+        }
     }
 
     /// Sessions of the gateways that may have detached clients of this receiver within the gap.
     pub(crate) fn candidates(&self, who: &Who) -> Vec<(Epoch, Arc<Session>)> {
-        let Some(gap) = self.view.departed().gap() else { return Vec::new() };
+        let Some(gap) = self.view.departed().gap() else {
+            return Vec::new();
+        };
         let is_excluded = |state: &State| {
-            let mut filtered = state.gateways.values().filter(|gateway| gateway.filtered_at >= gap);
+            let mut filtered = state
+                .gateways
+                .values()
+                .filter(|gateway| gateway.filtered_at >= gap);
             state.covered >= gap && !filtered.any(|gateway| gateway.may_have(who, gap))
         };
         if is_excluded(&self.state.lock()) {
@@ -129,7 +148,12 @@ impl GatewaySearch {
         let state = self.state.lock();
         sessions.retain(|(epoch, _)| {
             let is_of_other = matches!(who, Who::Holder(id) if id.epoch != *epoch);
-            *epoch <= gap && !is_of_other && state.gateways.get(epoch).is_none_or(|of| of.may_have(who, gap))
+            *epoch <= gap
+                && !is_of_other
+                && state
+                    .gateways
+                    .get(epoch)
+                    .is_none_or(|of| of.may_have(who, gap))
         });
         sessions
     }
@@ -137,16 +161,24 @@ impl GatewaySearch {
     /// Asks the gateways for the detached clients of a receiver that may have left within the gap.
     pub(crate) async fn find(&self, who: &Who) -> SearchResult {
         let candidates = self.candidates(who);
-        let answers = join_all(candidates.iter().map(async |(epoch, session)| match self.is_silent(*epoch) {
-            true => Err(QueryFailure::Silent),
-            false => self.ask(&self.links, *epoch, session, DetachedAsk::Of(who.clone())).await,
+        let answers = join_all(candidates.iter().map(async |(epoch, session)| {
+            match self.is_silent(*epoch) {
+                true => Err(QueryFailure::Silent),
+                false => {
+                    self.ask(&self.links, *epoch, session, DetachedAsk::Of(who.clone()))
+                        .await
+                }
+            }
         }));
         let mut result = SearchResult::default();
         for (answer, (epoch, session)) in answers.await.into_iter().zip(&candidates) {
             match answer {
                 Ok(DetachedAnswer::Of(Some((user, ids)))) => {
-                    let ended =
-                        |id| EndedConnection { id, user: Arc::clone(&user), gateway: Arc::clone(&session.gateway) };
+                    let ended = |id| EndedConnection {
+                        id,
+                        user: Arc::clone(&user),
+                        gateway: Arc::clone(&session.gateway),
+                    };
                     result.found.extend(ids.into_iter().map(ended));
                 }
                 Ok(_) | Err(QueryFailure::Unsupported) => {}
@@ -161,13 +193,18 @@ impl GatewaySearch {
 
     /// Whether a gateway has not answered since it let a query or a notice pass.
     pub(crate) fn is_silent(&self, epoch: Epoch) -> bool {
-        self.state.lock().gateways.get(&epoch).is_some_and(|gateway| gateway.is_silent)
+        self.state
+            .lock()
+            .gateways
+            .get(&epoch)
+            .is_some_and(|gateway| gateway.is_silent)
     }
 
     pub(crate) fn note_silence(&self, epoch: Epoch) {
         let mut state = self.state.lock();
         let gateway = state.gateways.entry(epoch).or_default();
-        (gateway.is_silent, gateway.matters_until) = (true, Some(Deadline::after(RESUME_WINDOW_MAX)));
+        (gateway.is_silent, gateway.matters_until) =
+            (true, Some(Deadline::after(RESUME_WINDOW_MAX)));
         self.has_work.notify_one();
     }
 
@@ -179,10 +216,25 @@ impl GatewaySearch {
         devices: &[Arc<str>],
         resolved: Revision,
     ) {
-        let receiver = (target.clone(), if devices.len() <= DEVICES_MAX { devices.to_vec() } else { Vec::new() });
-        for (epoch, _) in self.sessions().into_iter().filter(|(_, session)| gateways.contains(&session.gateway)) {
-            self.state.lock().gateways.entry(epoch).or_default().matters_until =
-                Some(Deadline::after(RESUME_WINDOW_MAX));
+        let receiver = (
+            target.clone(),
+            if devices.len() <= DEVICES_MAX {
+                devices.to_vec()
+            } else {
+                Vec::new()
+            },
+        );
+        for (epoch, _) in self
+            .sessions()
+            .into_iter()
+            .filter(|(_, session)| gateways.contains(&session.gateway))
+        {
+            self.state
+                .lock()
+                .gateways
+                .entry(epoch)
+                .or_default()
+                .matters_until = Some(Deadline::after(RESUME_WINDOW_MAX));
             self.enqueue(epoch, receiver.clone(), resolved);
         }
         self.has_work.notify_one();
@@ -192,7 +244,10 @@ impl GatewaySearch {
         let mut state = self.state.lock();
         let unreported = &mut state.gateways.entry(epoch).or_default().unreported;
         if unreported.len() < UNREPORTED_MAX.get() || unreported.contains_key(&receiver) {
-            unreported.entry(receiver).and_modify(|first| *first = resolved.min(*first)).or_insert(resolved);
+            unreported
+                .entry(receiver)
+                .and_modify(|first| *first = resolved.min(*first))
+                .or_insert(resolved);
         } else {
             self.count_dropped("missed_push", 1);
         }
@@ -204,7 +259,10 @@ impl GatewaySearch {
     }
 
     fn count_dropped(&self, kind: &'static str, count: u64) {
-        let labels = [("process", Arc::clone(&self.process)), ("kind", kind.into())];
+        let labels = [
+            ("process", Arc::clone(&self.process)),
+            ("kind", kind.into()),
+        ];
         metrics::counter!("switchboard_push_forgotten_total", &labels).increment(count);
         if self.warnings.is_due() {
             tracing::warn!(kind, "the memory about disconnected clients is full");
@@ -223,7 +281,10 @@ impl GatewaySearch {
             // The sessions of a gap are known only when the view shows it.
             let is_shown = gap <= Some(self.view.revision());
             let due = self.begin_rounds(gap, is_shown);
-            rounds.extend(due.into_iter().map(|(epoch, session)| self.round(epoch, session)));
+            rounds.extend(
+                due.into_iter()
+                    .map(|(epoch, session)| self.round(epoch, session)),
+            );
             tokio::select! {
                 () = departed.gap_grown.notified() => {}
                 () = self.has_work.notified() => {}
@@ -238,7 +299,11 @@ impl GatewaySearch {
         let State { gateways, covered } = &mut *self.state.lock();
         let mut sessions = self.sessions();
         // The clients of an ended session resume without replay, so they need no report.
-        gateways.retain(|epoch, _| sessions.binary_search_by_key(epoch, |(epoch, _)| *epoch).is_ok());
+        gateways.retain(|epoch, _| {
+            sessions
+                .binary_search_by_key(epoch, |(epoch, _)| *epoch)
+                .is_ok()
+        });
         let mut is_covered = is_shown;
         sessions.retain(|(epoch, _)| {
             let gateway = gateways.entry(*epoch).or_default();
@@ -251,7 +316,8 @@ impl GatewaySearch {
             }
             let needs_filter = gap.is_some_and(|gap| *epoch <= gap && gateway.filtered_at < gap);
             is_covered &= !needs_filter;
-            let is_due = (needs_filter && is_shown) || gateway.is_silent || !gateway.unreported.is_empty();
+            let is_due =
+                (needs_filter && is_shown) || gateway.is_silent || !gateway.unreported.is_empty();
             is_due && !std::mem::replace(&mut gateway.is_in_round, true)
         });
         *covered = gap.filter(|_| is_covered).unwrap_or_default();
@@ -263,24 +329,44 @@ impl GatewaySearch {
         // A stream of its own ends with the round, and does not pause after a failure of another.
         let (links, mut pause) = (self.links.another(), Deadline::after(ROUND));
         let mut has_answered = self.send_reports(&links, epoch, &session).await;
-        let (revision, gap) = (self.view.revision(), self.view.departed().gap().filter(|gap| epoch <= *gap));
-        if has_answered && gap > self.state.lock().gateways.get(&epoch).map(|gateway| gateway.filtered_at) {
+        let (revision, gap) = (
+            self.view.revision(),
+            self.view.departed().gap().filter(|gap| epoch <= *gap),
+        );
+        if has_answered
+            && gap
+                > self
+                    .state
+                    .lock()
+                    .gateways
+                    .get(&epoch)
+                    .map(|gateway| gateway.filtered_at)
+        {
             let filter = match self.ask(&links, epoch, &session, DetachedAsk::Users).await {
                 Ok(DetachedAnswer::Users(filter)) => Some(filter),
                 Ok(_) | Err(QueryFailure::Unsupported) => Some(UserFilter::default()),
                 Err(QueryFailure::Silent) => None,
             };
             has_answered = filter.is_some();
-            if let Some((filter, gateway)) = filter.zip(self.state.lock().gateways.get_mut(&epoch)) {
+            if let Some((filter, gateway)) = filter.zip(self.state.lock().gateways.get_mut(&epoch))
+            {
                 // A memory that overflows all the time fetches a megabyte a second at most.
                 pause = pause.extended(Duration::from_micros(filter.bytes() as u64));
                 (gateway.filter, gateway.filtered_at) = (filter, revision);
             }
         }
-        self.state.lock().gateways.entry(epoch).and_modify(|gateway| gateway.is_silent = !has_answered);
+        self.state
+            .lock()
+            .gateways
+            .entry(epoch)
+            .and_modify(|gateway| gateway.is_silent = !has_answered);
         drop(links);
         pause.passed().await;
-        self.state.lock().gateways.entry(epoch).and_modify(|gateway| gateway.is_in_round = false);
+        self.state
+            .lock()
+            .gateways
+            .entry(epoch)
+            .and_modify(|gateway| gateway.is_in_round = false);
     }
 
     /// Sends all reports that wait for a gateway. Returns whether it has answered. The first report
@@ -289,17 +375,27 @@ impl GatewaySearch {
         let mut taken = Vec::new();
         loop {
             let missed = |((target, devices), resolved): &((Target, Vec<Arc<str>>), Revision)| {
-                Some(MissedPush { who: target.who()?, devices: devices.clone(), resolved: *resolved })
+                Some(MissedPush {
+                    who: target.who()?,
+                    devices: devices.clone(),
+                    resolved: *resolved,
+                })
             };
             let report = DetachedAsk::Missed(taken.iter().filter_map(missed).collect());
             if self.ask(links, epoch, session, report).await == Err(QueryFailure::Silent) {
-                taken.into_iter().for_each(|(receiver, resolved)| self.enqueue(epoch, receiver, resolved));
+                taken
+                    .into_iter()
+                    .for_each(|(receiver, resolved)| self.enqueue(epoch, receiver, resolved));
                 return false;
             }
             let mut state = self.state.lock();
-            let Some(gateway) = state.gateways.get_mut(&epoch) else { return true };
+            let Some(gateway) = state.gateways.get_mut(&epoch) else {
+                return true;
+            };
             gateway.is_silent = false;
-            taken = std::iter::from_fn(|| gateway.unreported.pop_first()).take(REPORT_MAX).collect();
+            taken = std::iter::from_fn(|| gateway.unreported.pop_first())
+                .take(REPORT_MAX)
+                .collect();
             if taken.is_empty() {
                 return true;
             }
@@ -317,7 +413,10 @@ impl GatewaySearch {
             return Ok(answer);
         }
         let to = GatewayPeer::of(session).ok_or(QueryFailure::Unsupported)?;
-        match links.try_ask(&to, GatewayAsk::Detached(ask), ASK_WITHIN).await? {
+        match links
+            .try_ask(&to, GatewayAsk::Detached(ask), ASK_WITHIN)
+            .await?
+        {
             GatewayAnswer::Detached(answer) => Ok(answer),
             _ => Err(QueryFailure::Silent),
         }

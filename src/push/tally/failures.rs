@@ -52,9 +52,19 @@ impl Failures {
         for (gateway, status) in faults {
             let before = all.get(&gateway);
             if before.is_some() || all.len() < GATEWAYS_MAX {
-                let pushes = 1 + before.filter(|failure| failure.is_recent(now_ms)).map_or(0, |failure| failure.pushes);
+                let pushes = 1 + before
+                    .filter(|failure| failure.is_recent(now_ms))
+                    .map_or(0, |failure| failure.pushes);
                 self.names.fetch_or(bit(&gateway), Ordering::Relaxed);
-                all.insert(gateway, Failure { pushes, status, at_ms: now_ms, revision });
+                all.insert(
+                    gateway,
+                    Failure {
+                        pushes,
+                        status,
+                        at_ms: now_ms,
+                        revision,
+                    },
+                );
             }
         }
         self.until_ms.store(now_ms + KEPT_MS, Ordering::Relaxed);
@@ -67,7 +77,10 @@ impl Failures {
         }
         let mut all = self.by_gateway.lock();
         if all.remove(gateway).is_some() {
-            self.names.store(all.keys().fold(0, |names, name| names | bit(name)), Ordering::Relaxed);
+            self.names.store(
+                all.keys().fold(0, |names, name| names | bit(name)),
+                Ordering::Relaxed,
+            );
             if all.is_empty() {
                 self.until_ms.store(0, Ordering::Relaxed);
             }
@@ -75,10 +88,18 @@ impl Failures {
     }
 
     /// Recent failures of the sessions that still live. `epochs` has these by name.
-    pub(super) fn list(&self, epochs: &BTreeMap<&str, Epoch>, process: &str, now_ms: u64) -> Vec<FailingGateway> {
+    pub(super) fn list(
+        &self,
+        epochs: &BTreeMap<&str, Epoch>,
+        process: &str,
+        now_ms: u64,
+    ) -> Vec<FailingGateway> {
         let all = self.by_gateway.lock();
         let current = all.iter().filter(|&(gateway, failure)| {
-            failure.is_recent(now_ms) && epochs.get(&**gateway).is_some_and(|epoch| *epoch <= failure.revision)
+            failure.is_recent(now_ms)
+                && epochs
+                    .get(&**gateway)
+                    .is_some_and(|epoch| *epoch <= failure.revision)
         });
         let body = |(gateway, failure): (&Arc<str>, &Failure)| FailingGateway {
             gateway: gateway.to_string(),
@@ -99,7 +120,9 @@ impl Failure {
 
 /// Bit of a name in the Bloom filter.
 fn bit(name: &str) -> u64 {
-    1 << (name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())) % u64::BITS)
+    1 << (name.bytes().fold(0_u32, |hash, byte| {
+        hash.wrapping_mul(31).wrapping_add(byte.into())
+    }) % u64::BITS)
 }
 
 #[cfg(test)]
@@ -107,7 +130,11 @@ mod tests {
     use super::*;
 
     fn fail(failures: &Failures, gateway: &str, now_ms: u64) {
-        failures.add(vec![(gateway.into(), TargetStatus::Unreachable)], 10, now_ms);
+        failures.add(
+            vec![(gateway.into(), TargetStatus::Unreachable)],
+            10,
+            now_ms,
+        );
     }
 
     #[test]
@@ -119,7 +146,10 @@ mod tests {
         failures.end("answers");
         let epochs = BTreeMap::from([("answers", 3), ("stays", 10), ("restarted", 11)]);
         let listed = failures.list(&epochs, "node 1", 1500);
-        let listed: Vec<_> = listed.iter().map(|one| (&*one.gateway, one.pushes, one.age_ms)).collect();
+        let listed: Vec<_> = listed
+            .iter()
+            .map(|one| (&*one.gateway, one.pushes, one.age_ms))
+            .collect();
         assert_eq!(listed, [("stays", 2, 500)]);
         assert!(failures.has_any(1500) && !failures.has_any(1000 + KEPT_MS));
         assert_eq!(failures.list(&epochs, "node 1", 1000 + KEPT_MS), []);
@@ -131,6 +161,11 @@ mod tests {
         (0..GATEWAYS_MAX + 9).for_each(|number| fail(&failures, &format!("gw-{number}"), 0));
         assert_eq!(failures.by_gateway.lock().len(), GATEWAYS_MAX);
         fail(&failures, "late", KEPT_MS);
-        assert_eq!(failures.list(&BTreeMap::from([("late", 1)]), "node 1", KEPT_MS).len(), 1);
+        assert_eq!(
+            failures
+                .list(&BTreeMap::from([("late", 1)]), "node 1", KEPT_MS)
+                .len(),
+            1
+        );
     }
 }

@@ -24,6 +24,11 @@ impl Outages {
             age_ms: now_ms.saturating_sub(*at_ms),
             process: process.to_owned(),
         };
-        self.0.lock().iter().map(body).filter(|outage| outage.age_ms < INTERVALS * INTERVAL_MS).collect()
+        self.0
+            .lock()
+            .iter()
+            .map(body)
+            .filter(|outage| outage.age_ms < INTERVALS * INTERVAL_MS)
+            .collect()
     }
 }

@@ -28,7 +28,9 @@ impl Series {
         let seen = cell.load(Ordering::Relaxed);
         // If the exchange fails, another thread has begun the interval.
         if seen & !COUNT == stamp
-            || cell.compare_exchange(seen, stamp + 1, Ordering::Relaxed, Ordering::Relaxed).is_err()
+            || cell
+                .compare_exchange(seen, stamp + 1, Ordering::Relaxed, Ordering::Relaxed)
+                .is_err()
         {
             cell.fetch_add(1, Ordering::Relaxed);
         }
@@ -36,10 +38,16 @@ impl Series {
 
     /// Count of the interval that lies `back` intervals before the current one.
     pub(super) fn get(&self, now_ms: u64, back: u64) -> u64 {
-        let Some(interval) = (now_ms / INTERVAL_MS).checked_sub(back) else { return 0 };
+        let Some(interval) = (now_ms / INTERVAL_MS).checked_sub(back) else {
+            return 0;
+        };
         let (cell, stamp) = self.cell(interval);
         let value = cell.load(Ordering::Relaxed);
-        if value & !COUNT == stamp { value & COUNT } else { 0 }
+        if value & !COUNT == stamp {
+            value & COUNT
+        } else {
+            0
+        }
     }
 
     /// Cell of an interval, with the upper bits that mark the cell as current.

@@ -5,9 +5,13 @@ use super::*;
 #[tokio::test]
 async fn a_gateway_gets_one_frame_for_a_batch_and_a_second_one_only_for_the_failures() {
     let bench = Bench::new();
-    let ids: Vec<_> = (0..100).map(|serial| bench.client(serial, &format!("u{serial}"), "web")).collect();
+    let ids: Vec<_> = (0..100)
+        .map(|serial| bench.client(serial, &format!("u{serial}"), "web"))
+        .collect();
     bench.view.catch_up();
-    let pushes: Vec<_> = (0..100).map(|user| to_user(&format!("u{user}"), "m")).collect();
+    let pushes: Vec<_> = (0..100)
+        .map(|user| to_user(&format!("u{user}"), "m"))
+        .collect();
     assert!(bench.router.push(&pushes).await.iter().all(Result::is_ok));
     assert_eq!((bench.frames(), bench.linearized()), (vec![100], 0));
 
@@ -16,7 +20,10 @@ async fn a_gateway_gets_one_frame_for_a_batch_and_a_second_one_only_for_the_fail
     bench.view.departed.set_notified(ids[7], 0);
     bench.client(107, "u7", "web");
     let pushed = bench.router.push(&pushes).await;
-    assert_eq!(statuses(pushed[7].as_ref().unwrap()), [(107, TargetStatus::Written)]);
+    assert_eq!(
+        statuses(pushed[7].as_ref().unwrap()),
+        [(107, TargetStatus::Written)]
+    );
     assert_eq!((bench.frames(), bench.linearized()), (vec![100, 100, 1], 1));
 }
 
@@ -27,11 +34,18 @@ async fn pushes_that_wait_for_clients_are_one_unit_for_each_receiver() {
     bench.client(2, "b", "web");
     bench.view.catch_up();
     let asking = |user: &str| {
-        let message = Message { id: user.into(), ack: Ack::Client, ..Message::default() };
+        let message = Message {
+            id: user.into(),
+            ack: Ack::Client,
+            ..Message::default()
+        };
         PushRequest::new(Target::User(user.into()), message)
     };
     let pushed = bench.router.push(&["b", "a", "b"].map(asking)).await;
-    let serials: Vec<_> = pushed.iter().map(|pushed| statuses(pushed.as_ref().unwrap())[0].0).collect();
+    let serials: Vec<_> = pushed
+        .iter()
+        .map(|pushed| statuses(pushed.as_ref().unwrap())[0].0)
+        .collect();
     assert_eq!((serials, bench.frames()), (vec![2, 1, 2], vec![1, 2]));
 }
 
@@ -41,9 +55,29 @@ async fn a_retry_keeps_the_order_of_all_pushes_to_its_user() {
     bench.client(1, "a", "web");
     bench.view.catch_up();
     bench.client(2, "a", "phone");
-    let to_phone = PushRequest { devices: ["phone".into()].into(), is_cached: true, ..to_user("a", "second") };
-    bench.router.push(&[PushRequest { is_cached: true, ..to_user("a", "first") }, to_phone]).await;
-    assert_eq!(bench.sent(), [(1, "first".into()), (2, "first".into()), (2, "second".into())]);
+    let to_phone = PushRequest {
+        devices: ["phone".into()].into(),
+        is_cached: true,
+        ..to_user("a", "second")
+    };
+    bench
+        .router
+        .push(&[
+            PushRequest {
+                is_cached: true,
+                ..to_user("a", "first")
+            },
+            to_phone,
+        ])
+        .await;
+    assert_eq!(
+        bench.sent(),
+        [
+            (1, "first".into()),
+            (2, "first".into()),
+            (2, "second".into())
+        ]
+    );
 }
 
 #[tokio::test]
@@ -52,9 +86,28 @@ async fn a_connection_in_a_batch_shares_its_unit_only_with_its_user() {
     let of_a = bench.client(1, "a", "web");
     bench.client(2, "b", "web");
     bench.view.catch_up();
-    let asking = |target| PushRequest::new(target, Message { ack: Ack::Client, ..Message::default() });
-    let targets = [Target::Connection(of_a), Target::User("b".into()), Target::User("a".into())];
-    assert!(bench.router.push(&targets.map(asking)).await.iter().all(Result::is_ok));
+    let asking = |target| {
+        PushRequest::new(
+            target,
+            Message {
+                ack: Ack::Client,
+                ..Message::default()
+            },
+        )
+    };
+    let targets = [
+        Target::Connection(of_a),
+        Target::User("b".into()),
+        Target::User("a".into()),
+    ];
+    assert!(
+        bench
+            .router
+            .push(&targets.map(asking))
+            .await
+            .iter()
+            .all(Result::is_ok)
+    );
     assert_eq!(bench.frames(), [2, 1]);
 }
 
@@ -65,7 +118,10 @@ async fn a_user_with_too_many_connections_fails_no_other_push_of_the_batch() {
     bench.client(2, "b", "web");
     bench.view.catch_up();
     *bench.view.crowded.lock().unwrap() = Some("crowd");
-    let pushed = bench.router.push(&["a", "crowd", "b"].map(|user| to_user(user, user))).await;
+    let pushed = bench
+        .router
+        .push(&["a", "crowd", "b"].map(|user| to_user(user, user)))
+        .await;
     assert_eq!(pushed[1], Err(FreshnessError::TooMany.into()));
     assert_eq!(bench.sent(), [(1, "a".into()), (2, "b".into())]);
 }

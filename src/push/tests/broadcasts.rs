@@ -16,20 +16,47 @@ impl Sockets {
     pub(super) fn broadcast(&self, message: &Message) -> DeliveryResult {
         let epoch = self.epoch.lock().unwrap().unwrap();
         let open = self.open.lock().unwrap();
-        self.sent.lock().unwrap().extend(open.iter().map(|serial| (*serial, Arc::<str>::from(&*message.id))));
-        let receipt = |serial: &u64| Receipt::new(ConnectionId { epoch, serial: *serial }, TargetStatus::Written);
-        let totals = BroadcastTotals { delivered: open.len() as u64, ..BroadcastTotals::default() };
-        DeliveryResult { receipts: open.iter().map(receipt).collect(), ..totals.into() }
+        self.sent.lock().unwrap().extend(
+            open.iter()
+                .map(|serial| (*serial, Arc::<str>::from(&*message.id))),
+        );
+        let receipt = |serial: &u64| {
+            Receipt::new(
+                ConnectionId {
+                    epoch,
+                    serial: *serial,
+                },
+                TargetStatus::Written,
+            )
+        };
+        let totals = BroadcastTotals {
+            delivered: open.len() as u64,
+            ..BroadcastTotals::default()
+        };
+        DeliveryResult {
+            receipts: open.iter().map(receipt).collect(),
+            ..totals.into()
+        }
     }
 }
 
 impl LaggingView {
     fn join(&self, epoch: Epoch, topic: &str) {
-        self.apply(Command::Batch(Batch { epoch, seq: None, ops: vec![Op::Join { topics: vec![topic.into()] }] }));
+        self.apply(Command::Batch(Batch {
+            epoch,
+            seq: None,
+            ops: vec![Op::Join {
+                topics: vec![topic.into()],
+            }],
+        }));
     }
 
     fn end(&self, epoch: Epoch) {
-        self.apply(Command::EndSession { epoch, reason: Reason::Expired, fenced: true });
+        self.apply(Command::EndSession {
+            epoch,
+            reason: Reason::Expired,
+            fenced: true,
+        });
     }
 }
 
@@ -53,27 +80,57 @@ async fn a_topic_goes_to_the_gateways_that_have_subscribers() {
     bench.view.join(bench.here, "room");
     bench.view.catch_up();
     let pushed = bench.push(to_topic("m")).await.unwrap();
-    let totals = BroadcastTotals { delivered: 2, ..BroadcastTotals::default() };
-    assert_eq!((statuses(&pushed).len(), pushed.totals, pushed.revision), (2, Some(Box::new(totals)), 5));
+    let totals = BroadcastTotals {
+        delivered: 2,
+        ..BroadcastTotals::default()
+    };
+    assert_eq!(
+        (statuses(&pushed).len(), pushed.totals, pushed.revision),
+        (2, Some(Box::new(totals)), 5)
+    );
     assert_eq!((bench.sent().len(), bench.linearized()), (2, 0));
-    assert_eq!(*bench.sockets.resolved.lock().unwrap(), 5, "the gateway can tell who has gone elsewhere since");
+    assert_eq!(
+        *bench.sockets.resolved.lock().unwrap(),
+        5,
+        "the gateway can tell who has gone elsewhere since"
+    );
 }
 
 #[tokio::test]
 async fn a_topic_that_nobody_is_known_to_have_is_looked_for_once_linearizably() {
     let bench = Bench::new();
-    assert_eq!(bench.push(to_topic("m")).await, Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false }));
+    assert_eq!(
+        bench.push(to_topic("m")).await,
+        Err(PushRefused::Offline {
+            as_of: 1,
+            queued: 0,
+            is_stale: false
+        })
+    );
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
     *bench.view.no_quorum.lock().unwrap() = true;
-    assert_eq!(bench.push(to_topic("m")).await, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
+    assert_eq!(
+        bench.push(to_topic("m")).await,
+        Err(PushRefused::Unavailable(FreshnessError::NoQuorum))
+    );
     *bench.view.no_quorum.lock().unwrap() = false;
     let pushed = bench.push(to_topic("m")).await.unwrap();
-    assert_eq!((statuses(&pushed), bench.linearized()), (vec![(1, TargetStatus::Written)], 3));
+    assert_eq!(
+        (statuses(&pushed), bench.linearized()),
+        (vec![(1, TargetStatus::Written)], 3)
+    );
     // The directory still shows the last subscriber, but the gateway knows that the subscriber has
     // left.
     bench.sockets.open.lock().unwrap().clear();
-    assert_eq!(bench.push(to_topic("m")).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
+    assert_eq!(
+        bench.push(to_topic("m")).await,
+        Err(PushRefused::Offline {
+            as_of: 3,
+            queued: 0,
+            is_stale: false
+        })
+    );
 }
 
 #[tokio::test]
@@ -83,7 +140,12 @@ async fn a_gateway_that_can_not_be_asked_is_named_and_never_offline() {
     bench.view.join(dead, "room");
     bench.view.catch_up();
     let unreached = bench.push(to_topic("m")).await;
-    assert_eq!(unreached, Err(PushRefused::Unreached { gateways: vec!["dead".into()] }));
+    assert_eq!(
+        unreached,
+        Err(PushRefused::Unreached {
+            gateways: vec!["dead".into()]
+        })
+    );
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
     let totals = |pushed: PushReport| pushed.totals.unwrap();
@@ -115,7 +177,10 @@ async fn a_process_that_has_another_session_by_now_is_not_asked_twice() {
     let next = bench.view.open("here", Some(&nowhere()));
     bench.view.join(next, "room");
     // The gateway had no recipient, so the router reads once more.
-    assert!(matches!(bench.push(to_topic("m")).await, Err(PushRefused::Offline { .. })));
+    assert!(matches!(
+        bench.push(to_topic("m")).await,
+        Err(PushRefused::Offline { .. })
+    ));
     assert_eq!(bench.linearized(), 1);
 }
 
@@ -134,7 +199,10 @@ async fn in_a_batch_what_goes_to_many_keeps_its_place_among_the_others() {
         to_topic("6"),
     ];
     let answers = bench.router.push(&requests).await;
-    assert_eq!(answers.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, true, true, true, false, true]);
+    assert_eq!(
+        answers.iter().map(Result::is_ok).collect::<Vec<_>>(),
+        [true, true, true, true, false, true]
+    );
     let sent: Vec<String> = bench.sent().into_iter().map(|(_, id)| id).collect();
     assert_eq!(sent, ["1", "2", "3", "4", "6"]);
 }
@@ -159,10 +227,25 @@ impl CustomGateway {
         let deliver_url = Some(format!("http://{}/", listener.address()).into());
         let routes = axum::Router::new().route("/", post(deliver));
         let mut server = JoinSet::new();
-        server.spawn(serve(listener, routes, ServeLimits::default(), CancellationToken::new()));
-        let epoch = bench.view.open_at(name, GatewayAddresses { deliver_url, ..GatewayAddresses::default() });
+        server.spawn(serve(
+            listener,
+            routes,
+            ServeLimits::default(),
+            CancellationToken::new(),
+        ));
+        let epoch = bench.view.open_at(
+            name,
+            GatewayAddresses {
+                deliver_url,
+                ..GatewayAddresses::default()
+            },
+        );
         bench.view.join(epoch, "room");
-        Self { epoch, sent, _server: server }
+        Self {
+            epoch,
+            sent,
+            _server: server,
+        }
     }
 }
 
@@ -175,17 +258,31 @@ async fn a_gateway_of_ones_own_is_posted_what_is_for_many_and_says_how_many_it_r
     bench.view.catch_up();
     let named = |id: &str| {
         let request = to_topic(id);
-        let message = Message { topic: Some("room".into()), event: Some("e".into()), ..(*request.message).clone() };
-        PushRequest { message: Arc::new(message), devices: ["web".into()].into(), ..request }
+        let message = Message {
+            topic: Some("room".into()),
+            event: Some("e".into()),
+            ..(*request.message).clone()
+        };
+        PushRequest {
+            message: Arc::new(message),
+            devices: ["web".into()].into(),
+            ..request
+        }
     };
     let answers = bench.router.push(&[named("m-1"), named("m-2")]).await;
     for (answer, id) in answers.into_iter().zip(["m-1", "m-2"]) {
         let totals = answer.unwrap().totals.unwrap();
         assert_eq!(
             totals,
-            Box::new(BroadcastTotals { delivered: 4, failed: 1, unanswered: Vec::new(), ..BroadcastTotals::default() })
+            Box::new(BroadcastTotals {
+                delivered: 4,
+                failed: 1,
+                unanswered: Vec::new(),
+                ..BroadcastTotals::default()
+            })
         );
-        let expected = json!({"id": id, "topic": "room", "event": "e", "data": 1, "devices": ["web"]});
+        let expected =
+            json!({"id": id, "topic": "room", "event": "e", "data": 1, "devices": ["web"]});
         assert_eq!(own.sent.recv().await.unwrap(), expected, "in order");
     }
     // A custom gateway without connections gets no broadcast to all. `topic` is absent in such a
@@ -193,7 +290,10 @@ async fn a_gateway_of_ones_own_is_posted_what_is_for_many_and_says_how_many_it_r
     bench.view.register(own.epoch, 9, "z", "web");
     bench.view.catch_up();
     bench.push(request(Target::All, "m-3")).await.unwrap();
-    assert_eq!(own.sent.recv().await.unwrap(), json!({"id": "m-3", "all": true, "data": 1}));
+    assert_eq!(
+        own.sent.recv().await.unwrap(),
+        json!({"id": "m-3", "all": true, "data": 1})
+    );
     assert_eq!(bench.linearized(), 0);
 }
 
@@ -202,8 +302,15 @@ async fn one_of_ones_own_that_does_not_say_how_many_counts_as_unanswered() {
     let bench = Bench::new();
     let mut own = CustomGateway::open(&bench, "own", json!({"results": []})).await;
     bench.view.catch_up();
-    assert_eq!(bench.push(to_topic("m")).await, Err(PushRefused::Timeout), "it may have written it");
-    assert!(own.sent.recv().await.is_some() && own.sent.try_recv().is_err(), "it is not sent twice");
+    assert_eq!(
+        bench.push(to_topic("m")).await,
+        Err(PushRefused::Timeout),
+        "it may have written it"
+    );
+    assert!(
+        own.sent.recv().await.is_some() && own.sent.try_recv().is_err(),
+        "it is not sent twice"
+    );
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
     let totals = bench.push(to_topic("m")).await.unwrap().totals.unwrap();

@@ -4,7 +4,13 @@ use super::*;
 
 fn list(users: &[&str]) -> Vec<PushRequest> {
     let first = to_user("", "m");
-    users.iter().map(|user| PushRequest { target: Target::User((*user).into()), ..first.clone() }).collect()
+    users
+        .iter()
+        .map(|user| PushRequest {
+            target: Target::User((*user).into()),
+            ..first.clone()
+        })
+        .collect()
 }
 
 #[tokio::test]
@@ -17,11 +23,24 @@ async fn a_gateway_gets_one_message_for_all_users_of_a_list() {
     let pushed = bench.router.push(&list(&["c", "a", "b"])).await;
     let serials = |pushed: &Result<PushReport, PushRefused>| {
         let statuses = statuses(pushed.as_ref().unwrap());
-        assert!(statuses.iter().all(|(_, status)| *status == TargetStatus::Written));
-        statuses.into_iter().map(|(serial, _)| serial).collect::<Vec<_>>()
+        assert!(
+            statuses
+                .iter()
+                .all(|(_, status)| *status == TargetStatus::Written)
+        );
+        statuses
+            .into_iter()
+            .map(|(serial, _)| serial)
+            .collect::<Vec<_>>()
     };
-    assert_eq!(pushed.iter().map(serials).collect::<Vec<_>>(), [vec![4], vec![1, 2], vec![3]]);
-    assert_eq!((*bench.sockets.taken.lock().unwrap(), bench.linearized()), (1, 0));
+    assert_eq!(
+        pushed.iter().map(serials).collect::<Vec<_>>(),
+        [vec![4], vec![1, 2], vec![3]]
+    );
+    assert_eq!(
+        (*bench.sockets.taken.lock().unwrap(), bench.linearized()),
+        (1, 0)
+    );
 }
 
 #[tokio::test]
@@ -35,14 +54,26 @@ async fn whoever_of_a_list_is_not_known_is_looked_for_once_and_never_called_offl
     let users = ["there", "moved", "nobody"];
     *bench.view.no_quorum.lock().unwrap() = true;
     let pushed = bench.router.push(&list(&users)).await;
-    assert_eq!(statuses(pushed[0].as_ref().unwrap()), [(2, TargetStatus::Written)]);
+    assert_eq!(
+        statuses(pushed[0].as_ref().unwrap()),
+        [(2, TargetStatus::Written)]
+    );
     for unknown in &pushed[1..] {
-        assert_eq!(*unknown, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
+        assert_eq!(
+            *unknown,
+            Err(PushRefused::Unavailable(FreshnessError::NoQuorum))
+        );
     }
     *bench.view.no_quorum.lock().unwrap() = false;
     let pushed = bench.router.push(&list(&users)).await;
-    assert_eq!(statuses(pushed[0].as_ref().unwrap()), [(2, TargetStatus::Written)]);
-    assert_eq!(statuses(pushed[1].as_ref().unwrap()), [(3, TargetStatus::Written)]);
+    assert_eq!(
+        statuses(pushed[0].as_ref().unwrap()),
+        [(2, TargetStatus::Written)]
+    );
+    assert_eq!(
+        statuses(pushed[1].as_ref().unwrap()),
+        [(3, TargetStatus::Written)]
+    );
     assert!(matches!(pushed[2], Err(PushRefused::Offline { .. })));
     assert_eq!(bench.sent().len(), 3, "each push reaches a connection once");
 }

@@ -10,12 +10,22 @@ impl Bench {
     async fn confirmation(&self, user: &str, topic: &str) -> Duration {
         self.view.catch_up();
         let (began, users, topics) = (Instant::now(), [user.into()], [topic.into()]);
-        Confirmation { revision: 0, users: &users, topics: &topics }.until_reachable(&*self.view, Duration::ZERO).await;
+        Confirmation {
+            revision: 0,
+            users: &users,
+            topics: &topics,
+        }
+        .until_reachable(&*self.view, Duration::ZERO)
+        .await;
         began.elapsed()
     }
 
     fn change_topic(&self, epoch: Epoch, op: fn(Vec<Arc<str>>) -> Op) {
-        self.view.apply(Command::Batch(Batch { epoch, seq: None, ops: vec![op(vec!["room".into()])] }));
+        self.view.apply(Command::Batch(Batch {
+            epoch,
+            seq: None,
+            ops: vec![op(vec!["room".into()])],
+        }));
     }
 }
 
@@ -23,18 +33,46 @@ impl Bench {
 async fn only_a_name_that_an_old_view_gives_to_somebody_else_waits() {
     let bench = Bench::new();
     let other = bench.view.open("other", Some("other:1"));
-    assert_eq!(bench.confirmation("a", "room").await, VIEW_AGE_MAX, "a new session");
+    assert_eq!(
+        bench.confirmation("a", "room").await,
+        VIEW_AGE_MAX,
+        "a new session"
+    );
     bench.client(1, "a", "web");
     bench.change_topic(other, |topics| Op::Join { topics });
-    assert_eq!(bench.confirmation("a", "room").await, Duration::ZERO, "the first ones");
+    assert_eq!(
+        bench.confirmation("a", "room").await,
+        Duration::ZERO,
+        "the first ones"
+    );
     bench.client(2, "a", "ios");
-    assert_eq!(bench.confirmation("b", "room").await, Duration::ZERO, "another user");
-    assert_eq!(bench.confirmation("a", "hall").await, VIEW_AGE_MAX, "a second device");
+    assert_eq!(
+        bench.confirmation("b", "room").await,
+        Duration::ZERO,
+        "another user"
+    );
+    assert_eq!(
+        bench.confirmation("a", "hall").await,
+        VIEW_AGE_MAX,
+        "a second device"
+    );
     bench.change_topic(bench.here, |topics| Op::Join { topics });
-    assert_eq!(bench.confirmation("b", "room").await, VIEW_AGE_MAX, "a second gateway");
-    assert_eq!(bench.confirmation("b", "room").await, Duration::ZERO, "a further subscriber");
+    assert_eq!(
+        bench.confirmation("b", "room").await,
+        VIEW_AGE_MAX,
+        "a second gateway"
+    );
+    assert_eq!(
+        bench.confirmation("b", "room").await,
+        Duration::ZERO,
+        "a further subscriber"
+    );
     bench.change_topic(other, |topics| Op::Leave { topics });
-    assert_eq!(bench.confirmation("b", "room").await, VIEW_AGE_MAX, "the other gateway has just left");
+    assert_eq!(
+        bench.confirmation("b", "room").await,
+        VIEW_AGE_MAX,
+        "the other gateway has just left"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -42,7 +80,10 @@ async fn only_pushes_that_are_more_frequent_than_reads_are_read_ahead_of() {
     let reachability = Reachability::default();
     let gap = async || {
         let began = Instant::now();
-        timeout(Duration::from_secs(1), reachability.read_is_due()).await.ok().map(|()| began.elapsed())
+        timeout(Duration::from_secs(1), reachability.read_is_due())
+            .await
+            .ok()
+            .map(|()| began.elapsed())
     };
     for _ in 0..300 {
         reachability.note_push();
@@ -76,7 +117,15 @@ async fn quick_reads_are_rarer_until_one_is_slow() {
     for _ in 0..30 {
         gap_after(1).await;
     }
-    assert_eq!([gap_after(1).await, gap_after(12).await, gap_after(500).await, gap_after(1).await], [32, 23, 15, 15]);
+    assert_eq!(
+        [
+            gap_after(1).await,
+            gap_after(12).await,
+            gap_after(500).await,
+            gap_after(1).await
+        ],
+        [32, 23, 15, 15]
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -89,8 +138,16 @@ async fn a_list_reaches_the_first_subscriber_of_one_topic_beside_those_of_anothe
     bench.view.apply(Command::Batch(Batch {
         epoch: other,
         seq: None,
-        ops: vec![Op::Join { topics: vec!["hall".into()] }],
+        ops: vec![Op::Join {
+            topics: vec!["hall".into()],
+        }],
     }));
-    let report = bench.push(request(Target::Topics(["room".into(), "hall".into()].into()), "m")).await.unwrap();
+    let report = bench
+        .push(request(
+            Target::Topics(["room".into(), "hall".into()].into()),
+            "m",
+        ))
+        .await
+        .unwrap();
     assert_eq!(report.totals.unwrap().unanswered, ["other".into()]);
 }

@@ -26,21 +26,31 @@ struct Times {
 impl Outage {
     /// End of a wait that begins now.
     pub(super) fn deadline(&self, patience: Duration) -> Deadline {
-        Deadline::since(*self.0.lock().waiting.get_or_insert_with(Instant::now), patience)
+        Deadline::since(
+            *self.0.lock().waiting.get_or_insert_with(Instant::now),
+            patience,
+        )
     }
 
     /// Records that a majority has answered.
     pub fn end(&self) {
         let (now, times) = (Instant::now(), &mut *self.0.lock());
         times.waiting = None;
-        if times.latest_sign.replace(now).is_some_and(|earlier| now - earlier > LONG) {
+        if times
+            .latest_sign
+            .replace(now)
+            .is_some_and(|earlier| now - earlier > LONG)
+        {
             times.end_of_long = Some(now);
         }
     }
 
     /// Whether a long outage has ended within this time.
     pub(crate) fn has_ended_within(&self, time: Duration) -> bool {
-        self.0.lock().end_of_long.is_some_and(|end| end.elapsed() < time)
+        self.0
+            .lock()
+            .end_of_long
+            .is_some_and(|end| end.elapsed() < time)
     }
 }
 

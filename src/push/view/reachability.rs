@@ -78,7 +78,13 @@ struct Load {
 impl Default for Load {
     fn default() -> Self {
         let (next_read, slowest_read) = (Lock::default(), Lock::new(VIEW_AGE_MAX));
-        Self { began: Instant::now(), last_push: 0.into(), steady_until: 0.into(), next_read, slowest_read }
+        Self {
+            began: Instant::now(),
+            last_push: 0.into(),
+            steady_until: 0.into(),
+            next_read,
+            slowest_read,
+        }
     }
 }
 
@@ -93,8 +99,16 @@ impl Reachability {
     pub fn note(&self, events: &[Event]) {
         for event in events {
             let (change, name) = match event {
-                Event::Opened { connection, first: false, .. } => (Change::User, &connection.user),
-                Event::Closed { user, reason: Reason::Superseded, .. } => (Change::User, user),
+                Event::Opened {
+                    connection,
+                    first: false,
+                    ..
+                } => (Change::User, &connection.user),
+                Event::Closed {
+                    user,
+                    reason: Reason::Superseded,
+                    ..
+                } => (Change::User, user),
                 Event::TopicJoined { topic, .. } => (Change::Joined, topic),
                 Event::TopicLeft { topic, .. } => (Change::Left, topic),
                 Event::SessionOpened { .. } | Event::SessionEnded { .. } => {
@@ -114,12 +128,17 @@ impl Reachability {
     fn note_change(&self, change: Change, name: &Arc<str>) {
         let (now, by_name) = (Instant::now(), &mut self.unseen.lock().by_name);
         while by_name.pop_expired(now).is_some() {}
-        by_name.insert((change, Arc::clone(name)), now + VIEW_AGE_MAX, now + VIEW_AGE_MAX);
+        by_name.insert(
+            (change, Arc::clone(name)),
+            now + VIEW_AGE_MAX,
+            now + VIEW_AGE_MAX,
+        );
     }
 
     /// Whether senders may still see a session that has left this topic.
     pub fn was_just_left(&self, topic: &Arc<str>) -> bool {
-        self.seen_at(Change::Left, topic).is_some_and(|at| at > Instant::now())
+        self.seen_at(Change::Left, topic)
+            .is_some_and(|at| at > Instant::now())
     }
 
     /// Records that a node has said [`Self::was_just_left`] of a topic.
@@ -135,12 +154,19 @@ impl Reachability {
 
     /// Whether a session may have changed its carrier within this time.
     pub(crate) fn has_attached_within(&self, time: Duration) -> bool {
-        self.unseen.lock().attached.is_some_and(|at| at.elapsed() < time)
+        self.unseen
+            .lock()
+            .attached
+            .is_some_and(|at| at.elapsed() < time)
     }
 
     fn seen_at(&self, change: Change, name: &Arc<str>) -> Option<Instant> {
         let unseen = self.unseen.lock();
-        unseen.by_name.get(&(change, Arc::clone(name))).copied().max(unseen.all)
+        unseen
+            .by_name
+            .get(&(change, Arc::clone(name)))
+            .copied()
+            .max(unseen.all)
     }
 
     /// Records a push that needs a young view.
@@ -170,7 +196,8 @@ impl Reachability {
             sleep_until(next).await;
         }
         let interval = VIEW_AGE_MAX.saturating_sub(*self.load.slowest_read.lock() + TIMER_SLACK);
-        *self.load.next_read.lock() = Some(Instant::now() + interval.clamp(READ_EVERY.0, READ_EVERY.1));
+        *self.load.next_read.lock() =
+            Some(Instant::now() + interval.clamp(READ_EVERY.0, READ_EVERY.1));
     }
 
     /// Records the time that a read has taken.
@@ -208,18 +235,43 @@ impl Confirmation<'_> {
     /// Time from which every sender sees them. A lookup of topics lasts until `latest` at most.
     async fn seen_at(self, view: &dyn View, latest: Instant) -> Option<Instant> {
         let (changes, now) = (view.reachability(), Instant::now());
-        let joined = |topic| Some((topic, changes.seen_at(Change::Joined, topic).filter(|at| *at > now)?));
+        let joined = |topic| {
+            Some((
+                topic,
+                changes
+                    .seen_at(Change::Joined, topic)
+                    .filter(|at| *at > now)?,
+            ))
+        };
         let (topics, times): (Vec<_>, Vec<_>) = self.topics.iter().filter_map(joined).unzip();
         let mut due = None;
         if !topics.is_empty() {
-            let lookup =
-                Deadline::since(latest, Duration::ZERO).limit(TopicSessions::find_all(view, topics, Need::Once));
-            let Ok(found) = Box::pin(lookup).await else { return Some(latest) };
-            due =
-                found.iter().zip(times).filter(|(of, _)| !of.is_exact || of.sessions.len() > 1).map(|(_, at)| at).max();
+            let lookup = Deadline::since(latest, Duration::ZERO).limit(TopicSessions::find_all(
+                view,
+                topics,
+                Need::Once,
+            ));
+            let Ok(found) = Box::pin(lookup).await else {
+                return Some(latest);
+            };
+            due = found
+                .iter()
+                .zip(times)
+                .filter(|(of, _)| !of.is_exact || of.sessions.len() > 1)
+                .map(|(_, at)| at)
+                .max();
         }
         // In this order, a gateway that leaves a topic meanwhile counts in one of the two.
-        let left = self.topics.iter().map(|topic| changes.seen_at(Change::Left, topic));
-        self.users.iter().map(|user| changes.seen_at(Change::User, user)).chain(left).max().flatten().max(due)
+        let left = self
+            .topics
+            .iter()
+            .map(|topic| changes.seen_at(Change::Left, topic));
+        self.users
+            .iter()
+            .map(|user| changes.seen_at(Change::User, user))
+            .chain(left)
+            .max()
+            .flatten()
+            .max(due)
     }
 }

@@ -36,12 +36,15 @@ pub enum Need {
 impl TopicSessions {
     /// Sessions of a topic from memory, without a lookup.
     pub fn now(view: &dyn View, topic: &Arc<str>) -> Self {
-        view.subscribed(topic).map_or_else(|| Self::all(view, topic), Self::exact)
+        view.subscribed(topic)
+            .map_or_else(|| Self::all(view, topic), Self::exact)
     }
 
     /// Sessions of a topic.
     pub async fn find(view: &dyn View, topic: &Arc<str>) -> Self {
-        Self::find_all(view, [topic], Need::Recurring).await.swap_remove(0)
+        Self::find_all(view, [topic], Need::Recurring)
+            .await
+            .swap_remove(0)
     }
 
     /// Sessions of each topic, in order.
@@ -60,21 +63,39 @@ impl TopicSessions {
             all.push(held.map(Self::exact).unwrap_or_default());
         }
         if !missing.is_empty() {
-            let mut found = view.look_up_topics(&missing, need).await.unwrap_or_default().into_iter();
+            let mut found = view
+                .look_up_topics(&missing, need)
+                .await
+                .unwrap_or_default()
+                .into_iter();
             for (place, topic) in places.into_iter().zip(&missing) {
-                all[place] = found.next().map_or_else(|| Self::now(view, topic), Self::exact);
+                all[place] = found
+                    .next()
+                    .map_or_else(|| Self::now(view, topic), Self::exact);
             }
         }
         all
     }
 
     fn exact(AtRevision { value, revision }: AtRevision<Sessions>) -> Self {
-        Self { sessions: value, revision, is_exact: true }
+        Self {
+            sessions: value,
+            revision,
+            is_exact: true,
+        }
     }
 
     fn all(view: &dyn View, topic: &str) -> Self {
         let AtRevision { value, revision } = view.sessions();
-        let serving = value.into_iter().filter(|(_, session, _)| session.serves(scope::app_of(topic)));
-        Self { sessions: serving.map(|(epoch, session, _)| (epoch, session)).collect(), revision, is_exact: false }
+        let serving = value
+            .into_iter()
+            .filter(|(_, session, _)| session.serves(scope::app_of(topic)));
+        Self {
+            sessions: serving
+                .map(|(epoch, session, _)| (epoch, session))
+                .collect(),
+            revision,
+            is_exact: false,
+        }
     }
 }

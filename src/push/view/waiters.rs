@@ -32,7 +32,9 @@ struct Table {
 
 impl std::fmt::Debug for Waiters {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Waiters").field("names", &self.0.names).finish_non_exhaustive()
+        f.debug_struct("Waiters")
+            .field("names", &self.0.names)
+            .finish_non_exhaustive()
     }
 }
 
@@ -49,40 +51,65 @@ pub struct NameChanges {
 impl Waiters {
     /// Creates the waiters of a view that gets only the changes of names that it asks for.
     pub fn telling(interest: InterestFn) -> Self {
-        Self(Arc::new(Table { interest: Some(interest), ..Table::default() }))
+        Self(Arc::new(Table {
+            interest: Some(interest),
+            ..Table::default()
+        }))
     }
 
     /// Wakes the waiters for the users of these changes. Call this once no read can miss them.
     pub fn note(&self, events: &[Event]) {
-        let concerns_all = |event: &Event| matches!(event, Event::SessionEnded { .. } | Event::Drained { .. });
+        let concerns_all =
+            |event: &Event| matches!(event, Event::SessionEnded { .. } | Event::Drained { .. });
         self.note_names(events, concerns_all, |event| event.user().cloned());
     }
 
     /// Like [`Self::note`], for waiters for topics.
     pub fn note_topics(&self, events: &[Event]) {
-        self.note_names(events, |event| matches!(event, Event::SessionEnded { .. }), Event::topic);
+        self.note_names(
+            events,
+            |event| matches!(event, Event::SessionEnded { .. }),
+            Event::topic,
+        );
     }
 
-    fn note_names(&self, events: &[Event], concerns_all: fn(&Event) -> bool, name: fn(&Event) -> Option<Arc<str>>) {
+    fn note_names(
+        &self,
+        events: &[Event],
+        concerns_all: fn(&Event) -> bool,
+        name: fn(&Event) -> Option<Arc<str>>,
+    ) {
         if self.0.names.load(SeqCst) == 0 {
             return;
         }
         if events.iter().any(concerns_all) {
             return self.note_gap();
         }
-        events.iter().filter_map(name).for_each(|name| self.wake(&name));
+        events
+            .iter()
+            .filter_map(name)
+            .for_each(|name| self.wake(&name));
     }
 
     /// Wakes the waiters for a name.
     pub fn wake(&self, name: &str) {
         if self.0.names.load(SeqCst) > 0 {
-            self.shard(name).lock().get(name).into_iter().for_each(|sender| sender.send_replace(()));
+            self.shard(name)
+                .lock()
+                .get(name)
+                .into_iter()
+                .for_each(|sender| sender.send_replace(()));
         }
     }
 
     /// Wakes all waiters.
     pub fn note_gap(&self) {
-        self.0.shards.iter().for_each(|shard| shard.lock().values().for_each(|sender| sender.send_replace(())));
+        self.0.shards.iter().for_each(|shard| {
+            shard
+                .lock()
+                .values()
+                .for_each(|sender| sender.send_replace(()))
+        });
     }
 
     /// Subscribes to the changes that a read after this call does not show.
@@ -92,8 +119,17 @@ impl Waiters {
             self.0.interest.iter().for_each(|tell| tell(&name, true));
             watch::Sender::new(())
         };
-        let changes = self.shard(&name).lock().entry(Arc::clone(&name)).or_insert_with(first).subscribe();
-        NameChanges { waiters: Self(Arc::clone(&self.0)), name, changes: Some(changes) }
+        let changes = self
+            .shard(&name)
+            .lock()
+            .entry(Arc::clone(&name))
+            .or_insert_with(first)
+            .subscribe();
+        NameChanges {
+            waiters: Self(Arc::clone(&self.0)),
+            name,
+            changes: Some(changes),
+        }
     }
 
     fn shard(&self, name: &str) -> &Shard {
@@ -104,8 +140,14 @@ impl Waiters {
 impl NameChanges {
     /// Waits for a change since the subscription or the last such wait. Cancel-safe.
     pub async fn next(&mut self) {
-        let changes = self.changes.as_mut().expect("the subscription has not ended");
-        changes.changed().await.expect("the table keeps a sender that has receivers");
+        let changes = self
+            .changes
+            .as_mut()
+            .expect("the subscription has not ended");
+        changes
+            .changed()
+            .await
+            .expect("the table keeps a sender that has receivers");
     }
 }
 
@@ -116,7 +158,11 @@ impl Drop for NameChanges {
         if shard.get(&self.name).is_some_and(watch::Sender::is_closed) {
             shard.remove(&self.name);
             self.waiters.0.names.fetch_sub(1, SeqCst);
-            self.waiters.0.interest.iter().for_each(|tell| tell(&self.name, false));
+            self.waiters
+                .0
+                .interest
+                .iter()
+                .for_each(|tell| tell(&self.name, false));
         }
     }
 }

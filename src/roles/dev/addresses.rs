@@ -26,9 +26,23 @@ pub(super) struct Addresses {
 }
 
 impl Addresses {
-    pub(super) fn new(cluster: &Cluster, playground: Result<String, &'static str>, app: Option<Arc<App>>) -> Self {
-        let list = |processes: &[ProcessHandle]| processes.iter().map(|process| process.addresses.clone()).collect();
-        Self { directories: list(&cluster.nodes), gateways: list(&cluster.gateways), playground, app }
+    pub(super) fn new(
+        cluster: &Cluster,
+        playground: Result<String, &'static str>,
+        app: Option<Arc<App>>,
+    ) -> Self {
+        let list = |processes: &[ProcessHandle]| {
+            processes
+                .iter()
+                .map(|process| process.addresses.clone())
+                .collect()
+        };
+        Self {
+            directories: list(&cluster.nodes),
+            gateways: list(&cluster.gateways),
+            playground,
+            app,
+        }
     }
 
     /// Prints a table.
@@ -40,9 +54,16 @@ impl Addresses {
         let nodes = self.directories.iter().map(|process| ("node", process));
         let gateways = self.gateways.iter().map(|process| ("gateway", process));
         for (word, process) in nodes.chain(gateways) {
-            let clients =
-                process.clients.as_ref().map_or_else(String::new, |clients| format!("{scheme}://{clients}/ws"));
-            table.add_row([format!("{word} {}", process.id), clients, process.api.clone(), process.peer.clone()]);
+            let clients = process
+                .clients
+                .as_ref()
+                .map_or_else(String::new, |clients| format!("{scheme}://{clients}/ws"));
+            table.add_row([
+                format!("{word} {}", process.id),
+                clients,
+                process.api.clone(),
+                process.peer.clone(),
+            ]);
         }
         print_line(&table.to_string());
         print_line(&match data_dir {
@@ -50,20 +71,38 @@ impl Addresses {
             None => String::from("The state is temporary; --data-dir DIR keeps it."),
         });
         print_line(&match &self.playground {
-            Ok(link) => format!("\nPlayground: {link} (two chats, and buttons that kill gateways and nodes)"),
+            Ok(link) => format!(
+                "\nPlayground: {link} (two chats, and buttons that kill gateways and nodes)"
+            ),
             Err(why) => format!("There is no playground: {why}."),
         });
         let web = if is_secure { "https" } else { "http" };
         print_line(&format!("Console: {web}://{}/", self.directories[0].api));
-        if let (Some(app), Some(Listeners { clients: Some(clients), .. })) = (&self.app, self.gateways.first()) {
+        if let (
+            Some(app),
+            Some(Listeners {
+                clients: Some(clients),
+                ..
+            }),
+        ) = (&self.app, self.gateways.first())
+        {
             print_line(&app::snippets(app, clients, is_secure));
         }
     }
 
     /// Commands to try next. `who` is the query that identifies a client.
-    pub(super) fn commands(&self, credentials: Option<&DevCredentials>, who: &str) -> Result<String, CommandError> {
-        let (Some(first), Some(last)) = (self.gateways.first(), self.gateways.last()) else { return Ok(String::new()) };
-        let (clients, node) = (first.clients.as_deref().unwrap_or_default(), &self.directories[0].api);
+    pub(super) fn commands(
+        &self,
+        credentials: Option<&DevCredentials>,
+        who: &str,
+    ) -> Result<String, CommandError> {
+        let (Some(first), Some(last)) = (self.gateways.first(), self.gateways.last()) else {
+            return Ok(String::new());
+        };
+        let (clients, node) = (
+            first.clients.as_deref().unwrap_or_default(),
+            &self.directories[0].api,
+        );
         if let Some(credentials) = credentials {
             return credentials.commands(clients, &last.api, node);
         }
@@ -79,8 +118,7 @@ impl Addresses {
 
     /// Prints the addresses as one line of JSON, for programs.
     pub(super) fn print(&self, ready: bool) {
-        let mut line =
-            json!({ "ready": ready, "role": "dev", "directories": self.directories, "gateways": self.gateways });
+        let mut line = json!({ "ready": ready, "role": "dev", "directories": self.directories, "gateways": self.gateways });
         if let Ok(link) = &self.playground {
             line["playground"] = json!(link);
         }

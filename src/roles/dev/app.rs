@@ -13,8 +13,14 @@ const KEY: &str = "app-key";
 const SECRET: &str = "app-secret";
 
 /// Apps of the file, or else one that is ready for use. A secure cluster has its own `secret`.
-pub(super) fn or_default(apps: ConfiguredApps, secret: Option<&str>, authenticates_clients: bool) -> ConfiguredApps {
-    let ConfiguredApps::None = apps else { return apps };
+pub(super) fn or_default(
+    apps: ConfiguredApps,
+    secret: Option<&str>,
+    authenticates_clients: bool,
+) -> ConfiguredApps {
+    let ConfiguredApps::None = apps else {
+        return apps;
+    };
     let mut app = App::new(ID, KEY, secret.unwrap_or(SECRET), clock::wall_ms());
     app.settings.client_events = true;
     app.settings.clients_without_token = !authenticates_clients;
@@ -38,7 +44,11 @@ pub(super) fn credentials(app: &App) -> Value {
 /// Code for pusher-js and for the server library, for a gateway's address of clients.
 pub(super) fn snippets(app: &App, clients: &str, is_secure: bool) -> String {
     let App { id, key, .. } = app;
-    let secret = if app.is_fixed { "SECRET" } else { app.secret.reveal() };
+    let secret = if app.is_fixed {
+        "SECRET"
+    } else {
+        app.secret.reveal()
+    };
     let (host, port) = clients.rsplit_once(':').expect("an address has a port");
     let port_option = if is_secure { "wssPort" } else { "wsPort" };
     format!(

@@ -40,7 +40,10 @@ pub(super) struct Message {
 }
 
 /// Pushes a message, and returns the answer of the API with the moments of request and answer.
-pub(super) async fn push(State(playground): State<Arc<Playground>>, Json(message): Json<Message>) -> Json<Value> {
+pub(super) async fn push(
+    State(playground): State<Arc<Playground>>,
+    Json(message): Json<Message>,
+) -> Json<Value> {
     let Message { to, device, data } = message;
     let path = format!("/v1/users/{}/push", USERS[to as usize]);
     let push = json!({
@@ -49,13 +52,20 @@ pub(super) async fn push(State(playground): State<Arc<Playground>>, Json(message
     });
     // The push is repeated if the process that takes it is killed, or the nodes are electing.
     let mut headers = HeaderMap::new();
-    headers.insert("idempotency-key", HeaderValue::from_str(&random_text()).expect("the text is ASCII"));
+    headers.insert(
+        "idempotency-key",
+        HeaderValue::from_str(&random_text()).expect("the text is ASCII"),
+    );
     let asked = playground.at(Instant::now());
     let cluster = &playground.cluster;
-    let mut answer = cluster.request(Method::POST, &path, headers.clone(), &push).await;
+    let mut answer = cluster
+        .request(Method::POST, &path, headers.clone(), &push)
+        .await;
     for _ in 0..REPETITIONS_MAX {
         if answer.status.is_server_error() && cluster.has_majority() {
-            answer = cluster.request(Method::POST, &path, headers.clone(), &push).await;
+            answer = cluster
+                .request(Method::POST, &path, headers.clone(), &push)
+                .await;
         }
     }
     Json(json!({ "asked": asked, "at": playground.at(Instant::now()), "answer": answer.body }))

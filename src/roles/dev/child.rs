@@ -76,7 +76,15 @@ impl Order {
 
     /// Name of the process in a sentence.
     pub(super) fn name(&self) -> String {
-        format!("{} {}", if self.node.is_some() { "node" } else { "gateway" }, self.addresses.id)
+        format!(
+            "{} {}",
+            if self.node.is_some() {
+                "node"
+            } else {
+                "gateway"
+            },
+            self.addresses.id
+        )
     }
 }
 
@@ -106,10 +114,17 @@ pub(super) async fn run(args: &DevArgs, order: Order) {
 
 /// Reads the requests of the parent, until the parent has ended.
 async fn obey_parent(shutdown: &Shutdown) -> Result<(), CommandError> {
-    let stdin = std::io::stdin().as_fd().try_clone_to_owned().map_err(failed)?;
+    let stdin = std::io::stdin()
+        .as_fd()
+        .try_clone_to_owned()
+        .map_err(failed)?;
     let mut requests = pipe::Receiver::from_owned_fd(stdin).map_err(failed)?;
     while let Ok(request) = requests.read_u8().await {
-        let asked = if request == STOP { &shutdown.stop } else { &shutdown.kill };
+        let asked = if request == STOP {
+            &shutdown.stop
+        } else {
+            &shutdown.kill
+        };
         asked.cancel();
     }
     Ok(())
@@ -123,9 +138,17 @@ pub(super) async fn report(readiness: impl Fn() -> Result<(), String>) {
         let ready = readiness();
         was_ready |= ready.is_ok();
         if reported.as_ref() != Some(&ready) {
-            ready.clone().map_or_else(Report::NotReady, |()| Report::Ready).print();
+            ready
+                .clone()
+                .map_or_else(Report::NotReady, |()| Report::Ready)
+                .print();
             reported = Some(ready);
         }
-        sleep(if was_ready { LOOK_EVERY.1 } else { LOOK_EVERY.0 }).await;
+        sleep(if was_ready {
+            LOOK_EVERY.1
+        } else {
+            LOOK_EVERY.0
+        })
+        .await;
     }
 }

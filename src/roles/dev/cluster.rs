@@ -35,18 +35,28 @@ pub(super) struct Answer {
 
 impl Cluster {
     pub(super) fn new(nodes: Vec<ProcessHandle>, gateways: Vec<ProcessHandle>) -> Self {
-        Self { nodes, gateways, http: Client::new() }
+        Self {
+            nodes,
+            gateways,
+            http: Client::new(),
+        }
     }
 
     /// Checks all processes, so that the printed commands work immediately. The error is that of
     /// the first process that is not ready.
     pub(super) fn check(&self) -> Result<(), String> {
-        self.nodes.iter().chain(&self.gateways).try_for_each(ProcessHandle::check)
+        self.nodes
+            .iter()
+            .chain(&self.gateways)
+            .try_for_each(ProcessHandle::check)
     }
 
     /// Number of nodes whose process runs.
     pub(super) fn nodes_running(&self) -> usize {
-        self.nodes.iter().filter(|node| node.status().is_running()).count()
+        self.nodes
+            .iter()
+            .filter(|node| node.status().is_running())
+            .count()
     }
 
     /// Whether enough nodes run to elect a leader.
@@ -55,31 +65,58 @@ impl Cluster {
     }
 
     pub(super) async fn get(&self, path: &str) -> Answer {
-        self.request(Method::GET, path, HeaderMap::new(), &Value::Null).await
+        self.request(Method::GET, path, HeaderMap::new(), &Value::Null)
+            .await
     }
 
     /// Sends a request that may be repeated, to one process after another until one answers.
-    pub(super) async fn request(&self, method: Method, path: &str, headers: HeaderMap, body: &Value) -> Answer {
+    pub(super) async fn request(
+        &self,
+        method: Method,
+        path: &str,
+        headers: HeaderMap,
+        body: &Value,
+    ) -> Answer {
         let processes = Failover::new(self.by_fitness());
-        let attempt = |process| self.ask(process, method.clone(), path, headers.clone(), body).map(until_success);
-        let (answer, mut errors) = processes.try_each(0, |_, process, _| attempt(process)).await;
+        let attempt = |process| {
+            self.ask(process, method.clone(), path, headers.clone(), body)
+                .map(until_success)
+        };
+        let (answer, mut errors) = processes
+            .try_each(0, |_, process, _| attempt(process))
+            .await;
         if let Some(answer) = answer {
             return answer;
         }
-        let why =
-            errors.pop().map_or_else(|| String::from("no process of the cluster runs"), |error| error.to_string());
+        let why = errors.pop().map_or_else(
+            || String::from("no process of the cluster runs"),
+            |error| error.to_string(),
+        );
         let body = json!({ "error": { "code": "unavailable", "message": why } });
-        Answer { status: StatusCode::SERVICE_UNAVAILABLE, body }
+        Answer {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            body,
+        }
     }
 
     /// Id and term of a running node that calls itself the leader.
     pub(super) async fn leader(&self) -> Option<(String, u64)> {
         let running = self.nodes.iter().filter(|node| node.status().is_running());
-        let ask = |node| self.ask(node, Method::GET, "/v1/cluster", HeaderMap::new(), &Value::Null);
+        let ask = |node| {
+            self.ask(
+                node,
+                Method::GET,
+                "/v1/cluster",
+                HeaderMap::new(),
+                &Value::Null,
+            )
+        };
         let mut answers: FuturesUnordered<_> = running.map(ask).collect();
         // A leader answers at once, while a follower first asks its leader.
         while let Some(answer) = answers.next().await {
-            let Ok(Answer { body, .. }) = answer else { continue };
+            let Ok(Answer { body, .. }) = answer else {
+                continue;
+            };
             if body["node"].is_u64() && body["node"] == body["leader"] {
                 return Some((body["node"].to_string(), body["term"].as_u64()?));
             }
@@ -90,7 +127,11 @@ impl Cluster {
     /// Running processes, the ready ones first. Among the others gateways come first, because a
     /// node that has started without a majority has no view of the connections.
     fn by_fitness(&self) -> Vec<&ProcessHandle> {
-        let ready = self.nodes.iter().chain(&self.gateways).filter(|process| process.status().is_ready());
+        let ready = self
+            .nodes
+            .iter()
+            .chain(&self.gateways)
+            .filter(|process| process.status().is_ready());
         let others = self.gateways.iter().chain(&self.nodes).filter(|process| {
             let status = process.status();
             status.is_running() && !status.is_ready()
@@ -107,9 +148,19 @@ impl Cluster {
         body: &Value,
     ) -> Result<Answer, ClientError> {
         let url = format!("http://{}{path}", process.addresses.api);
-        let body = if body.is_null() { Bytes::new() } else { Bytes::from(body.to_string()) };
-        let answer = self.http.request(method, &url, headers, body, WITHIN).await?;
-        Ok(Answer { status: answer.status, body: serde_json::from_slice(&answer.body).unwrap_or_default() })
+        let body = if body.is_null() {
+            Bytes::new()
+        } else {
+            Bytes::from(body.to_string())
+        };
+        let answer = self
+            .http
+            .request(method, &url, headers, body, WITHIN)
+            .await?;
+        Ok(Answer {
+            status: answer.status,
+            body: serde_json::from_slice(&answer.body).unwrap_or_default(),
+        })
     }
 }
 
@@ -119,6 +170,8 @@ impl Answer {
         if self.status.is_success() {
             return Ok(self.body);
         }
-        Err(self.body["error"]["message"].as_str().map_or_else(|| self.status.to_string(), str::to_owned))
+        Err(self.body["error"]["message"]
+            .as_str()
+            .map_or_else(|| self.status.to_string(), str::to_owned))
     }
 }

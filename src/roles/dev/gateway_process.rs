@@ -15,10 +15,17 @@ use crate::roles::{failed, housekeeping};
 use crate::shutdown::Shutdown;
 
 /// Runs the gateway until the shutdown.
-pub(super) async fn serve(args: &DevArgs, order: Order, shutdown: &Shutdown) -> Result<(), CommandError> {
+pub(super) async fn serve(
+    args: &DevArgs,
+    order: Order,
+    shutdown: &Shutdown,
+) -> Result<(), CommandError> {
     // A service manager signals all processes, and the parent asks as well. Both together must not
     // count as the second request, which would cut the drain short.
-    let signals = Shutdown { kill: CancellationToken::new(), ..shutdown.clone() };
+    let signals = Shutdown {
+        kill: CancellationToken::new(),
+        ..shutdown.clone()
+    };
     let mut tasks = housekeeping(&signals);
     let settings = settings(args, order).await?;
     let started = Gateway::start(settings, shutdown.stop.clone(), shutdown.kill.clone()).await;
@@ -37,7 +44,10 @@ async fn settings(args: &DevArgs, order: Order) -> Result<Settings, CommandError
     if let Some(dir) = order.credentials {
         let credentials = DevCredentials::in_dir(dir)?;
         settings.api = credentials.protect(settings.api);
-        settings.tokens = settings.tokens.map_or_else(|| credentials.tokens(), Ok).map(Some)?;
+        settings.tokens = settings
+            .tokens
+            .map_or_else(|| credentials.tokens(), Ok)
+            .map(Some)?;
         settings.tls = Some(credentials.of_process(PeerName::gateway(&order.addresses.id))?);
     }
     Ok(Settings {

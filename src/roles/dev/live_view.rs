@@ -37,7 +37,10 @@ const ABSENT_USER: &str = "carol";
 pub(super) async fn items(playground: Arc<Playground>) -> impl Stream<Item = Value> + Send {
     let actions = actions(playground.actions.subscribe());
     // The watch starts before the first item, so that it has the connections of the page.
-    let known = playground.cluster.get("/v1/connections?limit=1&consistency=cached").await;
+    let known = playground
+        .cluster
+        .get("/v1/connections?limit=1&consistency=cached")
+        .await;
     let mut watch = playground.nodes.watch();
     if let Some(revision) = known.body["revision"].as_u64() {
         watch = watch.after(revision);
@@ -47,7 +50,10 @@ pub(super) async fn items(playground: Arc<Playground>) -> impl Stream<Item = Val
         .inspect(move |_| wake.send_replace(()))
         .filter_map(ready);
     let processes = looks(Arc::clone(&playground), woken.clone(), processes);
-    stream::select(events, stream::select(processes, looks(playground, woken, directory)))
+    stream::select(
+        events,
+        stream::select(processes, looks(playground, woken, directory)),
+    )
 }
 
 fn actions(receiver: broadcast::Receiver<Value>) -> impl Stream<Item = Value> {
@@ -55,7 +61,9 @@ fn actions(receiver: broadcast::Receiver<Value>) -> impl Stream<Item = Value> {
         loop {
             match receiver.recv().await {
                 Ok(action) => return Some((action, receiver)),
-                Err(RecvError::Lagged(count)) => tracing::warn!(count, "a slow page of the playground misses actions"),
+                Err(RecvError::Lagged(count)) => {
+                    tracing::warn!(count, "a slow page of the playground misses actions")
+                }
                 Err(RecvError::Closed) => return None,
             }
         }
@@ -68,7 +76,10 @@ fn changes(playground: Arc<Playground>, watch: Watch) -> impl Stream<Item = Opti
         loop {
             match watch.next().await {
                 Ok(WatchItem::Change(change)) => {
-                    return Some((shown(&change, playground.at(Instant::now())), (playground, watch)));
+                    return Some((
+                        shown(&change, playground.at(Instant::now())),
+                        (playground, watch),
+                    ));
                 }
                 Ok(_) => {}
                 // The nodes have no leader.
@@ -80,9 +91,10 @@ fn changes(playground: Arc<Playground>, watch: Watch) -> impl Stream<Item = Opti
 
 fn shown(change: &Change, at: f64) -> Option<Value> {
     let is_told = match &change.kind {
-        ChangeKind::ConnectionOpened | ChangeKind::ConnectionClosed => {
-            change.user.as_deref().is_some_and(|user| USERS.contains(&user))
-        }
+        ChangeKind::ConnectionOpened | ChangeKind::ConnectionClosed => change
+            .user
+            .as_deref()
+            .is_some_and(|user| USERS.contains(&user)),
         kind => matches!(kind, ChangeKind::GatewayUp | ChangeKind::GatewayDown),
     };
     is_told.then(|| {
@@ -122,7 +134,14 @@ async fn processes(playground: Arc<Playground>) -> (Value, Duration) {
         "type": "processes", "asked": asked, "at": playground.at(Instant::now()), "lease_ms": lease.as_millis(),
         "nodes": list(&cluster.nodes), "gateways": list(&cluster.gateways), "leader": leader, "term": term,
     });
-    (item, if is_electing { Duration::ZERO } else { LOOK_EVERY })
+    (
+        item,
+        if is_electing {
+            Duration::ZERO
+        } else {
+            LOOK_EVERY
+        },
+    )
 }
 
 fn process(process: &ProcessHandle) -> Value {
@@ -142,16 +161,27 @@ async fn directory(playground: Arc<Playground>) -> (Value, Duration) {
         format!("/v1/gateways?timeout_ms={PATIENCE_MS}"),
         format!("/v1/connections?timeout_ms={PATIENCE_MS}&limit={CONNECTIONS_MAX}"),
     ];
-    let (lookup, sessions, list) = tokio::join!(cluster.get(&paths[0]), cluster.get(&paths[1]), cluster.get(&paths[2]));
-    let contents = sessions.success().ok().zip(list.success().ok()).map(|(sessions, list)| {
-        // Read after the sessions, so that it is no older than their revision.
-        let ready = cluster.gateways.iter().filter(|gateway| gateway.status().is_ready());
-        json!({
-            "revision": sessions["revision"], "sessions": sessions["gateways"],
-            "ready": ready.map(|gateway| &gateway.addresses.id).collect::<Vec<_>>(),
-            "connections": list["connections"], "has_more": !list["next_cursor"].is_null(),
-        })
-    });
+    let (lookup, sessions, list) = tokio::join!(
+        cluster.get(&paths[0]),
+        cluster.get(&paths[1]),
+        cluster.get(&paths[2])
+    );
+    let contents = sessions
+        .success()
+        .ok()
+        .zip(list.success().ok())
+        .map(|(sessions, list)| {
+            // Read after the sessions, so that it is no older than their revision.
+            let ready = cluster
+                .gateways
+                .iter()
+                .filter(|gateway| gateway.status().is_ready());
+            json!({
+                "revision": sessions["revision"], "sessions": sessions["gateways"],
+                "ready": ready.map(|gateway| &gateway.addresses.id).collect::<Vec<_>>(),
+                "connections": list["connections"], "has_more": !list["next_cursor"].is_null(),
+            })
+        });
     let item = json!({
         "type": "directory", "asked": asked, "at": playground.at(Instant::now()), "contents": contents,
         "lookup": {

@@ -59,8 +59,14 @@ pub(super) async fn serve(
         if !*has_apps.borrow() {
             return Err(String::from("its apps are not stored yet"));
         }
-        let is_late = rule_deadline.get_or_init(|| Deadline::after(RULE_WITHIN)).has_passed();
-        if readiness.knows_first_rule() || is_late { Ok(()) } else { Err(String::from("its rule is not stored yet")) }
+        let is_late = rule_deadline
+            .get_or_init(|| Deadline::after(RULE_WITHIN))
+            .has_passed();
+        if readiness.knows_first_rule() || is_late {
+            Ok(())
+        } else {
+            Err(String::from("its rule is not stored yet"))
+        }
     }));
     tokio::select! {
         ended = node.wait() => ended.map_err(failed),
@@ -72,7 +78,13 @@ pub(super) async fn serve(
 /// Rule that gives every user of the default app an inbox.
 fn inboxes() -> Arc<MessageRule> {
     let (topics, users) = (Vec::new(), vec!["*".into()]);
-    Arc::new(MessageRule { name: "inboxes".into(), topics, users, retention: Retention::DEFAULT, is_preset: true })
+    Arc::new(MessageRule {
+        name: "inboxes".into(),
+        topics,
+        users,
+        retention: Retention::DEFAULT,
+        is_preset: true,
+    })
 }
 
 fn settings(args: &DevArgs, order: Order, own: NodeOrder) -> Result<Settings, CommandError> {

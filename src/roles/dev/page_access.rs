@@ -19,17 +19,34 @@ pub(super) async fn check(State(port): State<u16>, request: Request, next: Next)
     }
 }
 
-fn why_refused(port: u16, method: &Method, headers: &HeaderMap) -> Option<(StatusCode, &'static str)> {
-    let text = |name: HeaderName| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+fn why_refused(
+    port: u16,
+    method: &Method,
+    headers: &HeaderMap,
+) -> Option<(StatusCode, &'static str)> {
+    let text = |name: HeaderName| {
+        headers
+            .get(name)
+            .map(|value| value.to_str().unwrap_or_default())
+    };
     let own = ["127.0.0.1", "localhost"].map(|host| format!("{host}:{port}"));
     let host = text(header::HOST).unwrap_or_default().to_ascii_lowercase();
     let is_from_here = text(header::ORIGIN).is_none_or(|origin| origin == format!("http://{host}"));
     if !own.contains(&host) {
-        Some((StatusCode::FORBIDDEN, "the playground answers only at its own address"))
+        Some((
+            StatusCode::FORBIDDEN,
+            "the playground answers only at its own address",
+        ))
     } else if !is_from_here {
-        Some((StatusCode::FORBIDDEN, "only the page of the playground may do this"))
+        Some((
+            StatusCode::FORBIDDEN,
+            "only the page of the playground may do this",
+        ))
     } else if method == Method::POST && !text(header::CONTENT_TYPE).is_some_and(is_json) {
-        Some((StatusCode::UNSUPPORTED_MEDIA_TYPE, "the body is JSON, with Content-Type: application/json"))
+        Some((
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "the body is JSON, with Content-Type: application/json",
+        ))
     } else {
         None
     }
@@ -45,7 +62,10 @@ mod tests {
     use super::*;
 
     fn status(method: &Method, headers: &[(HeaderName, &str)]) -> u16 {
-        let headers = headers.iter().map(|(name, value)| (name.clone(), value.parse().unwrap())).collect();
+        let headers = headers
+            .iter()
+            .map(|(name, value)| (name.clone(), value.parse().unwrap()))
+            .collect();
         why_refused(7000, method, &headers).map_or(200, |(status, _)| status.as_u16())
     }
 
@@ -55,23 +75,68 @@ mod tests {
 
     #[test]
     fn only_the_own_page_may_press_the_buttons() {
-        let (host, json) =
-            ((header::HOST, "127.0.0.1:7000"), (header::CONTENT_TYPE, "application/json; charset=utf-8"));
+        let (host, json) = (
+            (header::HOST, "127.0.0.1:7000"),
+            (header::CONTENT_TYPE, "application/json; charset=utf-8"),
+        );
         assert_eq!(status(&Method::GET, std::slice::from_ref(&host)), 200);
-        assert_eq!(status(&Method::POST, &[host.clone(), json.clone()]), 200, "a program");
-        assert_eq!(status(&Method::POST, &[host.clone(), json.clone(), origin("http://127.0.0.1:7000")]), 200);
+        assert_eq!(
+            status(&Method::POST, &[host.clone(), json.clone()]),
+            200,
+            "a program"
+        );
+        assert_eq!(
+            status(
+                &Method::POST,
+                &[host.clone(), json.clone(), origin("http://127.0.0.1:7000")]
+            ),
+            200
+        );
         let local = (header::HOST, "LocalHost:7000");
-        assert_eq!(status(&Method::POST, &[local, json.clone(), origin("http://localhost:7000")]), 200);
-        for other in ["https://127.0.0.1:7000", "http://127.0.0.1:7001", "http://example.com", "null", ""] {
-            assert_eq!(status(&Method::POST, &[host.clone(), json.clone(), origin(other)]), 403, "{other}");
-            assert_eq!(status(&Method::GET, &[host.clone(), origin(other)]), 403, "{other}");
+        assert_eq!(
+            status(
+                &Method::POST,
+                &[local, json.clone(), origin("http://localhost:7000")]
+            ),
+            200
+        );
+        for other in [
+            "https://127.0.0.1:7000",
+            "http://127.0.0.1:7001",
+            "http://example.com",
+            "null",
+            "",
+        ] {
+            assert_eq!(
+                status(&Method::POST, &[host.clone(), json.clone(), origin(other)]),
+                403,
+                "{other}"
+            );
+            assert_eq!(
+                status(&Method::GET, &[host.clone(), origin(other)]),
+                403,
+                "{other}"
+            );
         }
         for other in ["example.com:7000", "127.0.0.1", "127.0.0.1:80", ""] {
             let same = format!("http://{other}");
-            assert_eq!(status(&Method::POST, &[(header::HOST, other), json.clone(), origin(&same)]), 403, "{other}");
+            assert_eq!(
+                status(
+                    &Method::POST,
+                    &[(header::HOST, other), json.clone(), origin(&same)]
+                ),
+                403,
+                "{other}"
+            );
         }
         assert_eq!(status(&Method::GET, &[]), 403);
         let form = (header::CONTENT_TYPE, "text/plain");
-        assert_eq!((status(&Method::POST, &[host.clone(), form]), status(&Method::POST, &[host])), (415, 415));
+        assert_eq!(
+            (
+                status(&Method::POST, &[host.clone(), form]),
+                status(&Method::POST, &[host])
+            ),
+            (415, 415)
+        );
     }
 }

@@ -59,12 +59,20 @@ pub(super) struct Playground {
 }
 
 /// Reason why a page of this origin can't have clients at these gateways; `None` if it can.
-pub(super) fn obstacle(args: &DevArgs, settings: &gateway::Settings, origin: &str) -> Option<&'static str> {
+pub(super) fn obstacle(
+    args: &DevArgs,
+    settings: &gateway::Settings,
+    origin: &str,
+) -> Option<&'static str> {
     if args.secure {
         Some("browsers do not trust the generated certificate of --secure")
     } else if settings.asks_who_clients_are() {
         Some("its two users have no credentials for gateways that authenticate clients")
-    } else if settings.origins.as_ref().is_some_and(|allowed| !allowed.iter().any(|pattern| pattern.fits(origin))) {
+    } else if settings
+        .origins
+        .as_ref()
+        .is_some_and(|allowed| !allowed.iter().any(|pattern| pattern.fits(origin)))
+    {
         Some("--client-allowed-origins leaves out its page")
     } else {
         None
@@ -83,17 +91,38 @@ pub(super) async fn bind(ports: Ports) -> Result<Listener, CommandError> {
 
 impl Playground {
     pub(super) fn new(cluster: Cluster, lease: Duration) -> Result<Self, CommandError> {
-        let apis: Vec<&str> = cluster.nodes.iter().map(|node| &*node.addresses.api).collect();
-        let nodes = Client::builder(&apis.join(",")).wait_at_most(WITHIN).build().map_err(failed)?;
+        let apis: Vec<&str> = cluster
+            .nodes
+            .iter()
+            .map(|node| &*node.addresses.api)
+            .collect();
+        let nodes = Client::builder(&apis.join(","))
+            .wait_at_most(WITHIN)
+            .build()
+            .map_err(failed)?;
         let began = (Instant::now(), Duration::from_millis(clock::wall_ms()));
-        Ok(Self { cluster, nodes, actions: broadcast::channel(ACTIONS_MAX).0, lease, began })
+        Ok(Self {
+            cluster,
+            nodes,
+            actions: broadcast::channel(ACTIONS_MAX).0,
+            lease,
+            began,
+        })
     }
 
     /// Serves the page until `stop`.
     pub(super) async fn serve(self, listener: Listener, stop: CancellationToken) {
         let address = listener.address();
-        let limits = ServeLimits { drain: DRAIN, process: Arc::from("playground"), ..ServeLimits::default() };
-        let clients = self.cluster.gateways.iter().filter_map(|gateway| gateway.addresses.clients.as_ref());
+        let limits = ServeLimits {
+            drain: DRAIN,
+            process: Arc::from("playground"),
+            ..ServeLimits::default()
+        };
+        let clients = self
+            .cluster
+            .gateways
+            .iter()
+            .filter_map(|gateway| gateway.addresses.clients.as_ref());
         let sockets = clients.map(|address| format!("ws://{address}"));
         let policy = page::content_security_policy(&sockets.collect::<Vec<_>>());
         let routes = Router::new()
@@ -115,7 +144,12 @@ impl Playground {
     }
 
     /// Acts on a process. Returns the moment when the action took effect.
-    async fn act(&self, role: Role, process: &ProcessHandle, action: Action) -> Result<Instant, String> {
+    async fn act(
+        &self,
+        role: Role,
+        process: &ProcessHandle,
+        action: Action,
+    ) -> Result<Instant, String> {
         match (role, action) {
             (_, Action::Kill) => process.act(ProcessAction::Kill).await,
             (Role::Gateways, Action::Freeze) => process.act(ProcessAction::Freeze).await,
@@ -125,16 +159,31 @@ impl Playground {
                 self.change_drain(process, Method::POST, &plan).await
             }
             (Role::Gateways, Action::Start) if process.status().is_running() => {
-                self.change_drain(process, Method::DELETE, &Value::Null).await
+                self.change_drain(process, Method::DELETE, &Value::Null)
+                    .await
             }
             (_, Action::Start) => process.act(ProcessAction::Start).await,
-            (Role::Nodes, Action::Freeze | Action::Drain) => Err(String::from("a node can be killed and started")),
+            (Role::Nodes, Action::Freeze | Action::Drain) => {
+                Err(String::from("a node can be killed and started"))
+            }
         }
     }
 
-    async fn change_drain(&self, gateway: &ProcessHandle, method: Method, plan: &Value) -> Result<Instant, String> {
-        let (began, path) = (Instant::now(), format!("/v1/gateways/{}/drain", gateway.addresses.id));
-        self.cluster.request(method, &path, HeaderMap::new(), plan).await.success().map(|_| began)
+    async fn change_drain(
+        &self,
+        gateway: &ProcessHandle,
+        method: Method,
+        plan: &Value,
+    ) -> Result<Instant, String> {
+        let (began, path) = (
+            Instant::now(),
+            format!("/v1/gateways/{}/drain", gateway.addresses.id),
+        );
+        self.cluster
+            .request(method, &path, HeaderMap::new(), plan)
+            .await
+            .success()
+            .map(|_| began)
     }
 }
 
@@ -161,7 +210,9 @@ async fn live(
     State(playground): State<Arc<Playground>>,
     Extension(listener): Extension<Arc<ListenerInfo>>,
 ) -> impl IntoResponse {
-    let items = live_view::items(playground).await.take_until(listener.stop.clone().cancelled_owned());
+    let items = live_view::items(playground)
+        .await
+        .take_until(listener.stop.clone().cancelled_owned());
     Sse::new(items.map(|item| Event::default().json_data(item)))
 }
 
@@ -175,9 +226,17 @@ async fn act(
         Role::Gateways => &cluster.gateways,
     };
     let process = processes.iter().find(|process| process.addresses.id == id);
-    let process = process.ok_or_else(|| refusal(StatusCode::NOT_FOUND, &format!("there is no process {id:?}")))?;
+    let process = process.ok_or_else(|| {
+        refusal(
+            StatusCode::NOT_FOUND,
+            &format!("there is no process {id:?}"),
+        )
+    })?;
     let was = process.status().state;
-    let moment = playground.act(role, process, action).await.map_err(|why| refusal(StatusCode::CONFLICT, &why))?;
+    let moment = playground
+        .act(role, process, action)
+        .await
+        .map_err(|why| refusal(StatusCode::CONFLICT, &why))?;
     // Nobody may be listening.
     let _ = playground.actions.send(json!({
         "type": "action", "at": playground.at(moment), "role": role, "id": id, "action": action, "was": was,

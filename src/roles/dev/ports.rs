@@ -22,14 +22,23 @@ pub(super) struct Reservations {
 
 impl Reservations {
     pub(super) fn new(ports: Ports) -> Self {
-        Self { ports, sockets: Vec::new() }
+        Self {
+            ports,
+            sockets: Vec::new(),
+        }
     }
 
     /// Reserves the `fixed` port or a free one, and returns its address.
     pub(super) fn reserve(&mut self, fixed: u16) -> Result<String, CommandError> {
-        let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, if self.ports == Ports::Auto { 0 } else { fixed }));
+        let wanted = SocketAddr::from((
+            Ipv4Addr::LOCALHOST,
+            if self.ports == Ports::Auto { 0 } else { fixed },
+        ));
         let (socket, address) = bind(wanted).map_err(|error| {
-            listen_error(&io::Error::new(error.kind(), format!("can't listen on {wanted}: {error}")))
+            listen_error(&io::Error::new(
+                error.kind(),
+                format!("can't listen on {wanted}: {error}"),
+            ))
         })?;
         self.sockets.push(socket);
         Ok(address.to_string())
@@ -47,7 +56,9 @@ fn bind(wanted: SocketAddr) -> io::Result<(TcpSocket, SocketAddr)> {
 /// Error of a listener, with the remedy if its port is busy.
 pub(super) fn listen_error(error: &io::Error) -> CommandError {
     if error.kind() == io::ErrorKind::AddrInUse {
-        return failed(format!("{error}; end the program that has this port, or take free ports with --ports auto"));
+        return failed(format!(
+            "{error}; end the program that has this port, or take free ports with --ports auto"
+        ));
     }
     failed(error)
 }
@@ -61,9 +72,19 @@ mod tests {
     #[tokio::test]
     async fn the_error_for_a_busy_port_names_the_remedy() {
         let busy = Listener::bind("127.0.0.1:0").await.unwrap();
-        let message = Reservations::new(Ports::Fixed).reserve(busy.address().port()).unwrap_err().message;
-        assert!(message.contains(&busy.address().to_string()) && message.contains("--ports auto"), "{message}");
-        assert!(!listen_error(&io::ErrorKind::PermissionDenied.into()).message.contains("--ports"));
+        let message = Reservations::new(Ports::Fixed)
+            .reserve(busy.address().port())
+            .unwrap_err()
+            .message;
+        assert!(
+            message.contains(&busy.address().to_string()) && message.contains("--ports auto"),
+            "{message}"
+        );
+        assert!(
+            !listen_error(&io::ErrorKind::PermissionDenied.into())
+                .message
+                .contains("--ports")
+        );
     }
 
     #[tokio::test]
@@ -71,7 +92,10 @@ mod tests {
         let mut reservations = Reservations::new(Ports::Auto);
         let address = reservations.reserve(1).unwrap();
         for _ in 0..2 {
-            assert_eq!(net::connect(&address).await.err().unwrap().kind(), io::ErrorKind::ConnectionRefused);
+            assert_eq!(
+                net::connect(&address).await.err().unwrap().kind(),
+                io::ErrorKind::ConnectionRefused
+            );
             let _listener = Listener::bind(&address).await.unwrap();
             assert!(net::connect(&address).await.is_ok());
         }

@@ -86,7 +86,11 @@ impl ProcessHandle {
     /// Checks whether the process is ready. One that was killed on purpose is no obstacle.
     pub(super) fn check(&self) -> Result<(), String> {
         let status = self.status.borrow();
-        status.obstacle.clone().filter(|_| status.is_running()).map_or(Ok(()), Err)
+        status
+            .obstacle
+            .clone()
+            .filter(|_| status.is_running())
+            .map_or(Ok(()), Err)
     }
 
     /// Acts on the process. Returns the moment when the action took effect.
@@ -96,7 +100,10 @@ impl ProcessHandle {
     pub(super) async fn act(&self, action: ProcessAction) -> Result<Instant, String> {
         let ending = || String::from("the cluster is ending");
         let (answer, answered) = oneshot::channel();
-        self.requests.send((action, answer)).await.map_err(|_| ending())?;
+        self.requests
+            .send((action, answer))
+            .await
+            .map_err(|_| ending())?;
         answered.await.map_err(|_| ending())?
     }
 }
@@ -114,7 +121,10 @@ impl RunningProcess {
         let mut child = Command::new(OWN_PROGRAM)
             .arg0(arguments.next().unwrap_or_else(|| OWN_PROGRAM.into()))
             .args(arguments)
-            .env(ORDER, serde_json::to_string(order).expect("an order has a JSON form"))
+            .env(
+                ORDER,
+                serde_json::to_string(order).expect("an order has a JSON form"),
+            )
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             // Ctrl-C in a terminal reaches the parent alone, which then asks in the right order. If
@@ -124,7 +134,11 @@ impl RunningProcess {
             .spawn()?;
         let requests = child.stdin.take().expect("it is piped");
         let reports = BufReader::new(child.stdout.take().expect("it is piped")).lines();
-        Ok(Self { child, requests, reports })
+        Ok(Self {
+            child,
+            requests,
+            reports,
+        })
     }
 
     /// Waits for the next report; `None` if the process has ended. Cancel-safe.
@@ -141,17 +155,26 @@ impl RunningProcess {
         match self.next_report().await {
             Some(Report::Listening) => Ok(()),
             Some(Report::Failed(why)) => Err(why),
-            _ => Err(format!("a process of the cluster has ended: {}", self.exit().await)),
+            _ => Err(format!(
+                "a process of the cluster has ended: {}",
+                self.exit().await
+            )),
         }
     }
 
     async fn exit(&mut self) -> String {
-        self.child.wait().await.map_or_else(|error| error.to_string(), |status| status.to_string())
+        self.child
+            .wait()
+            .await
+            .map_or_else(|error| error.to_string(), |status| status.to_string())
     }
 
     fn pid(&self) -> io::Result<Pid> {
         // Nobody else can have this id, because the exit status was not read yet.
-        let pid = self.child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
+        let pid = self
+            .child
+            .id()
+            .and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
         pid.ok_or_else(|| io::Error::other("the process has ended"))
     }
 
@@ -163,7 +186,10 @@ impl RunningProcess {
     /// wake it up if the parent dies.
     async fn freeze(&self) -> io::Result<()> {
         self.signal(Signal::STOP)?;
-        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let options = WaitIdOptions::STOPPED
+            | WaitIdOptions::EXITED
+            | WaitIdOptions::NOHANG
+            | WaitIdOptions::NOWAIT;
         let deadline = Deadline::after(FREEZE_MAX);
         while waitid(WaitId::Pid(self.pid()?), options)?.is_none() && !deadline.has_passed() {
             tokio::time::sleep(Duration::from_millis(1)).await;
@@ -186,10 +212,28 @@ pub(super) async fn start(order: Order) -> Result<(ProcessHandle, Supervisor), C
     let mut process = RunningProcess::spawn(&order).map_err(failed)?;
     process.listening().await.map_err(failed)?;
     let obstacle = Some(starting(&order));
-    let status = ProcessStatus { state: ProcessState::Running, pid: process.child.id(), obstacle };
-    let ((status, status_out), (requests, requests_out)) = (watch::channel(status), mpsc::channel(1));
-    let handle = ProcessHandle { addresses: order.addresses.clone(), status: status_out, requests };
-    Ok((handle, Supervisor { order, process: Some(process), thaw_at: None, status, requests: requests_out }))
+    let status = ProcessStatus {
+        state: ProcessState::Running,
+        pid: process.child.id(),
+        obstacle,
+    };
+    let ((status, status_out), (requests, requests_out)) =
+        (watch::channel(status), mpsc::channel(1));
+    let handle = ProcessHandle {
+        addresses: order.addresses.clone(),
+        status: status_out,
+        requests,
+    };
+    Ok((
+        handle,
+        Supervisor {
+            order,
+            process: Some(process),
+            thaw_at: None,
+            status,
+            requests: requests_out,
+        },
+    ))
 }
 
 /// Obstacle until the first report of a process.
@@ -238,7 +282,9 @@ impl Supervisor {
                 }
                 self.status.send_modify(|status| status.obstacle = None);
             }
-            Some(Report::NotReady(why)) => self.status.send_modify(|status| status.obstacle = Some(why)),
+            Some(Report::NotReady(why)) => self
+                .status
+                .send_modify(|status| status.obstacle = Some(why)),
             Some(Report::Listening) => {}
             None => self.ended().await?,
         }
@@ -247,8 +293,14 @@ impl Supervisor {
 
     /// Notes the end of a process that got a signal, from the playground or from elsewhere.
     async fn ended(&mut self) -> Result<(), String> {
-        let Some(mut process) = self.process.take() else { return Ok(()) };
-        let status = process.child.wait().await.map_err(|error| error.to_string())?;
+        let Some(mut process) = self.process.take() else {
+            return Ok(());
+        };
+        let status = process
+            .child
+            .wait()
+            .await
+            .map_err(|error| error.to_string())?;
         let name = self.order.name();
         if status.code().is_some_and(|code| code != 0) {
             return Err(format!("the process of {name} has ended: {status}"));
@@ -261,7 +313,8 @@ impl Supervisor {
 
     fn show(&self, state: ProcessState) {
         let pid = self.process.as_ref().and_then(|process| process.child.id());
-        self.status.send_modify(|status| (status.state, status.pid) = (state, pid));
+        self.status
+            .send_modify(|status| (status.state, status.pid) = (state, pid));
     }
 
     async fn act(&mut self, action: ProcessAction) -> Result<Instant, String> {
@@ -273,7 +326,10 @@ impl Supervisor {
         let began = Instant::now();
         match (action, &mut self.process) {
             (ProcessAction::Kill, Some(process)) => {
-                process.child.start_kill().map_err(|error| error.to_string())?;
+                process
+                    .child
+                    .start_kill()
+                    .map_err(|error| error.to_string())?;
                 // The supervisor notes the end of the process when its pipe closes.
                 self.show(ProcessState::Ended);
             }
@@ -285,10 +341,12 @@ impl Supervisor {
             (ProcessAction::Kill | ProcessAction::Freeze, None) => return Err(has_ended()),
             (ProcessAction::Start, Some(_)) => self.thaw(),
             (ProcessAction::Start, None) => {
-                let mut process = RunningProcess::spawn(&self.order).map_err(|error| error.to_string())?;
+                let mut process =
+                    RunningProcess::spawn(&self.order).map_err(|error| error.to_string())?;
                 process.listening().await?;
                 self.process = Some(process);
-                self.status.send_modify(|status| status.obstacle = Some(starting(&self.order)));
+                self.status
+                    .send_modify(|status| status.obstacle = Some(starting(&self.order)));
                 self.show(ProcessState::Running);
             }
         }
@@ -309,7 +367,14 @@ impl Supervisor {
     /// Ends the process in order, or at once after a second request.
     async fn end(mut self, shutdown: &Shutdown) -> Result<(), String> {
         self.thaw();
-        let Some(RunningProcess { mut child, mut requests, mut reports }) = self.process.take() else { return Ok(()) };
+        let Some(RunningProcess {
+            mut child,
+            mut requests,
+            mut reports,
+        }) = self.process.take()
+        else {
+            return Ok(());
+        };
         // A process that can't read the request has ended.
         let _ = requests.write_all(&[STOP]).await;
         let ended = async {
@@ -331,7 +396,11 @@ impl Supervisor {
         };
         // A process ends when this pipe closes.
         drop(requests);
-        if Deadline::after(CLOSE_WITHIN).limit(child.wait()).await.is_err() {
+        if Deadline::after(CLOSE_WITHIN)
+            .limit(child.wait())
+            .await
+            .is_err()
+        {
             let _ = child.kill().await;
         }
         result

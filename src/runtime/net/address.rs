@@ -14,12 +14,16 @@ pub fn split_address(address: &str) -> Result<(&str, u16), String> {
         return Err(String::from("an address is HOST:PORT without a scheme"));
     }
     if address.contains(char::is_whitespace) {
-        return Err(String::from("there is white space in it; put commas between several addresses"));
+        return Err(String::from(
+            "there is white space in it; put commas between several addresses",
+        ));
     }
     if address.contains('/') {
         return Err(String::from("an address is HOST:PORT without a path"));
     }
-    let split = address.rsplit_once(':').filter(|(host, _)| !host.contains(':') || is_ipv6(host));
+    let split = address
+        .rsplit_once(':')
+        .filter(|(host, _)| !host.contains(':') || is_ipv6(host));
     match split {
         Some(("", port)) => {
             Err(format!("the host is missing; give 127.0.0.1:{port}, or another address of this machine"))
@@ -57,14 +61,19 @@ pub fn check_reachable(address: &str) -> Result<(), String> {
     if ip.is_none() && has_only(|byte| byte.is_ascii_digit()) && !has_only(|byte| byte == b'0') {
         return Err(format!("{host:?} is no host name and no IP address"));
     }
-    if ip.map_or_else(|| has_only(|byte| byte == b'0'), |ip| ip.to_canonical().is_unspecified()) {
+    if ip.map_or_else(
+        || has_only(|byte| byte == b'0'),
+        |ip| ip.to_canonical().is_unspecified(),
+    ) {
         return Err(format!(
             "{host} is no address of one machine, so nobody can connect to it; give the one that reaches it, such as \
              10.0.0.1:{port}"
         ));
     }
     if port == 0 {
-        return Err(format!("nobody can connect to port 0; give the port that is listened on, such as {host}:7200"));
+        return Err(format!(
+            "nobody can connect to port 0; give the port that is listened on, such as {host}:7200"
+        ));
     }
     Ok(())
 }
@@ -80,18 +89,28 @@ pub fn check_reachable_url(url: &str) -> Result<(), String> {
         return check_reachable(url).map_err(hint);
     };
     if url.contains(char::is_whitespace) {
-        return Err(String::from("there is white space in it; give one URL, such as wss://gw-1.example.com/ws"));
+        return Err(String::from(
+            "there is white space in it; give one URL, such as wss://gw-1.example.com/ws",
+        ));
     }
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let is_encrypted = ["wss", "https"].iter().any(|name| scheme.eq_ignore_ascii_case(name));
+    let is_encrypted = ["wss", "https"]
+        .iter()
+        .any(|name| scheme.eq_ignore_ascii_case(name));
     let port = if is_encrypted { 443 } else { 80 };
     check_reachable(&with_port(authority, port))
 }
 
 /// Host and port of a URL's authority, with `port` if it has none.
 pub fn with_port(authority: &str, port: u16) -> String {
-    let host = authority.rsplit_once(']').map_or(authority, |(_, rest)| rest);
-    if host.contains(':') { authority.to_owned() } else { format!("{authority}:{port}") }
+    let host = authority
+        .rsplit_once(']')
+        .map_or(authority, |(_, rest)| rest);
+    if host.contains(':') {
+        authority.to_owned()
+    } else {
+        format!("{authority}:{port}")
+    }
 }
 
 /// Whether `name` is this address, its host, or the first labels of its host name.
@@ -103,13 +122,21 @@ pub fn is_name_of(name: &str, address: &str) -> bool {
 }
 
 fn is_host(host: &str) -> bool {
-    is_ipv6(host) || host.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '.' | '_'))
+    is_ipv6(host)
+        || host
+            .chars()
+            .all(|c| c.is_alphanumeric() || matches!(c, '-' | '.' | '_'))
 }
 
 fn is_ipv6(host: &str) -> bool {
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    let bare = host
+        .strip_prefix('[')
+        .and_then(|host| host.strip_suffix(']'))
+        .unwrap_or(host);
     // A zone id may follow after `%`.
-    bare.split('%').next().is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
+    bare.split('%')
+        .next()
+        .is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())
 }
 
 #[cfg(test)]
@@ -118,7 +145,12 @@ mod tests {
 
     #[test]
     fn a_url_that_others_are_told_leads_to_one_machine() {
-        for good in ["wss://a.example/ws", "ws://[::1]/ws?a=b", "mqtt://10.0.0.1:1883", "10.0.0.1:9000"] {
+        for good in [
+            "wss://a.example/ws",
+            "ws://[::1]/ws?a=b",
+            "mqtt://10.0.0.1:1883",
+            "10.0.0.1:9000",
+        ] {
             assert_eq!(check_reachable_url(good), Ok(()), "{good}");
         }
         for (bad, why) in [
@@ -136,9 +168,14 @@ mod tests {
 
     #[test]
     fn an_address_that_others_are_told_leads_to_one_machine() {
-        for good in
-            ["10.0.0.1:7200", "node-1:7200", "node_1.default.svc:1", "[::1]:7200", "::1:7200", "[fe80::1%eth0]:1"]
-        {
+        for good in [
+            "10.0.0.1:7200",
+            "node-1:7200",
+            "node_1.default.svc:1",
+            "[::1]:7200",
+            "::1:7200",
+            "[fe80::1%eth0]:1",
+        ] {
             assert_eq!(check_reachable(good), Ok(()), "{good}");
         }
         for (bad, why) in [
@@ -160,6 +197,10 @@ mod tests {
             let refused = check_reachable(bad).unwrap_err();
             assert!(refused.contains(why), "{bad}: {refused}");
         }
-        assert_eq!(split_address("0.0.0.0:0"), Ok(("0.0.0.0", 0)), "a listener may have any");
+        assert_eq!(
+            split_address("0.0.0.0:0"),
+            Ok(("0.0.0.0", 0)),
+            "a listener may have any"
+        );
     }
 }

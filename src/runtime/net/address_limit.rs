@@ -23,12 +23,18 @@ pub struct AddressPermit {
 impl AddressLimit {
     /// Creates a limit that is the same for each address.
     pub fn new(per_address_max: u32) -> Self {
-        Self { per_address_max, taken: Lock::default() }
+        Self {
+            per_address_max,
+            taken: Lock::default(),
+        }
     }
 
     /// Takes a permit, unless the address has reached its limit.
     pub fn take(self: &Arc<Self>, address: IpAddr) -> Option<AddressPermit> {
-        self.add(address).then(|| AddressPermit { limit: Arc::clone(self), address })
+        self.add(address).then(|| AddressPermit {
+            limit: Arc::clone(self),
+            address,
+        })
     }
 
     /// Counts a connection until [`Self::remove`], for owners whose own permit does both. Returns
@@ -70,8 +76,8 @@ mod tests {
     #[test]
     fn both_forms_of_an_ipv4_address_share_a_limit() {
         let limit = Arc::new(AddressLimit::new(2));
-        let [v4, mapped, other] =
-            ["192.0.2.1", "::ffff:192.0.2.1", "2001:db8::1"].map(|text| text.parse::<IpAddr>().unwrap());
+        let [v4, mapped, other] = ["192.0.2.1", "::ffff:192.0.2.1", "2001:db8::1"]
+            .map(|text| text.parse::<IpAddr>().unwrap());
         let first = limit.take(v4).unwrap();
         let second = limit.take(mapped).unwrap();
         assert!(limit.take(v4).is_none() && limit.take(mapped).is_none());

@@ -46,7 +46,8 @@ struct FailureStreak {
 impl AttemptPace {
     /// Whether the peer has failed for so long that its attempts are limited.
     pub fn is_limited(&self, now: Instant) -> bool {
-        self.current(now).is_some_and(|streak| streak.count >= FREE_FAILURES && now >= streak.first + self.grace)
+        self.current(now)
+            .is_some_and(|streak| streak.count >= FREE_FAILURES && now >= streak.first + self.grace)
     }
 
     /// Time of the next attempt; `None` if it may begin now.
@@ -74,8 +75,17 @@ impl AttemptPace {
     /// Records a failure.
     pub fn fail(&mut self, now: Instant) {
         self.streak = Some(match self.current(now) {
-            Some(streak) => FailureStreak { count: streak.count.saturating_add(1), last: now, ..*streak },
-            None => FailureStreak { count: 1, first: now, last: now, next_attempt: now },
+            Some(streak) => FailureStreak {
+                count: streak.count.saturating_add(1),
+                last: now,
+                ..*streak
+            },
+            None => FailureStreak {
+                count: 1,
+                first: now,
+                last: now,
+                next_attempt: now,
+            },
         });
     }
 
@@ -85,7 +95,9 @@ impl AttemptPace {
     }
 
     fn current(&self, now: Instant) -> Option<&FailureStreak> {
-        self.streak.as_ref().filter(|streak| now < streak.last + FORGOTTEN_AFTER)
+        self.streak
+            .as_ref()
+            .filter(|streak| now < streak.last + FORGOTTEN_AFTER)
     }
 }
 
@@ -129,14 +141,19 @@ impl<E> Default for AttemptLimit<E> {
 impl<E> fmt::Debug for AttemptLimit<E> {
     /// Names of peers may be URLs with secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AttemptLimit").field("failing", &self.failing.lock().len()).finish_non_exhaustive()
+        f.debug_struct("AttemptLimit")
+            .field("failing", &self.failing.lock().len())
+            .finish_non_exhaustive()
     }
 }
 
 impl<E> AttemptLimit<E> {
     /// Creates a limit that leaves a peer alone until it has failed for `grace`.
     pub fn after(grace: Duration) -> Self {
-        Self { grace, failing: Lock::default() }
+        Self {
+            grace,
+            failing: Lock::default(),
+        }
     }
 
     /// Ends the limits of all peers, after news that they may work again.
@@ -149,13 +166,28 @@ impl<E> AttemptLimit<E> {
         if !failing.contains_key(peer) {
             failing.retain(|_, peer| peer.pace.current(now).is_some());
             if failing.len() < PEERS_MAX {
-                let pace = AttemptPace { grace: self.grace, streak: None };
-                failing.insert(peer.into(), FailingPeer { pace, latest: watch::Sender::new(None) });
+                let pace = AttemptPace {
+                    grace: self.grace,
+                    streak: None,
+                };
+                failing.insert(
+                    peer.into(),
+                    FailingPeer {
+                        pace,
+                        latest: watch::Sender::new(None),
+                    },
+                );
             }
         }
-        let Some(FailingPeer { pace, latest }) = failing.get_mut(peer) else { return };
+        let Some(FailingPeer { pace, latest }) = failing.get_mut(peer) else {
+            return;
+        };
         pace.fail(now);
-        if latest.borrow().as_ref().is_none_or(|(other, _)| *other <= began) {
+        if latest
+            .borrow()
+            .as_ref()
+            .is_none_or(|(other, _)| *other <= began)
+        {
             latest.send_replace(Some((began, failure)));
         }
     }
@@ -185,12 +217,22 @@ impl<E: Clone> AttemptLimit<E> {
             // Boxed, so that the callers of working peers have small futures.
             Box::pin(self.wait(peer, turn, failures)).await?;
         }
-        Ok(Attempt { limit: self, peer, began: Instant::now(), outcome: Err(HeldBack(None)) })
+        Ok(Attempt {
+            limit: self,
+            peer,
+            began: Instant::now(),
+            outcome: Err(HeldBack(None)),
+        })
     }
 
     /// Competes for one turn only. The attempt of a caller that had waited for many turns would
     /// have no time left to succeed.
-    async fn wait(&self, peer: &str, turn: Instant, mut failures: FailureReceiver<E>) -> Result<(), HeldBack<E>> {
+    async fn wait(
+        &self,
+        peer: &str,
+        turn: Instant,
+        mut failures: FailureReceiver<E>,
+    ) -> Result<(), HeldBack<E>> {
         let own_turn = async {
             sleep_until(turn).await;
             if self.try_begin(peer).is_some() {
@@ -253,7 +295,10 @@ mod tests {
         };
         let caller = async |arrival| {
             Deadline::after(arrival).passed().await;
-            (arrival, Deadline::after(SECOND / 2).limit(call()).await == Ok(Some(())))
+            (
+                arrival,
+                Deadline::after(SECOND / 2).limit(call()).await == Ok(Some(())),
+            )
         };
         join_all((0..4000).map(Duration::from_millis).map(caller)).await
     }
@@ -266,7 +311,12 @@ mod tests {
             failures.set(failures.get() + u32::from(is_dead));
             is_dead.then_some("refused")
         });
-        assert!(callers.await.iter().all(|(arrival, succeeded)| *succeeded || *arrival < 3 * SECOND));
+        assert!(
+            callers
+                .await
+                .iter()
+                .all(|(arrival, succeeded)| *succeeded || *arrival < 3 * SECOND)
+        );
         assert_eq!(failures.get(), FREE_FAILURES + 3 * 8 - 1);
     }
 
@@ -275,11 +325,19 @@ mod tests {
         let (began, late_attempts) = (Instant::now(), Cell::new(0));
         let callers = crowd(async || {
             let is_frozen = began.elapsed() < 3 * SECOND;
-            late_attempts.set(late_attempts.get() + u32::from(is_frozen && began.elapsed() >= SECOND));
-            Deadline::after(if is_frozen { 60 * SECOND } else { SECOND / 10 }).passed().await;
+            late_attempts
+                .set(late_attempts.get() + u32::from(is_frozen && began.elapsed() >= SECOND));
+            Deadline::after(if is_frozen { 60 * SECOND } else { SECOND / 10 })
+                .passed()
+                .await;
             None
         });
-        assert!(callers.await.iter().all(|(arrival, succeeded)| *succeeded || *arrival < 3 * SECOND));
+        assert!(
+            callers
+                .await
+                .iter()
+                .all(|(arrival, succeeded)| *succeeded || *arrival < 3 * SECOND)
+        );
         assert_eq!(late_attempts.get(), 2 * 8);
     }
 
@@ -289,7 +347,12 @@ mod tests {
         fail(&limit, "a", FREE_FAILURES).await;
         fail(&limit, "b", FREE_FAILURES).await;
         assert_eq!(began.elapsed(), Duration::ZERO);
-        let call = async || limit.begin("a").await.map(|attempt| attempt.end(Some("still refused")));
+        let call = async || {
+            limit
+                .begin("a")
+                .await
+                .map(|attempt| attempt.end(Some("still refused")))
+        };
         let mut outcomes = join_all([call(), call()]).await;
         outcomes.sort_by_key(Result::is_err);
         assert_eq!(outcomes, [Ok(()), Err(HeldBack(Some("still refused")))]);
@@ -303,7 +366,10 @@ mod tests {
         tokio::time::advance(FORGOTTEN_AFTER).await;
         let began = Instant::now();
         fail(&limit, "b", 100).await;
-        assert_eq!((began.elapsed(), limit.failing.lock().len()), (Duration::ZERO, 1));
+        assert_eq!(
+            (began.elapsed(), limit.failing.lock().len()),
+            (Duration::ZERO, 1)
+        );
         tokio::time::advance(SECOND).await;
         fail(&limit, "b", 1).await;
         let mut waiting = std::pin::pin!(limit.begin("b"));

@@ -11,9 +11,17 @@ use crate::lock::Lock;
 pub fn open_as_many_as_allowed() -> usize {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     // If the system refuses, the old limit stays.
-    let raised = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
+    let raised = setrlimit(
+        Resource::Nofile,
+        Rlimit {
+            current: maximum,
+            maximum,
+        },
+    );
     let limit = if raised.is_ok() { maximum } else { current };
-    limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX)
+    limit
+        .and_then(|limit| usize::try_from(limit).ok())
+        .unwrap_or(usize::MAX)
 }
 
 /// Phrase for the operator about a setting that gets fewer files than it wants.
@@ -71,10 +79,19 @@ impl FileShare {
     /// Creates both sides, which have their reserves and `spare` further files.
     pub fn pair(reserves: [FileReserve; 2], spare: usize) -> [Arc<Self>; 2] {
         let total = reserves[0].files + reserves[1].files + spare;
-        let sides = reserves.map(|reserve| FileUse { reserve, open: 0, held: reserve.files });
+        let sides = reserves.map(|reserve| FileUse {
+            reserve,
+            open: 0,
+            held: reserve.files,
+        });
 
         let pool = Arc::new(Lock::new(FilePool { total, sides }));
-        [0, 1].map(|side| Arc::new(Self { pool: Arc::clone(&pool), side }))
+        [0, 1].map(|side| {
+            Arc::new(Self {
+                pool: Arc::clone(&pool),
+                side,
+            })
+        })
     }
 
     /// Takes a file, if this side may have another one.
@@ -117,7 +134,16 @@ mod tests {
 
     #[test]
     fn each_side_gets_what_the_other_leaves_and_keeps_its_reserve_and_its_headroom() {
-        let reserves = [FileReserve { files: 20, headroom: 5 }, FileReserve { files: 10, headroom: 2 }];
+        let reserves = [
+            FileReserve {
+                files: 20,
+                headroom: 5,
+            },
+            FileReserve {
+                files: 10,
+                headroom: 2,
+            },
+        ];
         let [first, second] = FileShare::pair(reserves, 70);
 
         let of_first = fill(&first);

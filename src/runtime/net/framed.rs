@@ -58,16 +58,40 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Creates a reader that refuses frames longer than `frame_bytes_max`.
     pub fn new(from: R, frame_bytes_max: usize) -> Self {
         let (buffer, heard) = (BytesMut::new(), Instant::now());
-        Self { from, buffer, frame_bytes_max, heard, silence_max: SILENCE_MAX, has_begun: false }
+        Self {
+            from,
+            buffer,
+            frame_bytes_max,
+            heard,
+            silence_max: SILENCE_MAX,
+            has_begun: false,
+        }
     }
 
     /// Replaces the source and keeps the buffered bytes.
     ///
     /// # Errors
     /// Those of `replace`.
-    pub fn replaced<S>(self, replace: impl FnOnce(R) -> io::Result<S>) -> io::Result<FrameReader<S>> {
-        let Self { from, buffer, frame_bytes_max, heard, silence_max, has_begun } = self;
-        Ok(FrameReader { from: replace(from)?, buffer, frame_bytes_max, heard, silence_max, has_begun })
+    pub fn replaced<S>(
+        self,
+        replace: impl FnOnce(R) -> io::Result<S>,
+    ) -> io::Result<FrameReader<S>> {
+        let Self {
+            from,
+            buffer,
+            frame_bytes_max,
+            heard,
+            silence_max,
+            has_begun,
+        } = self;
+        Ok(FrameReader {
+            from: replace(from)?,
+            buffer,
+            frame_bytes_max,
+            heard,
+            silence_max,
+            has_begun,
+        })
     }
 
     /// Changes the size limit. Unauthenticated peers get a small one.
@@ -97,12 +121,19 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
             // A read returns bytes that have arrived, even after the deadline.
             let silence = Deadline::since(self.heard, self.silence_max);
             let Ok(read) = silence.limit(self.from.read_buf(&mut self.buffer)).await else {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "the other side is silent"));
+                return Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "the other side is silent",
+                ));
             };
             let read = read?;
             self.heard = Instant::now();
             if read == 0 {
-                return if self.buffer.is_empty() { Ok(None) } else { Err(io::ErrorKind::UnexpectedEof.into()) };
+                return if self.buffer.is_empty() {
+                    Ok(None)
+                } else {
+                    Err(io::ErrorKind::UnexpectedEof.into())
+                };
             }
         }
     }
@@ -117,10 +148,15 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         while self.buffer.starts_with(&HEARTBEAT) {
             self.buffer.advance(HEARTBEAT.len());
         }
-        let Some(prefix) = self.buffer.first_chunk::<4>() else { return Ok(None) };
+        let Some(prefix) = self.buffer.first_chunk::<4>() else {
+            return Ok(None);
+        };
         let length = u32::from_be_bytes(*prefix) as usize;
         if length > self.frame_bytes_max {
-            let why = format!("a frame of {length} bytes; the limit is {}", self.frame_bytes_max);
+            let why = format!(
+                "a frame of {length} bytes; the limit is {}",
+                self.frame_bytes_max
+            );
             return Err(match self.has_begun {
                 true => undecodable(T::STREAM, why),
                 false => io::Error::new(io::ErrorKind::InvalidData, why),
@@ -142,7 +178,10 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
 /// Error for a stream that was closed although more frames were expected.
 pub fn closed() -> io::Error {
-    io::Error::new(io::ErrorKind::UnexpectedEof, "the other side closed the stream")
+    io::Error::new(
+        io::ErrorKind::UnexpectedEof,
+        "the other side closed the stream",
+    )
 }
 
 /// Writes one frame immediately.
@@ -176,8 +215,11 @@ pub async fn write_all<T>(
             gathered.put(&*more);
         }
         for piece in gathered.chunks(WRITE_BYTES_MAX) {
-            let written = Deadline::after(stall).limit(async { to.write_all(piece).await.and(to.flush().await) });
-            written.await.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the other side does not read"))??;
+            let written = Deadline::after(stall)
+                .limit(async { to.write_all(piece).await.and(to.flush().await) });
+            written.await.map_err(|_| {
+                io::Error::new(io::ErrorKind::TimedOut, "the other side does not read")
+            })??;
         }
         if gathered.len() > RETAINED_BYTES_MAX {
             gathered = BytesMut::new();
@@ -208,7 +250,12 @@ mod tests {
         let mut reader = FrameReader::new(&[0, 0, 0, 2, 1, b'a', 0, 0, 0, 3, 1, b'a', 0][..], 100);
         assert_eq!(reader.expect::<String>().await.unwrap(), "a");
         let refused = reader.expect::<String>().await.unwrap_err();
-        assert!(refused.to_string().contains("1 of its 3 bytes are left over"), "{refused}");
+        assert!(
+            refused
+                .to_string()
+                .contains("1 of its 3 bytes are left over"),
+            "{refused}"
+        );
     }
 
     #[tokio::test]
@@ -216,13 +263,21 @@ mod tests {
         let (mut a, b) = tokio::io::duplex(16);
         let sender = tokio::spawn(async move {
             write(&mut a, &String::from("one")).await.unwrap();
-            write(&mut a, &String::from("two, longer than the pipe is wide")).await.unwrap();
+            write(&mut a, &String::from("two, longer than the pipe is wide"))
+                .await
+                .unwrap();
             write(&mut a, &"x".repeat(200)).await.unwrap_err();
         });
         let mut reader = FrameReader::new(b, 100);
         assert_eq!(reader.next::<String>().await.unwrap().unwrap(), "one");
-        assert_eq!(reader.next::<String>().await.unwrap().unwrap(), "two, longer than the pipe is wide");
-        assert_eq!(reader.next::<String>().await.unwrap_err().kind(), io::ErrorKind::InvalidData);
+        assert_eq!(
+            reader.next::<String>().await.unwrap().unwrap(),
+            "two, longer than the pipe is wide"
+        );
+        assert_eq!(
+            reader.next::<String>().await.unwrap_err().kind(),
+            io::ErrorKind::InvalidData
+        );
         drop(reader);
         sender.await.unwrap();
     }
@@ -259,13 +314,19 @@ mod tests {
                 () = tokio::time::sleep(LIVELY_SILENCE_MAX / 5) => {}
             }
         };
-        assert_eq!((given_up.kind(), heard.elapsed()), (io::ErrorKind::TimedOut, LIVELY_SILENCE_MAX));
+        assert_eq!(
+            (given_up.kind(), heard.elapsed()),
+            (io::ErrorKind::TimedOut, LIVELY_SILENCE_MAX)
+        );
     }
 
     #[tokio::test]
     async fn a_stream_that_ends_inside_a_frame_is_an_error() {
         let mut reader = FrameReader::new(&[0, 0, 0, 9, 1][..], 100);
-        assert_eq!(reader.next::<String>().await.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(
+            reader.next::<String>().await.unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
         let mut reader = FrameReader::new(&[][..], 100);
         assert_eq!(reader.next::<String>().await.unwrap(), None);
     }

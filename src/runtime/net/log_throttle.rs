@@ -22,12 +22,18 @@ impl Default for LogThrottle {
 impl LogThrottle {
     /// Creates a throttle with this period.
     pub fn every(period: Duration) -> Self {
-        Self { period, last: Mutex::default() }
+        Self {
+            period,
+            last: Mutex::default(),
+        }
     }
 
     /// Whether to write the line now. `true` starts the next period.
     pub fn is_due(&self) -> bool {
-        let mut last = self.last.lock().expect("no code panics while holding this lock");
+        let mut last = self
+            .last
+            .lock()
+            .expect("no code panics while holding this lock");
         let is_due = last.is_none_or(|last| last.elapsed() >= self.period);
         if is_due {
             *last = Some(Instant::now());

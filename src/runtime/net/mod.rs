@@ -31,7 +31,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub use address::{check_reachable, check_reachable_url, has_host_name, is_name_of, split_address, with_port};
+pub use address::{
+    check_reachable, check_reachable_url, has_host_name, is_name_of, split_address, with_port,
+};
 pub use address_limit::{AddressLimit, AddressPermit};
 pub use files::{FilePermit, FileReserve, FileShare, file_shortage, open_as_many_as_allowed};
 pub use log_throttle::LogThrottle;
@@ -43,7 +45,9 @@ pub use stream::{ReadHalf, Stream, WriteHalf, moved_here};
 use switchboard_deadline::Deadline;
 use tokio::net::lookup_host;
 
-pub use crate::text_file::{TextFileError, decode_marked, decode_text, load_text, read_bytes, read_text};
+pub use crate::text_file::{
+    TextFileError, decode_marked, decode_text, load_text, read_bytes, read_text,
+};
 
 /// Longest wait for the other side to accept a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -67,10 +71,14 @@ pub struct Listener {
 impl Listener {
     /// Binds `address` (`host:port`, port 0 for any free one).
     pub async fn bind(address: &str) -> io::Result<Self> {
-        let (inner, address) = streams::bind(address)
-            .await
-            .map_err(|error| io::Error::new(error.kind(), format!("can't listen on {address}: {error}")))?;
-        Ok(Self { inner, address, shortage: LogThrottle::every(SHORTAGE_LOG_PERIOD) })
+        let (inner, address) = streams::bind(address).await.map_err(|error| {
+            io::Error::new(error.kind(), format!("can't listen on {address}: {error}"))
+        })?;
+        Ok(Self {
+            inner,
+            address,
+            shortage: LogThrottle::every(SHORTAGE_LOG_PERIOD),
+        })
     }
 
     /// Like [`Self::bind`]. The error names the setting of the address, such as `--listen-api`.
@@ -106,13 +114,19 @@ impl Listener {
 /// Whether the error concerns one connection only, so that the next can be accepted immediately.
 fn is_about_one_connection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
-    matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset)
+    matches!(
+        error.kind(),
+        ConnectionAborted | ConnectionRefused | ConnectionReset
+    )
 }
 
 /// Connects to `address` (`host:port`), within [`CONNECT_TIMEOUT`].
 pub async fn connect(address: &str) -> io::Result<Stream> {
     let attempt = Deadline::after(CONNECT_TIMEOUT).limit(streams::connect(address));
-    attempt.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(Stream::plain)
+    attempt
+        .await
+        .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        .map(Stream::plain)
 }
 
 /// Looks up `address` (`host:port`). Each result is an address for [`connect`].

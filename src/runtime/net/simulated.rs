@@ -49,14 +49,16 @@ pub(super) async fn bind(address: &str) -> io::Result<(BoundListener, SocketAddr
         let address = bound.address();
         return Ok((BoundListener::Simulated(bound), address));
     }
-    sockets::bind(address).await.map(|(bound, address)| (BoundListener::Socket(bound), address))
+    sockets::bind(address)
+        .await
+        .map(|(bound, address)| (BoundListener::Socket(bound), address))
 }
 
 pub(super) async fn accept(bound: &BoundListener) -> io::Result<(Stream, SocketAddr)> {
     match bound {
-        BoundListener::Socket(bound) => {
-            sockets::accept(bound).await.map(|(stream, from)| (Stream::Socket(stream), from))
-        }
+        BoundListener::Socket(bound) => sockets::accept(bound)
+            .await
+            .map(|(stream, from)| (Stream::Socket(stream), from)),
         BoundListener::Simulated(bound) => {
             let (pipe, from) = poll_fn(|cx| bound.poll_accept(cx)).await?;
             Ok((Stream::Pipe(pipe), from))
@@ -72,7 +74,11 @@ pub(super) async fn connect(address: &str) -> io::Result<Stream> {
 }
 
 pub(super) async fn resolve(address: String) -> io::Result<Vec<String>> {
-    if world().is_some() { Ok(vec![address]) } else { sockets::resolve(address).await }
+    if world().is_some() {
+        Ok(vec![address])
+    } else {
+        sockets::resolve(address).await
+    }
 }
 
 pub(super) fn limit_unacknowledged(stream: &Stream, time: std::time::Duration) {
@@ -120,10 +126,13 @@ impl ReadHalf {
     /// When the halves belong to different connections.
     pub(super) fn reunite(self, write: WriteHalf) -> io::Result<Stream> {
         match (self, write) {
-            (ReadHalf::Socket(read), WriteHalf::Socket(write)) => {
-                read.reunite(write).map(Stream::Socket).map_err(io::Error::other)
+            (ReadHalf::Socket(read), WriteHalf::Socket(write)) => read
+                .reunite(write)
+                .map(Stream::Socket)
+                .map_err(io::Error::other),
+            (ReadHalf::Pipe(read), WriteHalf::Pipe(write)) => {
+                Ok(Stream::Pipe(Pipe { read, write }))
             }
-            (ReadHalf::Pipe(read), WriteHalf::Pipe(write)) => Ok(Stream::Pipe(Pipe { read, write })),
             _ => Err(io::Error::other("the halves of two connections")),
         }
     }
@@ -148,7 +157,11 @@ impl fmt::Debug for WriteHalf {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Stream::Socket(stream) => Pin::new(stream).poll_read(cx, buf),
             Stream::Pipe(pipe) => Pin::new(&mut pipe.read).poll_read(cx, buf),
@@ -157,7 +170,11 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncRead for ReadHalf {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             ReadHalf::Socket(read) => Pin::new(read).poll_read(cx, buf),
             ReadHalf::Pipe(read) => Pin::new(read).poll_read(cx, buf),
@@ -166,7 +183,11 @@ impl AsyncRead for ReadHalf {
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Stream::Socket(stream) => Pin::new(stream).poll_write(cx, bytes),
             Stream::Pipe(pipe) => Pin::new(&mut pipe.write).poll_write(cx, bytes),
@@ -204,7 +225,11 @@ impl AsyncWrite for Stream {
 }
 
 impl AsyncWrite for WriteHalf {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             WriteHalf::Socket(write) => Pin::new(write).poll_write(cx, bytes),
             WriteHalf::Pipe(write) => Pin::new(write).poll_write(cx, bytes),

@@ -49,7 +49,10 @@ pub(super) async fn connect(address: &str) -> io::Result<Stream> {
 }
 
 pub(super) async fn resolve(address: String) -> io::Result<Vec<String>> {
-    Ok(lookup_host(address).await?.map(|found| found.to_string()).collect())
+    Ok(lookup_host(address)
+        .await?
+        .map(|found| found.to_string())
+        .collect())
 }
 
 pub(super) fn limit_unacknowledged(stream: &Stream, time: Duration) {

@@ -96,11 +96,17 @@ impl Stream {
         match self.0 {
             Transport::Plain(socket) => {
                 let (read, write) = socket.into_split();
-                (ReadHalf(HalfOf::Plain(read)), WriteHalf(HalfOf::Plain(write)))
+                (
+                    ReadHalf(HalfOf::Plain(read)),
+                    WriteHalf(HalfOf::Plain(write)),
+                )
             }
             encrypted => {
                 let (read, write) = tokio::io::split(Self(encrypted));
-                (ReadHalf(HalfOf::Encrypted(read)), WriteHalf(HalfOf::Encrypted(write)))
+                (
+                    ReadHalf(HalfOf::Encrypted(read)),
+                    WriteHalf(HalfOf::Encrypted(write)),
+                )
             }
         }
     }
@@ -118,7 +124,10 @@ impl Stream {
 }
 
 fn vacant() -> io::Error {
-    io::Error::new(io::ErrorKind::NotConnected, "the connection has moved to another owner")
+    io::Error::new(
+        io::ErrorKind::NotConnected,
+        "the connection has moved to another owner",
+    )
 }
 
 impl ReadHalf {
@@ -128,10 +137,13 @@ impl ReadHalf {
     /// When the halves belong to different connections.
     pub fn reunite(self, write: WriteHalf) -> io::Result<Stream> {
         match (self.0, write.0) {
-            (HalfOf::Plain(read), HalfOf::Plain(write)) => {
-                read.reunite(write).map(Stream::plain).map_err(io::Error::other)
+            (HalfOf::Plain(read), HalfOf::Plain(write)) => read
+                .reunite(write)
+                .map(Stream::plain)
+                .map_err(io::Error::other),
+            (HalfOf::Encrypted(read), HalfOf::Encrypted(write)) if read.is_pair_of(&write) => {
+                Ok(read.unsplit(write))
             }
-            (HalfOf::Encrypted(read), HalfOf::Encrypted(write)) if read.is_pair_of(&write) => Ok(read.unsplit(write)),
             _ => Err(io::Error::other("the halves of two connections")),
         }
     }
@@ -162,7 +174,11 @@ impl fmt::Debug for WriteHalf {
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Transport::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
             Transport::Encrypted(tls, cutoff) => {
@@ -176,7 +192,11 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncRead for ReadHalf {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             HalfOf::Plain(read) => Pin::new(read).poll_read(cx, buf),
             HalfOf::Encrypted(read) => Pin::new(read).poll_read(cx, buf),
@@ -185,7 +205,11 @@ impl AsyncRead for ReadHalf {
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Transport::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
             Transport::Encrypted(tls, cutoff) => {
@@ -241,7 +265,11 @@ impl AsyncWrite for Stream {
 }
 
 impl AsyncWrite for WriteHalf {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             HalfOf::Plain(write) => Pin::new(write).poll_write(cx, bytes),
             HalfOf::Encrypted(write) => Pin::new(write).poll_write(cx, bytes),

@@ -63,14 +63,29 @@ fn unavailable(why: &str) -> StoreError {
 }
 
 fn silence(node: u64) -> StoreError {
-    StoreError::Unknown(format!("node {node} has the message store, and did not answer"))
+    StoreError::Unknown(format!(
+        "node {node} has the message store, and did not answer"
+    ))
 }
 
 impl Caller {
-    pub(super) fn new(placement: Arc<dyn Placement>, routes: Routes, hello: Hello, local: Option<Arc<Host>>) -> Self {
+    pub(super) fn new(
+        placement: Arc<dyn Placement>,
+        routes: Routes,
+        hello: Hello,
+        local: Option<Arc<Host>>,
+    ) -> Self {
         let connection = Connection::new(routes, hello, Arc::clone(&placement));
         let (seen, pauses, has_asked) = Default::default();
-        Self { placement, local, connection, seen, pauses, waiting: Semaphore::new(WAITING_BYTES), has_asked }
+        Self {
+            placement,
+            local,
+            connection,
+            seen,
+            pauses,
+            waiting: Semaphore::new(WAITING_BYTES),
+            has_asked,
+        }
     }
 
     /// Makes every process a witness of the store's state, also an idle one. The checks also open
@@ -82,9 +97,18 @@ impl Caller {
                 Some(choice) => self.check(choice).await,
                 None => starting.has_passed(),
             };
-            let interval = random::jittered(if is_settled { CHECK_EVERY } else { RECONNECT_EVERY }, 0.2);
+            let interval = random::jittered(
+                if is_settled {
+                    CHECK_EVERY
+                } else {
+                    RECONNECT_EVERY
+                },
+                0.2,
+            );
             sleep(PAUSE_CHECK_EVERY).await;
-            let _ = Deadline::after(interval - PAUSE_CHECK_EVERY).limit(self.pauses.begun()).await;
+            let _ = Deadline::after(interval - PAUSE_CHECK_EVERY)
+                .limit(self.pauses.begun())
+                .await;
         }
     }
 
@@ -98,7 +122,9 @@ impl Caller {
             return false;
         }
         // Callers report the failures of the store.
-        let _ = self.attempt(StoreOperation::Check, Deadline::after(CALL_WITHIN)).await;
+        let _ = self
+            .attempt(StoreOperation::Check, Deadline::after(CALL_WITHIN))
+            .await;
         true
     }
 
@@ -119,12 +145,21 @@ impl Caller {
         let choice = self.placement.choice()?;
         self.read_notice(choice);
         let (at, incarnation) = self.pauses.stop()?;
-        Some(PlannedStop { node: choice.node, age_ms: clock::millis(at.elapsed()), incarnation })
+        Some(PlannedStop {
+            node: choice.node,
+            age_ms: clock::millis(at.elapsed()),
+            incarnation,
+        })
     }
 
     fn read_notice(&self, choice: StoreChoice) {
         if let Some(at) = self.connection.stopped_at(choice.node) {
-            self.pauses.note_stop(choice.generation, at, self.seen_in(choice).map(|checkpoint| checkpoint.incarnation));
+            self.pauses.note_stop(
+                choice.generation,
+                at,
+                self.seen_in(choice)
+                    .map(|checkpoint| checkpoint.incarnation),
+            );
         }
     }
 
@@ -132,11 +167,16 @@ impl Caller {
     async fn look_for_stop(&self, choice: StoreChoice) {
         self.read_notice(choice);
         let ask = async || {
-            let stop = self.placement.planned_stop().await.filter(|stop| stop.node == choice.node);
+            let stop = self
+                .placement
+                .planned_stop()
+                .await
+                .filter(|stop| stop.node == choice.node);
             if let Some(stop) = stop
                 && let Some(at) = Instant::now().checked_sub(Duration::from_millis(stop.age_ms))
             {
-                self.pauses.note_stop(choice.generation, at, stop.incarnation);
+                self.pauses
+                    .note_stop(choice.generation, at, stop.incarnation);
             }
         };
         if self.seen_in(choice).is_none() {
@@ -154,18 +194,27 @@ impl Caller {
         let (first, patience) = (generation(), Deadline::after(PAUSE_MAX));
         loop {
             if self.pauses.current().is_some() {
-                let bytes = if matches!(operation, StoreOperation::Append(_)) { weight(&operation) } else { 0 };
+                let bytes = if matches!(operation, StoreOperation::Append(_)) {
+                    weight(&operation)
+                } else {
+                    0
+                };
                 let permit = self.waiting.try_acquire_many(bytes);
-                let _permit = permit.map_err(|_| unavailable("too many messages wait for the message store"))?;
+                let _permit = permit
+                    .map_err(|_| unavailable("too many messages wait for the message store"))?;
                 let _ = patience.limit(self.pauses.over()).await;
                 *deadline = Deadline::after(CALL_WITHIN);
                 // The keys of the request belong to the former store.
                 if generation() != first {
-                    return Err(unavailable("the cluster has begun another message store; try again"));
+                    return Err(unavailable(
+                        "the cluster has begun another message store; try again",
+                    ));
                 }
             }
             match self.attempt(operation.clone(), *deadline).await {
-                Err(StoreError::Paused(why)) if self.pauses.is_overdue() || patience.has_passed() => {
+                Err(StoreError::Paused(why))
+                    if self.pauses.is_overdue() || patience.has_passed() =>
+                {
                     return Err(StoreError::Unavailable(why));
                 }
                 Err(StoreError::Paused(_)) => {}
@@ -180,18 +229,31 @@ impl Caller {
         operation: StoreOperation,
         deadline: Deadline,
     ) -> Result<StoreOutcome, StoreError> {
-        let choice = self.placement.choice().ok_or_else(|| unavailable("the cluster has no embedded message store"))?;
+        let choice = self
+            .placement
+            .choice()
+            .ok_or_else(|| unavailable("the cluster has no embedded message store"))?;
         if deadline.has_passed() {
-            return Err(unavailable("the message store is too slow for this many messages"));
+            return Err(unavailable(
+                "the message store is too slow for this many messages",
+            ));
         }
-        let has_checkpoint = !matches!(operation, StoreOperation::Copy(_) | StoreOperation::FirstAppend { .. });
+        let has_checkpoint = !matches!(
+            operation,
+            StoreOperation::Copy(_) | StoreOperation::FirstAppend { .. }
+        );
         let answer = match self.host(choice) {
             Some(host) if host.stopping.is_cancelled() => {
-                return Err(unavailable("this node has the message store, and stops; ask another process"));
+                return Err(unavailable(
+                    "this node has the message store, and stops; ask another process",
+                ));
             }
             Some(host) => {
                 let answer = async { host.submit(self.seen_in(choice), operation).await.await };
-                deadline.limit(answer).await.map_err(|_| silence(choice.node))?
+                deadline
+                    .limit(answer)
+                    .await
+                    .map_err(|_| silence(choice.node))?
             }
             None => self.exchange(choice, operation, deadline).await?,
         };
@@ -207,8 +269,9 @@ impl Caller {
         let (outcome, checkpoint) = answer?;
         let mut seen = self.seen.lock();
         if has_checkpoint
-            && seen
-                .is_none_or(|(_, seen)| seen.incarnation != checkpoint.incarnation || seen.commit < checkpoint.commit)
+            && seen.is_none_or(|(_, seen)| {
+                seen.incarnation != checkpoint.incarnation || seen.commit < checkpoint.commit
+            })
         {
             *seen = Some((choice.generation, checkpoint));
         }
@@ -226,15 +289,34 @@ impl Caller {
         // A node that stops still accepts streams, and may end before it has refused a request.
         self.read_notice(choice);
         if self.pauses.stop().is_some() && !matches!(operation, StoreOperation::Check) {
-            return Err(StoreError::Paused(format!("node {node} has the message store, and restarts")));
+            return Err(StoreError::Paused(format!(
+                "node {node} has the message store, and restarts"
+            )));
         }
         let why = match deadline.limit(self.connection.calls(node)).await {
             Ok(Ok(calls)) => {
-                let earlier = || format!("node {node} has the message store, and runs an earlier release; upgrade it");
-                let operation = operation.sent(calls.version()).ok_or_else(|| StoreError::Unavailable(earlier()))?;
+                let earlier = || {
+                    format!(
+                        "node {node} has the message store, and runs an earlier release; upgrade it"
+                    )
+                };
+                let operation = operation
+                    .sent(calls.version())
+                    .ok_or_else(|| StoreError::Unavailable(earlier()))?;
                 let seen = self.seen_in(choice);
                 let answer = async {
-                    calls.answer(calls.send(|id| StoreRequest { id, seen, operation }).await, CALL_WITHIN).await
+                    calls
+                        .answer(
+                            calls
+                                .send(|id| StoreRequest {
+                                    id,
+                                    seen,
+                                    operation,
+                                })
+                                .await,
+                            CALL_WITHIN,
+                        )
+                        .await
                 };
                 match (deadline.limit(answer).await, calls.farewell()) {
                     (Ok(Ok(response)), _) => return Ok(response.result),
@@ -243,7 +325,8 @@ impl Caller {
                         self.pauses.note_stop(
                             choice.generation,
                             at,
-                            self.seen_in(choice).map(|checkpoint| checkpoint.incarnation),
+                            self.seen_in(choice)
+                                .map(|checkpoint| checkpoint.incarnation),
                         );
                         String::from("stops")
                     }
@@ -256,8 +339,10 @@ impl Caller {
         let _ = deadline.limit(Box::pin(self.look_for_stop(choice))).await;
         let why = format!("node {node} has the message store, and {why}");
         // A node that has handed the store over may end before this process has seen the move.
-        let has_moved =
-            self.placement.choice().is_some_and(|now| now.node != node && now.generation == choice.generation);
+        let has_moved = self
+            .placement
+            .choice()
+            .is_some_and(|now| now.node != node && now.generation == choice.generation);
         Err(if self.pauses.current().is_some() || has_moved {
             StoreError::Paused(why)
         } else {
@@ -266,6 +351,9 @@ impl Caller {
     }
 
     fn seen_in(&self, choice: StoreChoice) -> Option<Checkpoint> {
-        self.seen.lock().filter(|(generation, _)| *generation == choice.generation).map(|(_, checkpoint)| checkpoint)
+        self.seen
+            .lock()
+            .filter(|(generation, _)| *generation == choice.generation)
+            .map(|(_, checkpoint)| checkpoint)
     }
 }

@@ -38,16 +38,28 @@ pub(crate) struct EmbeddedClient {
 }
 
 impl EmbeddedClient {
-    pub(crate) fn new(placement: Arc<dyn Placement>, routes: Routes, hello: Hello, local: Option<Arc<Host>>) -> Self {
+    pub(crate) fn new(
+        placement: Arc<dyn Placement>,
+        routes: Routes,
+        hello: Hello,
+        local: Option<Arc<Host>>,
+    ) -> Self {
         let caller = Arc::new(Caller::new(placement, routes, hello, local));
         let mut checks = JoinSet::new();
         checks.spawn(Arc::clone(&caller).keep_checking());
-        Self { caller, _checks: checks }
+        Self {
+            caller,
+            _checks: checks,
+        }
     }
 
     /// Sends a request about a copy, without a wait for the end of a pause.
     pub(crate) async fn copy(&self, request: CopyRequest) -> Result<CopyState, StoreError> {
-        match self.caller.attempt(StoreOperation::Copy(request), Deadline::after(CALL_WITHIN)).await {
+        match self
+            .caller
+            .attempt(StoreOperation::Copy(request), Deadline::after(CALL_WITHIN))
+            .await
+        {
             Ok(StoreOutcome::Copy(state)) => Ok(state),
             other => Err(failure(other)),
         }
@@ -59,16 +71,31 @@ impl EmbeddedClient {
     }
 
     async fn call(&self, operation: StoreOperation) -> Result<StoreOutcome, StoreError> {
-        self.caller.call(operation, &mut Deadline::after(CALL_WITHIN)).await
+        self.caller
+            .call(operation, &mut Deadline::after(CALL_WITHIN))
+            .await
     }
 
-    async fn append_some(&self, appends: Vec<Append>, deadline: &mut Deadline) -> Vec<Result<Link, StoreError>> {
+    async fn append_some(
+        &self,
+        appends: Vec<Append>,
+        deadline: &mut Deadline,
+    ) -> Vec<Result<Link, StoreError>> {
         let count = appends.len();
-        if appends.iter().any(|append| append_weight(append) > REQUEST_BYTES_MAX) {
-            let why = format!("the embedded message store takes no message of about {REQUEST_BYTES_MAX} bytes or more");
+        if appends
+            .iter()
+            .any(|append| append_weight(append) > REQUEST_BYTES_MAX)
+        {
+            let why = format!(
+                "the embedded message store takes no message of about {REQUEST_BYTES_MAX} bytes or more"
+            );
             return vec![Err(StoreError::Full(why)); count];
         }
-        match self.caller.call(StoreOperation::Append(appends), deadline).await {
+        match self
+            .caller
+            .call(StoreOperation::Append(appends), deadline)
+            .await
+        {
             Ok(StoreOutcome::Appended(results)) if results.len() == count => results,
             other => vec![Err(failure(other)); count],
         }
@@ -78,12 +105,24 @@ impl EmbeddedClient {
     async fn compact_file(&self) -> Result<MessageStoreCompacted, StoreError> {
         let id = random::number();
         loop {
-            match self.call(StoreOperation::Copy(CopyRequest::Begin { id, to: None })).await? {
-                StoreOutcome::Copy(CopyState::Compacted { bytes_before, bytes_after, .. }) => {
-                    return Ok(MessageStoreCompacted { file_bytes_before: bytes_before, file_bytes: bytes_after });
+            match self
+                .call(StoreOperation::Copy(CopyRequest::Begin { id, to: None }))
+                .await?
+            {
+                StoreOutcome::Copy(CopyState::Compacted {
+                    bytes_before,
+                    bytes_after,
+                    ..
+                }) => {
+                    return Ok(MessageStoreCompacted {
+                        file_bytes_before: bytes_before,
+                        file_bytes: bytes_after,
+                    });
                 }
                 StoreOutcome::Copy(CopyState::Failed { why, .. }) => {
-                    return Err(StoreError::Unavailable(format!("the message store was not compacted: {why}")));
+                    return Err(StoreError::Unavailable(format!(
+                        "the message store was not compacted: {why}"
+                    )));
                 }
                 _ => sleep(COMPACTION_EVERY).await,
             }
@@ -92,7 +131,9 @@ impl EmbeddedClient {
 }
 
 fn failure(result: Result<StoreOutcome, StoreError>) -> StoreError {
-    result.err().unwrap_or_else(|| StoreError::Unknown(String::from("the message store answered another request")))
+    result.err().unwrap_or_else(|| {
+        StoreError::Unknown(String::from("the message store answered another request"))
+    })
 }
 
 /// Splits messages into requests that fit into a frame. One that is too large stays alone.
@@ -117,7 +158,10 @@ fn requests(appends: Vec<Append>) -> Vec<Vec<Append>> {
 impl MessageStore for EmbeddedClient {
     fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
         Box::pin(async move {
-            let (mut deadline, mut results) = (Deadline::after(CALL_WITHIN), Vec::with_capacity(appends.len()));
+            let (mut deadline, mut results) = (
+                Deadline::after(CALL_WITHIN),
+                Vec::with_capacity(appends.len()),
+            );
             for request in requests(appends) {
                 results.append(&mut self.append_some(request, &mut deadline).await);
             }
@@ -156,7 +200,9 @@ impl MessageStore for EmbeddedClient {
     fn import(&self, imports: Vec<Import>) -> BoxFuture<'_, Result<ImportCounts, StoreError>> {
         Box::pin(async move {
             if super::import::weight(&imports) > REQUEST_BYTES_MAX {
-                return Err(StoreError::Full(String::from("a block of the backup is larger than any store writes")));
+                return Err(StoreError::Full(String::from(
+                    "a block of the backup is larger than any store writes",
+                )));
             }
             match self.call(StoreOperation::Import(imports)).await {
                 Ok(StoreOutcome::Imported(counts)) => Ok(counts),
@@ -176,10 +222,16 @@ impl MessageStore for EmbeddedClient {
 
     fn usage(&self) -> BoxFuture<'_, Result<Option<Usage>, StoreError>> {
         Box::pin(async move {
-            match self.caller.attempt(StoreOperation::Usage, Deadline::after(CALL_WITHIN)).await {
+            match self
+                .caller
+                .attempt(StoreOperation::Usage, Deadline::after(CALL_WITHIN))
+                .await
+            {
                 Ok(StoreOutcome::Usage(usage)) => Ok(Some(usage)),
                 Ok(StoreOutcome::Checked) => Ok(None),
-                Err(StoreError::Paused(why)) if self.caller.is_overdue() => Err(StoreError::Unavailable(why)),
+                Err(StoreError::Paused(why)) if self.caller.is_overdue() => {
+                    Err(StoreError::Unavailable(why))
+                }
                 other => Err(failure(other)),
             }
         })
@@ -189,9 +241,19 @@ impl MessageStore for EmbeddedClient {
         self.caller.pause()
     }
 
-    fn first_append(&self, stream: Stream, stopped: u64) -> BoxFuture<'_, Result<FirstAppend, StoreError>> {
+    fn first_append(
+        &self,
+        stream: Stream,
+        stopped: u64,
+    ) -> BoxFuture<'_, Result<FirstAppend, StoreError>> {
         Box::pin(async move {
-            match self.call(StoreOperation::FirstAppend { key: stream.key, after: stopped }).await {
+            match self
+                .call(StoreOperation::FirstAppend {
+                    key: stream.key,
+                    after: stopped,
+                })
+                .await
+            {
                 Ok(StoreOutcome::FirstAppend(first)) => Ok(first),
                 other => Err(failure(other)),
             }

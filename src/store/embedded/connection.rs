@@ -60,20 +60,34 @@ struct FailedAttempt {
 
 impl NodeLink {
     fn calls(&mut self) -> Option<Calls> {
-        self.stream.as_mut()?.calls().filter(|calls| calls.name() == self.name).cloned()
+        self.stream
+            .as_mut()?
+            .calls()
+            .filter(|calls| calls.name() == self.name)
+            .cloned()
     }
 }
 
 impl Connection {
     pub(super) fn new(routes: Routes, hello: Hello, placement: Arc<dyn Placement>) -> Self {
-        Self { routes, hello, placement, state: Lock::default(), turn: tokio::sync::Mutex::default() }
+        Self {
+            routes,
+            hello,
+            placement,
+            state: Lock::default(),
+            turn: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Works on the state for `node`, which replaces that for another node.
     fn with<T>(&self, node: u64, work: impl FnOnce(&mut NodeLink) -> T) -> T {
         let mut state = self.state.lock();
         if state.node != node || state.name.is_empty() {
-            *state = NodeLink { node, name: PeerName::node(node).to_string(), ..NodeLink::default() };
+            *state = NodeLink {
+                node,
+                name: PeerName::node(node).to_string(),
+                ..NodeLink::default()
+            };
         }
         work(&mut state)
     }
@@ -81,9 +95,13 @@ impl Connection {
     /// Open stream, or the reason why there is none. A node that is frozen or cut off fails this
     /// call at once, until [`Self::connect`] reaches the node.
     pub(super) async fn calls(&self, node: u64) -> Result<Calls, String> {
-        match self.with(node, |link| link.calls().ok_or_else(|| link.failure.clone())) {
+        match self.with(node, |link| {
+            link.calls().ok_or_else(|| link.failure.clone())
+        }) {
             Ok(calls) => Ok(calls),
-            Err(Some(FailedAttempt { is_slow: true, why, .. })) => Err(why),
+            Err(Some(FailedAttempt {
+                is_slow: true, why, ..
+            })) => Err(why),
             Err(_) => Box::pin(self.connect(node)).await,
         }
     }
@@ -96,7 +114,9 @@ impl Connection {
             Ok(turn) => turn,
             Err(_) => self.turn.lock().await,
         };
-        match self.with(node, |link| link.calls().ok_or_else(|| link.failure.clone())) {
+        match self.with(node, |link| {
+            link.calls().ok_or_else(|| link.failure.clone())
+        }) {
             Ok(calls) => return Ok(calls),
             Err(Some(failure)) if has_waited && (failure.is_slow || failure.began >= arrived) => {
                 return Err(failure.why);
@@ -109,7 +129,11 @@ impl Connection {
         self.with(node, |link| {
             let calls = opened.and_then(|stream| link.accept(stream));
             let is_slow = began.elapsed() >= SLOW_FAILURE;
-            link.failure = calls.as_ref().err().map(|why| FailedAttempt { began, is_slow, why: why.clone() });
+            link.failure = calls.as_ref().err().map(|why| FailedAttempt {
+                began,
+                is_slow,
+                why: why.clone(),
+            });
             calls
         })
     }
@@ -120,13 +144,28 @@ impl Connection {
     }
 
     /// Sends a request about a copy to a node that need not have the store.
-    pub(super) async fn copy(&self, node: u64, request: CopyRequest, within: Duration) -> Result<CopyState, String> {
+    pub(super) async fn copy(
+        &self,
+        node: u64,
+        request: CopyRequest,
+        within: Duration,
+    ) -> Result<CopyState, String> {
         let calls = self.calls(node).await?;
         if calls.version() < STORE_MOVES {
             return Err(EARLIER_RELEASE.to_owned());
         }
-        let sent = calls.send(|id| StoreRequest { id, seen: None, operation: StoreOperation::Copy(request) }).await;
-        match calls.answer(sent, within).await.map(|response| response.result) {
+        let sent = calls
+            .send(|id| StoreRequest {
+                id,
+                seen: None,
+                operation: StoreOperation::Copy(request),
+            })
+            .await;
+        match calls
+            .answer(sent, within)
+            .await
+            .map(|response| response.result)
+        {
             Ok(Ok((StoreOutcome::Copy(state), _))) => Ok(state),
             Ok(Err(error)) => Err(error.to_string()),
             _ => Err(String::from("it does not answer")),
@@ -138,7 +177,8 @@ impl Connection {
             Some((address, _)) => address,
             None => self.look_up(node).await?,
         };
-        let opened = PersistentLink::open(&self.routes, &address, &self.hello, CONNECT_WITHIN).await;
+        let opened =
+            PersistentLink::open(&self.routes, &address, &self.hello, CONNECT_WITHIN).await;
         opened.map_err(|error| format!("{address}: {error}"))
     }
 
@@ -153,7 +193,11 @@ impl Connection {
 
     /// Finds a node that has moved. A failed lookup leaves the known address.
     pub(super) async fn refresh_address(&self, node: u64) {
-        if self.with(node, |link| link.address.as_ref().is_some_and(|(_, at)| at.elapsed() >= LOOKUP_EVERY)) {
+        if self.with(node, |link| {
+            link.address
+                .as_ref()
+                .is_some_and(|(_, at)| at.elapsed() >= LOOKUP_EVERY)
+        }) {
             let _ = self.look_up(node).await;
         }
     }

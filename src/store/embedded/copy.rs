@@ -61,7 +61,10 @@ impl Gathered {
         self.bytes += key.len() + value.map_or(0, <[u8]>::len) + RECORD_BYTES;
         let fits = self.bytes <= PIECE_BYTES || self.records.is_empty();
         if fits {
-            self.records.push((Bytes::copy_from_slice(key), value.map(Bytes::copy_from_slice)));
+            self.records.push((
+                Bytes::copy_from_slice(key),
+                value.map(Bytes::copy_from_slice),
+            ));
         }
         fits
     }
@@ -70,7 +73,14 @@ impl Gathered {
 impl OutgoingCopy {
     pub(super) fn new(id: u64) -> Self {
         let (pass, changed) = Default::default();
-        Self { id, pieces: 0, stage: Stage::Scan(Vec::new()), pass, changed, needs_pause: false }
+        Self {
+            id,
+            pieces: 0,
+            stage: Stage::Scan(Vec::new()),
+            pass,
+            changed,
+            needs_pause: false,
+        }
     }
 
     /// Records that a record was written or removed.
@@ -82,17 +92,31 @@ impl OutgoingCopy {
     }
 
     /// Reads the next piece from the latest commit.
-    pub(super) fn next(&mut self, table: &impl ReadableTable<Raw, Raw>) -> Result<CopyPiece, Error> {
+    pub(super) fn next(
+        &mut self,
+        table: &impl ReadableTable<Raw, Raw>,
+    ) -> Result<CopyPiece, Error> {
         let mut piece = Gathered::default();
         self.needs_pause |= self.changed.len() > CHANGED_MAX;
         let is_last = self.scan(table, &mut piece)? && self.catch_up(table, &mut piece)?;
         self.pieces += 1;
-        Ok(CopyPiece { id: self.id, number: self.pieces - 1, records: piece.records, is_last })
+        Ok(CopyPiece {
+            id: self.id,
+            number: self.pieces - 1,
+            records: piece.records,
+            is_last,
+        })
     }
 
     /// Returns whether the scan is complete.
-    fn scan(&mut self, table: &impl ReadableTable<Raw, Raw>, piece: &mut Gathered) -> Result<bool, Error> {
-        let Stage::Scan(last) = &self.stage else { return Ok(true) };
+    fn scan(
+        &mut self,
+        table: &impl ReadableTable<Raw, Raw>,
+        piece: &mut Gathered,
+    ) -> Result<bool, Error> {
+        let Stage::Scan(last) = &self.stage else {
+            return Ok(true);
+        };
         let after: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Excluded(last), Bound::Unbounded);
         let mut is_complete = true;
         for found in table.range(after)? {
@@ -103,12 +127,18 @@ impl OutgoingCopy {
             }
         }
         let last = piece.records.last().filter(|_| !is_complete);
-        self.stage = last.map_or(Stage::Pass(usize::MAX), |(key, _)| Stage::Scan(key.to_vec()));
+        self.stage = last.map_or(Stage::Pass(usize::MAX), |(key, _)| {
+            Stage::Scan(key.to_vec())
+        });
         Ok(is_complete)
     }
 
     /// Returns whether the copy is complete.
-    fn catch_up(&mut self, table: &impl ReadableTable<Raw, Raw>, piece: &mut Gathered) -> Result<bool, Error> {
+    fn catch_up(
+        &mut self,
+        table: &impl ReadableTable<Raw, Raw>,
+        piece: &mut Gathered,
+    ) -> Result<bool, Error> {
         loop {
             while let Some(key) = self.pass.first() {
                 if !piece.add(key, table.get(&**key)?.as_ref().map(|value| value.value())) {
@@ -116,13 +146,16 @@ impl OutgoingCopy {
                 }
                 self.pass.pop_first();
             }
-            let Stage::Pass(former) = self.stage else { return Ok(true) };
+            let Stage::Pass(former) = self.stage else {
+                return Ok(true);
+            };
             self.pass = std::mem::take(&mut self.changed);
             self.stage = Stage::Pass(self.pass.len());
             // Passes that hardly shrink would never end.
             self.needs_pause |= self.pass.len() > former / 4 * 3;
             if self.pass.is_empty() {
-                (self.stage, self.pass, self.needs_pause) = (Stage::State, [STATE_KEY.to_vec()].into(), true);
+                (self.stage, self.pass, self.needs_pause) =
+                    (Stage::State, [STATE_KEY.to_vec()].into(), true);
             }
         }
     }
@@ -141,7 +174,12 @@ impl IncomingCopy {
     pub(super) fn create(dir: &Path, id: u64) -> Result<Self, Error> {
         folder::remove(dir, INCOMING)?;
         let (database, created_ns) = open_database(dir, INCOMING)?;
-        Ok(Self { id, pieces: 0, database, created_ns })
+        Ok(Self {
+            id,
+            pieces: 0,
+            database,
+            created_ns,
+        })
     }
 
     pub(super) fn is_next(&self, piece: &CopyPiece) -> bool {
@@ -157,7 +195,11 @@ impl IncomingCopy {
             let lacking = || Error::Corrupted(String::from("the copy has no state"));
             let state = stored_state(&self.database)?.ok_or_else(lacking)?;
             // With its own file's creation time, the store does not take itself for a rollback.
-            let state = FileState { created_ns: self.created_ns, bytes_peak: state.bytes, ..state };
+            let state = FileState {
+                created_ns: self.created_ns,
+                bytes_peak: state.bytes,
+                ..state
+            };
             self.commit(&[(STATE_KEY.into(), Some(encode(&state).into()))])?;
         }
         Ok(())

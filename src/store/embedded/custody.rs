@@ -32,7 +32,10 @@ fn of_copy(error: impl Display) -> String {
 
 impl Worker {
     fn open_file(&mut self) -> Result<&mut StoreFile, String> {
-        let why = self.failure.as_ref().map_or("the message store is not open", |(_, why)| why);
+        let why = self
+            .failure
+            .as_ref()
+            .map_or("the message store is not open", |(_, why)| why);
         self.file.as_mut().ok_or_else(|| why.to_owned())
     }
 
@@ -52,7 +55,10 @@ impl Worker {
 
     pub(super) fn discard_copies(&mut self) -> Result<(), String> {
         (self.custody.incoming, self.custody.arrived) = (None, None);
-        [INCOMING, ARRIVED].iter().try_for_each(|name| folder::remove(&self.settings.dir, name)).map_err(of_file)
+        [INCOMING, ARRIVED]
+            .iter()
+            .try_for_each(|name| folder::remove(&self.settings.dir, name))
+            .map_err(of_file)
     }
 
     /// Closes and removes a store that the cluster no longer uses here.
@@ -92,7 +98,10 @@ impl Worker {
     pub(super) fn next_piece(&mut self) -> Result<CopyPiece, String> {
         let file = self.open_file()?;
         let table = file.snapshot().map_err(of_file)?;
-        let copy = file.copy.as_mut().ok_or("the file of the message store has failed during the copy")?;
+        let copy = file
+            .copy
+            .as_mut()
+            .ok_or("the file of the message store has failed during the copy")?;
         let piece = guarded(|| copy.next(&table)).map_err(of_file)?;
         self.custody.serves = !copy.needs_pause;
         Ok(piece)
@@ -124,13 +133,17 @@ impl Worker {
     pub(super) fn expect_copy(&mut self, id: u64, bytes: u64) -> Result<(), String> {
         self.custody.incoming = None;
         self.check_disk(bytes)?;
-        self.custody.incoming = Some(guarded(|| IncomingCopy::create(&self.settings.dir, id)).map_err(of_copy)?);
+        self.custody.incoming =
+            Some(guarded(|| IncomingCopy::create(&self.settings.dir, id)).map_err(of_copy)?);
         Ok(())
     }
 
     /// Writes a piece. After the last one, the copy is complete on the disk.
     pub(super) fn write_piece(&mut self, piece: &CopyPiece) -> Result<(), String> {
-        let incoming = self.custody.incoming.take_if(|incoming| incoming.is_next(piece));
+        let incoming = self
+            .custody
+            .incoming
+            .take_if(|incoming| incoming.is_next(piece));
         let mut incoming = incoming.ok_or("the node has restarted or given the copy up")?;
         self.check_disk(0)?;
         guarded(|| incoming.write(piece)).map_err(of_copy)?;
@@ -146,9 +159,15 @@ impl Worker {
     /// Checks that a copy leaves the log as much room as a full store does.
     fn check_disk(&self, bytes: u64) -> Result<(), String> {
         let disk = (self.settings.disk)();
-        let needed = disk.reserve.saturating_add(disk.reserve / 2).saturating_add(bytes);
+        let needed = disk
+            .reserve
+            .saturating_add(disk.reserve / 2)
+            .saturating_add(bytes);
         if disk.free < needed {
-            return Err(format!("its disk has {} bytes free, and the copy needs {needed}; free some space", disk.free));
+            return Err(format!(
+                "its disk has {} bytes free, and the copy needs {needed}; free some space",
+                disk.free
+            ));
         }
         Ok(())
     }
@@ -156,7 +175,11 @@ impl Worker {
     /// Serves from the complete copy instead of the file. Returns the lengths of both.
     pub(super) fn replace_file(&mut self) -> Result<(u64, u64), String> {
         let dir = self.settings.dir.clone();
-        let length = || fs::metadata(dir.join(NAME)).map(|file| file.len()).map_err(of_file);
+        let length = || {
+            fs::metadata(dir.join(NAME))
+                .map(|file| file.len())
+                .map_err(of_file)
+        };
         let before = length()?;
         // A failure may leave either file under the name, so the next round opens that name.
         let _former = self.file.take();
@@ -168,8 +191,15 @@ impl Worker {
     }
 
     pub(super) fn first_append(&self, key: &str, after: u64) -> FirstAppend {
-        let follows =
-            |file: &&StoreFile| file.state.checkpoints.get(1).is_some_and(|checkpoint| checkpoint.incarnation == after);
-        self.file.as_ref().filter(follows).map_or(FirstAppend::Unknown, |file| file.first_appends.of(key))
+        let follows = |file: &&StoreFile| {
+            file.state
+                .checkpoints
+                .get(1)
+                .is_some_and(|checkpoint| checkpoint.incarnation == after)
+        };
+        self.file
+            .as_ref()
+            .filter(follows)
+            .map_or(FirstAppend::Unknown, |file| file.first_appends.of(key))
     }
 }

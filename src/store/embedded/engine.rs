@@ -54,7 +54,9 @@ pub struct EngineSettings {
 
 impl fmt::Debug for EngineSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("EngineSettings").field("dir", &self.dir).finish_non_exhaustive()
+        f.debug_struct("EngineSettings")
+            .field("dir", &self.dir)
+            .finish_non_exhaustive()
     }
 }
 
@@ -110,7 +112,12 @@ impl Engine {
     /// Creates the engine, without a thread or a file.
     pub fn new(settings: EngineSettings) -> Self {
         let (settings, weight) = (Arc::new(settings), Arc::new(Semaphore::new(QUEUE_BYTES)));
-        Self { settings, weight, busy_since: Arc::default(), thread: OnceLock::new() }
+        Self {
+            settings,
+            weight,
+            busy_since: Arc::default(),
+            thread: OnceLock::new(),
+        }
     }
 
     /// Queues a request, and returns the wait for its answer. Requests take effect in this order.
@@ -122,10 +129,19 @@ impl Engine {
         let deadline = Deadline::after(ANSWER_WITHIN);
         let queued = deadline.limit(self.enqueue(seen, operation)).await;
         async move {
-            let answer = queued.unwrap_or_else(|_| Err(unavailable("the message store is overloaded")))?;
-            let late =
-                || Err(StoreError::Unknown(String::from("the disk of the message store did not answer in time")));
-            deadline.limit(answer).await.ok().and_then(Result::ok).unwrap_or_else(late)
+            let answer =
+                queued.unwrap_or_else(|_| Err(unavailable("the message store is overloaded")))?;
+            let late = || {
+                Err(StoreError::Unknown(String::from(
+                    "the disk of the message store did not answer in time",
+                )))
+            };
+            deadline
+                .limit(answer)
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or_else(late)
         }
     }
 
@@ -150,31 +166,67 @@ impl Engine {
         seen: Option<Checkpoint>,
         operation: StoreOperation,
     ) -> Result<oneshot::Receiver<Answer>, StoreError> {
-        let thread = self.thread.get_or_init(|| self.start()).as_ref().map_err(|why| unavailable(why))?;
-        if self.busy_since.lock().is_some_and(|since| since.elapsed() > ANSWER_WITHIN) {
-            return Err(unavailable("the message store checks its file after a failure, or waits for its disk"));
+        let thread = self
+            .thread
+            .get_or_init(|| self.start())
+            .as_ref()
+            .map_err(|why| unavailable(why))?;
+        if self
+            .busy_since
+            .lock()
+            .is_some_and(|since| since.elapsed() > ANSWER_WITHIN)
+        {
+            return Err(unavailable(
+                "the message store checks its file after a failure, or waits for its disk",
+            ));
         }
-        let permit = Arc::clone(&self.weight).acquire_many_owned(weight(&operation)).await;
+        let permit = Arc::clone(&self.weight)
+            .acquire_many_owned(weight(&operation))
+            .await;
         let (answer, receiver) = oneshot::channel();
-        let job = Job { seen, operation, answer, _weight: permit.expect("the semaphore stays open") };
-        thread.queue.send(Task::Request(job)).await.map_err(|_| unavailable(ENDED))?;
+        let job = Job {
+            seen,
+            operation,
+            answer,
+            _weight: permit.expect("the semaphore stays open"),
+        };
+        thread
+            .queue
+            .send(Task::Request(job))
+            .await
+            .map_err(|_| unavailable(ENDED))?;
         Ok(receiver)
     }
 
     fn start(&self) -> Result<StoreThread, String> {
-        let threads =
-            Threads::start(1, "store").map_err(|error| format!("the message store has no thread: {error}"))?;
+        let threads = Threads::start(1, "store")
+            .map_err(|error| format!("the message store has no thread: {error}"))?;
         let (queue, jobs) = mpsc::channel(QUEUE_BYTES / ITEM_BYTES);
-        let task = threads.handle().spawn(work(Arc::clone(&self.settings), jobs, Arc::clone(&self.busy_since)));
-        Ok(StoreThread { queue, _task: AbortOnDropHandle::new(task), _threads: threads })
+        let task = threads.handle().spawn(work(
+            Arc::clone(&self.settings),
+            jobs,
+            Arc::clone(&self.busy_since),
+        ));
+        Ok(StoreThread {
+            queue,
+            _task: AbortOnDropHandle::new(task),
+            _threads: threads,
+        })
     }
 }
 
 /// Only task of the thread, so it may block. Requests that arrive during a commit share the next.
-async fn work(settings: Arc<EngineSettings>, mut queue: mpsc::Receiver<Task>, busy_since: Arc<Lock<Option<Instant>>>) {
+async fn work(
+    settings: Arc<EngineSettings>,
+    mut queue: mpsc::Receiver<Task>,
+    busy_since: Arc<Lock<Option<Instant>>>,
+) {
     let mut worker = Worker::new(settings);
     loop {
-        let mut next = match Deadline::since(worker.next_sweep(), Duration::ZERO).limit(queue.recv()).await {
+        let mut next = match Deadline::since(worker.next_sweep(), Duration::ZERO)
+            .limit(queue.recv())
+            .await
+        {
             Ok(None) => return,
             Ok(job) => job,
             Err(_) => None,
@@ -191,7 +243,11 @@ async fn work(settings: Arc<EngineSettings>, mut queue: mpsc::Receiver<Task>, bu
                     steps.push(step);
                 }
             }
-            next = if bytes < ROUND_BYTES { queue.try_recv().ok() } else { None };
+            next = if bytes < ROUND_BYTES {
+                queue.try_recv().ok()
+            } else {
+                None
+            };
         }
         *busy_since.lock() = Some(Instant::now());
         worker.round(jobs);

@@ -41,14 +41,20 @@ impl Evictions {
 
     /// Adds the latest evictions to the metric.
     pub(super) fn show(&mut self, process: &Arc<str>) {
-        for (kind, count) in [("message", &mut self.messages), ("key", &mut self.keys), ("stream", &mut self.streams)] {
+        for (kind, count) in [
+            ("message", &mut self.messages),
+            ("key", &mut self.keys),
+            ("stream", &mut self.streams),
+        ] {
             let evicted = counter!("switchboard_store_evicted_total", "process" => Arc::clone(process), "kind" => kind);
             evicted.increment(std::mem::take(count));
         }
     }
 
     fn pay(&mut self, owner: &Owner, bytes: u64) {
-        let Some(debt) = self.debts.get_mut(owner) else { return };
+        let Some(debt) = self.debts.get_mut(owner) else {
+            return;
+        };
         let paid = bytes.min(*debt);
         (*debt, self.owed) = (*debt - paid, self.owed - paid);
         if *debt == 0 {
@@ -65,7 +71,11 @@ impl StreamWriter<'_> {
         }
         let ledger = &mut *self.records.ledger;
         if ledger.evictions.warnings.is_due() {
-            let evicts = if payer.1.is_some() { "oldest messages" } else { "streams without messages" };
+            let evicts = if payer.1.is_some() {
+                "oldest messages"
+            } else {
+                "streams without messages"
+            };
             tracing::warn!(
                 app = %ledger.review.app_id(&payer.0), evicts,
                 "the message store is full, and evicts from its largest user to make room for others; clients see \
@@ -74,12 +84,22 @@ impl StreamWriter<'_> {
         }
         *ledger.evictions.debts.entry(payer.clone()).or_default() += bytes;
         ledger.evictions.owed += bytes;
-        self.collect(payer, PROMPT_RECORDS.0 + bytes / PROMPT_RECORDS.1).map(drop)
+        self.collect(payer, PROMPT_RECORDS.0 + bytes / PROMPT_RECORDS.1)
+            .map(drop)
     }
 
     /// Pays debts with about `budget` records. Returns whether debts remain.
     pub(super) fn evict(&mut self, mut budget: u64) -> Result<bool, Error> {
-        while let Some(owner) = self.records.ledger.evictions.debts.keys().next().cloned().filter(|_| budget > 0) {
+        while let Some(owner) = self
+            .records
+            .ledger
+            .evictions
+            .debts
+            .keys()
+            .next()
+            .cloned()
+            .filter(|_| budget > 0)
+        {
             budget = self.collect(&owner, budget)?;
         }
         Ok(self.records.ledger.evictions.is_due())
@@ -87,7 +107,15 @@ impl StreamWriter<'_> {
 
     /// Pays the debt of an account, and returns the rest of the budget.
     fn collect(&mut self, owner: &Owner, mut budget: u64) -> Result<u64, Error> {
-        while let Some(debt) = self.records.ledger.evictions.debts.get(owner).copied().filter(|_| budget > 0) {
+        while let Some(debt) = self
+            .records
+            .ledger
+            .evictions
+            .debts
+            .get(owner)
+            .copied()
+            .filter(|_| budget > 0)
+        {
             let bytes_before = self.records.state.bytes;
             let floor = bytes_before.saturating_sub(debt);
             let removed = match owner.1 {
@@ -95,7 +123,11 @@ impl StreamWriter<'_> {
                 Some(_) => self.evict_largest(owner, floor, budget)?,
             };
             let is_gone = self.records.ledger.account(owner).is_none();
-            let paid = if is_gone { debt } else { bytes_before.saturating_sub(self.records.state.bytes) };
+            let paid = if is_gone {
+                debt
+            } else {
+                bytes_before.saturating_sub(self.records.state.bytes)
+            };
             self.records.ledger.evictions.pay(owner, paid);
             budget = budget.saturating_sub(removed.max(1));
         }
@@ -104,18 +136,31 @@ impl StreamWriter<'_> {
 
     /// Heads of an account among the next ones of its app. The search goes round and round.
     fn search(&mut self, owner: &Owner) -> Result<Vec<(Vec<u8>, Head)>, Error> {
-        let Some(used) = self.records.ledger.account(owner) else { return Ok(Vec::new()) };
-        let next = heads(&self.records.table, &prefix_of(&owner.0), &used.hand)?.take(HEADS_PER_RECORD + 1);
+        let Some(used) = self.records.ledger.account(owner) else {
+            return Ok(Vec::new());
+        };
+        let next = heads(&self.records.table, &prefix_of(&owner.0), &used.hand)?
+            .take(HEADS_PER_RECORD + 1);
         let mut found = next.collect::<Result<Vec<_>, Error>>()?;
-        used.hand = found.split_off(found.len().min(HEADS_PER_RECORD)).pop().map(|(name, _)| name).unwrap_or_default();
-        found.retain(|(name, head)| account_of(head) == owner.1 && app_part(stream_key(name)) == &*owner.0);
+        used.hand = found
+            .split_off(found.len().min(HEADS_PER_RECORD))
+            .pop()
+            .map(|(name, _)| name)
+            .unwrap_or_default();
+        found.retain(|(name, head)| {
+            account_of(head) == owner.1 && app_part(stream_key(name)) == &*owner.0
+        });
         Ok(found)
     }
 
     /// Removes idle streams of the younger half. So a flood of new names displaces its own streams,
     /// and not those that clients have followed for long.
     fn evict_idle(&mut self, owner: &Owner, floor: u64) -> Result<u64, Error> {
-        let mean = self.records.ledger.account(owner).map_or(0, |used| used.mean_number());
+        let mean = self
+            .records
+            .ledger
+            .account(owner)
+            .map_or(0, |used| used.mean_number());
         let mut removed = 0;
         for (name, head) in self.search(owner)? {
             if head.number >= mean && self.records.state.bytes > floor {
@@ -130,10 +175,18 @@ impl StreamWriter<'_> {
     /// Shrinks the largest known stream: by its oldest messages, or without any by its keys.
     fn evict_largest(&mut self, owner: &Owner, floor: u64, budget: u64) -> Result<u64, Error> {
         let found = self.search(owner)?;
-        let Some(used) = self.records.ledger.account(owner) else { return Ok(0) };
-        found.iter().for_each(|(name, head)| used.offer(name, charge(name, head)));
-        let Some((_, name)) = used.largest_stream().cloned() else { return Ok(0) };
-        let Some(mut head) = get::<Head>(&self.records.table, &name)? else { return Ok(0) };
+        let Some(used) = self.records.ledger.account(owner) else {
+            return Ok(0);
+        };
+        found
+            .iter()
+            .for_each(|(name, head)| used.offer(name, charge(name, head)));
+        let Some((_, name)) = used.largest_stream().cloned() else {
+            return Ok(0);
+        };
+        let Some(mut head) = get::<Head>(&self.records.table, &name)? else {
+            return Ok(0);
+        };
         let mut removed = 0;
         if head.count > 0 {
             while head.count > 0 && removed < budget && self.records.state.bytes > floor {
@@ -150,12 +203,24 @@ impl StreamWriter<'_> {
 
     /// Removes up to `count_max` idempotency keys, until the store has shrunk to `floor`. A
     /// repeated push is then stored again, so the stream goes on after a gap.
-    pub(super) fn forget_keys(&mut self, head: &mut Head, floor: u64, count_max: u64) -> Result<u64, Error> {
-        let (first, last) = (idempotency_key(head.number, ""), idempotency_key(head.number + 1, ""));
+    pub(super) fn forget_keys(
+        &mut self,
+        head: &mut Head,
+        floor: u64,
+        count_max: u64,
+    ) -> Result<u64, Error> {
+        let (first, last) = (
+            idempotency_key(head.number, ""),
+            idempotency_key(head.number + 1, ""),
+        );
         let mut removed = 0;
         while removed < count_max && self.records.state.bytes > floor {
-            let found = between(&self.records.table, &first, &last)?.next().transpose()?;
-            let found = found.map(|(record, value)| (record.value().to_vec(), decode::<KeyRecord>(value.value())));
+            let found = between(&self.records.table, &first, &last)?
+                .next()
+                .transpose()?;
+            let found = found.map(|(record, value)| {
+                (record.value().to_vec(), decode::<KeyRecord>(value.value()))
+            });
             let Some((record, key)) = found.filter(|(record, _)| record.starts_with(&first)) else {
                 head.extra.key_bytes = 0;
                 break;
@@ -163,7 +228,10 @@ impl StreamWriter<'_> {
             let bytes_before = self.records.state.bytes;
             self.records.remove(&due_key(key?.expires_ms, &record))?;
             self.records.remove(&record)?;
-            head.extra.key_bytes = head.extra.key_bytes.saturating_sub(bytes_before - self.records.state.bytes);
+            head.extra.key_bytes = head
+                .extra
+                .key_bytes
+                .saturating_sub(bytes_before - self.records.state.bytes);
             // No file has this era, so the next access moves the head.
             head.era = u64::MAX;
             removed += 1;

@@ -18,33 +18,58 @@ pub(super) const PAGE_WEIGHT: usize = 1 << 20;
 pub(super) const ITEM_WEIGHT: usize = 1000;
 
 /// Reads the next page.
-pub(super) fn page(table: &impl ReadableTable<Raw, Raw>, export: &Export) -> Result<ExportPage, Error> {
+pub(super) fn page(
+    table: &impl ReadableTable<Raw, Raw>,
+    export: &Export,
+) -> Result<ExportPage, Error> {
     let prefix = selected::prefix(export.generation);
     // A key begins with a hexadecimal digit, and the prefix of a later generation with `g`.
-    let (first, end) = (head_key(&format!("{prefix}{}", export.from.key)), head_key(&format!("{prefix}g")));
+    let (first, end) = (
+        head_key(&format!("{prefix}{}", export.from.key)),
+        head_key(&format!("{prefix}g")),
+    );
     let (mut page, mut weight) = (ExportPage::default(), 0);
     for found in table.range(&*first..&*end)? {
         let (name, head) = found?;
         let key = String::from_utf8_lossy(&name.value()[1 + prefix.len()..]);
-        let offset = if *key == *export.from.key { export.from.offset } else { u64::MAX };
+        let offset = if *key == *export.from.key {
+            export.from.offset
+        } else {
+            u64::MAX
+        };
         if weight >= PAGE_WEIGHT {
-            page.next = Some(ExportCursor { key: key.into(), offset });
+            page.next = Some(ExportCursor {
+                key: key.into(),
+                offset,
+            });
             break;
         }
         let (head, mut entries): (Head, _) = (decode(head.value())?, Vec::new());
         weight += ITEM_WEIGHT + key.len();
-        let (oldest, newest) = (message_key(head.number, 0), message_key(head.number, offset));
+        let (oldest, newest) = (
+            message_key(head.number, 0),
+            message_key(head.number, offset),
+        );
         for found in table.range(&*oldest..=&*newest)?.rev() {
             let entry: Entry = decode(found?.1.value())?;
             weight += ITEM_WEIGHT + entry.body.len();
             if weight > PAGE_WEIGHT && !(entries.is_empty() && page.parts.is_empty()) {
-                page.next = Some(ExportCursor { key: (*key).into(), offset: entry.link.position.offset });
+                page.next = Some(ExportCursor {
+                    key: (*key).into(),
+                    offset: entry.link.position.offset,
+                });
                 break;
             }
             entries.push(entry);
         }
         if !entries.is_empty() {
-            page.parts.push((key.into(), StreamPart { head: head.position, entries }));
+            page.parts.push((
+                key.into(),
+                StreamPart {
+                    head: head.position,
+                    entries,
+                },
+            ));
         }
         if page.next.is_some() {
             break;
@@ -58,8 +83,11 @@ pub(super) fn latest_generation(table: &impl ReadableTable<Raw, Raw>) -> Result<
     let (mut latest, mut from, end) = (0, head_key("g"), head_key("h"));
     while let Some((name, _)) = table.range(&*from..&*end)?.next().transpose()? {
         let name = String::from_utf8_lossy(&name.value()[2..]).into_owned();
-        let generation = name.split_once('/').and_then(|(digits, _)| digits.parse::<u32>().ok());
-        let generation = generation.ok_or_else(|| Error::Corrupted(format!("a stream has the key g{name}")))?;
+        let generation = name
+            .split_once('/')
+            .and_then(|(digits, _)| digits.parse::<u32>().ok());
+        let generation =
+            generation.ok_or_else(|| Error::Corrupted(format!("a stream has the key g{name}")))?;
         latest = latest.max(generation);
         from = head_key(&format!("{}g", selected::prefix(generation)));
     }

@@ -34,7 +34,9 @@ const CHECKPOINTS_MAX: usize = 64;
 /// Reason why the file can't be opened.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OpenError {
-    #[error("it has format {0}, and this release reads format {FORMAT}; run the later release, or remove the file")]
+    #[error(
+        "it has format {0}, and this release reads format {FORMAT}; run the later release, or remove the file"
+    )]
     LaterFormat(u32),
     #[error(transparent)]
     Database(#[from] Error),
@@ -66,7 +68,10 @@ pub(super) fn guarded<T, E: From<Error>>(work: impl FnOnce() -> Result<T, E>) ->
 
 fn is_damage(error: &Error) -> bool {
     match error {
-        Error::Io(error) => matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof),
+        Error::Io(error) => matches!(
+            error.kind(),
+            io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof
+        ),
         error => matches!(error, Error::Corrupted(_)),
     }
 }
@@ -82,7 +87,10 @@ impl StoreFile {
                     %error, to = %aside.display(),
                     "the file of the message store is damaged and was set aside; clients see its messages as gaps"
                 );
-                guarded(|| Self::open_as_it_is(dir)).map(|file| Self { new_eras: 1, ..file })
+                guarded(|| Self::open_as_it_is(dir)).map(|file| Self {
+                    new_eras: 1,
+                    ..file
+                })
             }
             opened => opened,
         }
@@ -97,14 +105,32 @@ impl StoreFile {
         let created_ns = clock::created_ns(&fs::metadata(dir.join(NAME)).map_err(Error::Io)?);
         let stored = stored_state(&database)?;
         let is_fresh = stored.is_none();
-        let (state, ledger, first_appends) = (stored.unwrap_or_default(), Ledger::default(), FirstAppends::new());
-        let mut file =
-            Self { database, receipt: None, state, ledger, is_fresh, new_eras: 0, copy: None, first_appends };
+        let (state, ledger, first_appends) = (
+            stored.unwrap_or_default(),
+            Ledger::default(),
+            FirstAppends::new(),
+        );
+        let mut file = Self {
+            database,
+            receipt: None,
+            state,
+            ledger,
+            is_fresh,
+            new_eras: 0,
+            copy: None,
+            first_appends,
+        };
         let known_ns = std::mem::replace(&mut file.state.created_ns, created_ns);
         if known_ns.is_some() && known_ns != created_ns {
             file.begin_era("the file is a copy");
         }
-        file.state.checkpoints.insert(0, Checkpoint { incarnation: random::number(), commit: 0 });
+        file.state.checkpoints.insert(
+            0,
+            Checkpoint {
+                incarnation: random::number(),
+                commit: 0,
+            },
+        );
         let receipts = receipt::all_in(dir).map_err(Error::Io)?;
         for found in &receipts {
             if found.is_copy {
@@ -112,9 +138,15 @@ impl StoreFile {
             }
             file.compare(found.checkpoint);
         }
-        file.write(|mut records| Ok(records.table.insert(FORMAT_KEY, &*encode(&FORMAT)).map(drop)?))?;
+        file.write(|mut records| {
+            Ok(records
+                .table
+                .insert(FORMAT_KEY, &*encode(&FORMAT))
+                .map(drop)?)
+        })?;
         file.ledger = Ledger::of(&file.snapshot()?)?;
-        file.receipt = Some(Receipt::replace(dir, file.checkpoint(), &receipts).map_err(Error::Io)?);
+        file.receipt =
+            Some(Receipt::replace(dir, file.checkpoint(), &receipts).map_err(Error::Io)?);
         Ok(file)
     }
 
@@ -126,21 +158,36 @@ impl StoreFile {
     /// Begins an era unless the file contains the checkpoint. Returns whether a commit has to
     /// follow.
     pub(super) fn compare(&mut self, seen: Checkpoint) -> bool {
-        let known = self.state.checkpoints.iter().position(|checkpoint| checkpoint.incarnation == seen.incarnation);
+        let known = self
+            .state
+            .checkpoints
+            .iter()
+            .position(|checkpoint| checkpoint.incarnation == seen.incarnation);
         if known.is_some_and(|at| at == 0 || seen.commit <= self.state.checkpoints[at].commit) {
             return false;
         }
         self.begin_era("the file lacks a state that it once had");
         // The era covers all that this incarnation has lost, whoever reports it after a restart.
-        self.state.checkpoints.retain(|checkpoint| checkpoint.incarnation != seen.incarnation);
-        self.state.checkpoints.insert(1, Checkpoint { commit: u64::MAX, ..seen });
+        self.state
+            .checkpoints
+            .retain(|checkpoint| checkpoint.incarnation != seen.incarnation);
+        self.state.checkpoints.insert(
+            1,
+            Checkpoint {
+                commit: u64::MAX,
+                ..seen
+            },
+        );
         true
     }
 
     /// All losses precede the incarnation, so one era in it is enough.
     fn begin_era(&mut self, reason: &str) {
         if !std::mem::replace(&mut self.is_fresh, true) {
-            tracing::warn!(reason, "the message store may have been rolled back; clients see a gap in each stream");
+            tracing::warn!(
+                reason,
+                "the message store may have been rolled back; clients see a gap in each stream"
+            );
             self.state.era += 1;
             self.new_eras += 1;
         }
@@ -152,14 +199,24 @@ impl StoreFile {
     }
 
     /// Runs one transaction and syncs it. After an error the file has to be opened again.
-    pub(super) fn write(&mut self, work: impl FnOnce(Records<'_>) -> Result<(), Error>) -> Result<(), Error> {
+    pub(super) fn write(
+        &mut self,
+        work: impl FnOnce(Records<'_>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
         let (transaction, state) = (self.database.begin_write()?, &mut self.state);
         let (ledger, copy) = (&mut self.ledger, self.copy.as_mut());
-        work(Records { table: transaction.open_table(TABLE)?, state, ledger, copy })?;
+        work(Records {
+            table: transaction.open_table(TABLE)?,
+            state,
+            ledger,
+            copy,
+        })?;
         state.bytes_peak = state.bytes_peak.max(state.bytes);
         state.checkpoints.truncate(CHECKPOINTS_MAX);
         state.checkpoints[0].commit += 1;
-        transaction.open_table(TABLE)?.insert(STATE_KEY, &*encode(state))?;
+        transaction
+            .open_table(TABLE)?
+            .insert(STATE_KEY, &*encode(state))?;
         transaction.commit()?;
         if let Some(receipt) = &mut self.receipt {
             receipt.advance(state.checkpoints[0])?;
@@ -172,7 +229,10 @@ impl StoreFile {
 pub(super) fn open_database(dir: &Path, name: &str) -> Result<(Database, Option<u64>), Error> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
     let path = dir.join(name);
-    let database = Database::builder().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).create(&path)?;
+    let database = Database::builder()
+        .set_cache_size(CACHE_BYTES)
+        .set_check_integrity_on_open(true)
+        .create(&path)?;
     // The names have to survive a power cut, too.
     for folder in [dir, &dir.join("..")] {
         File::open(folder)?.sync_all()?;
@@ -181,7 +241,11 @@ pub(super) fn open_database(dir: &Path, name: &str) -> Result<(Database, Option<
 }
 
 pub(super) fn stored_state(database: &Database) -> Result<Option<FileState>, OpenError> {
-    let table = match database.begin_read().map_err(Error::from)?.open_table(TABLE) {
+    let table = match database
+        .begin_read()
+        .map_err(Error::from)?
+        .open_table(TABLE)
+    {
         Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
         table => table.map_err(Error::from)?,
     };

@@ -32,7 +32,12 @@ pub(super) struct FirstAppends {
 
 impl FirstAppends {
     pub(super) fn new() -> Self {
-        Self { opened: Instant::now(), positions: HashMap::default(), bytes: 0, is_complete: true }
+        Self {
+            opened: Instant::now(),
+            positions: HashMap::default(),
+            bytes: 0,
+            is_complete: true,
+        }
     }
 
     /// Frees the memory when its time is over.
@@ -44,7 +49,10 @@ impl FirstAppends {
 
     /// Records the messages of a request.
     pub(super) fn note(&mut self, operation: &StoreOperation, outcome: &StoreOutcome) {
-        let (StoreOperation::Append(appends), StoreOutcome::Appended(links)) = (operation, outcome) else { return };
+        let (StoreOperation::Append(appends), StoreOutcome::Appended(links)) = (operation, outcome)
+        else {
+            return;
+        };
         for (key, link) in appends.iter().map(|append| &append.stream.key).zip(links) {
             if let (true, Ok(link)) = (self.is_complete, link)
                 && !self.positions.contains_key(key)

@@ -34,7 +34,10 @@ impl Handover {
 
     fn parse(name: &str) -> Option<Self> {
         let (generation, to) = name.strip_prefix(LEFT)?.split_once('-')?;
-        Some(Self { generation: generation.parse().ok()?, to: to.parse().ok()? })
+        Some(Self {
+            generation: generation.parse().ok()?,
+            to: to.parse().ok()?,
+        })
     }
 }
 
@@ -82,7 +85,10 @@ pub(super) fn remove(dir: &Path, name: &str) -> io::Result<()> {
 pub(super) fn set_aside(dir: &Path, to: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(to)?;
     fs::rename(dir, to)?;
-    [to, dir].into_iter().filter_map(Path::parent).try_for_each(|parent| File::open(parent)?.sync_all())
+    [to, dir]
+        .into_iter()
+        .filter_map(Path::parent)
+        .try_for_each(|parent| File::open(parent)?.sync_all())
 }
 
 /// Removes a store that the cluster no longer uses here, with its receipts.
@@ -90,7 +96,10 @@ pub(super) fn remove_former_store(dir: &Path) -> io::Result<()> {
     if !dir.exists() {
         return Ok(());
     }
-    contents(dir)?.handover.into_iter().try_for_each(|handover| remove(dir, &handover.name()))?;
+    contents(dir)?
+        .handover
+        .into_iter()
+        .try_for_each(|handover| remove(dir, &handover.name()))?;
     remove(dir, NAME)?;
     receipt::remove_all_in(dir)?;
     File::open(dir)?.sync_all()

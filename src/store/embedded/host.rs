@@ -48,7 +48,10 @@ const SERVES_FOR: Duration = Duration::from_secs(1);
 const NOTICE_WITHIN: Duration = Duration::from_millis(700);
 
 /// Checkpoint of an answer that says nothing about the file.
-const NO_CHECKPOINT: Checkpoint = Checkpoint { incarnation: 0, commit: 0 };
+const NO_CHECKPOINT: Checkpoint = Checkpoint {
+    incarnation: 0,
+    commit: 0,
+};
 
 /// Embedded store of a node. It stays closed unless the directory chooses this node.
 #[derive(Debug)]
@@ -77,10 +80,22 @@ impl Host {
     /// Creates the store of the node `id`, without a thread or a file.
     pub fn new(id: u64, engine: Engine, view: Arc<dyn View>, directory: Directory) -> Self {
         let (routes, hello) = (directory.routes().clone(), directory.hello(Purpose::Ask));
-        Self::placed(id, engine, Arc::new(ClusterChoice { view, directory }), routes, hello)
+        Self::placed(
+            id,
+            engine,
+            Arc::new(ClusterChoice { view, directory }),
+            routes,
+            hello,
+        )
     }
 
-    pub(super) fn placed(id: u64, engine: Engine, placement: Arc<dyn Placement>, routes: Routes, hello: Hello) -> Self {
+    pub(super) fn placed(
+        id: u64,
+        engine: Engine,
+        placement: Arc<dyn Placement>,
+        routes: Routes,
+        hello: Hello,
+    ) -> Self {
         Self {
             id,
             engine,
@@ -111,7 +126,11 @@ impl Host {
                 false
             });
             sleep(SETTLE_EVERY.0).await;
-            let patience = if has_remains { SETTLE_EVERY.1 } else { Duration::MAX };
+            let patience = if has_remains {
+                SETTLE_EVERY.1
+            } else {
+                Duration::MAX
+            };
             let _ = Deadline::after(patience).limit(self.wake.notified()).await;
         }
     }
@@ -128,7 +147,9 @@ impl Host {
         self.stopping.cancel();
         self.streams.close();
         // A caller that is frozen reads the notice later.
-        let _ = Deadline::after(NOTICE_WITHIN).limit(self.streams.wait()).await;
+        let _ = Deadline::after(NOTICE_WITHIN)
+            .limit(self.streams.wait())
+            .await;
     }
 
     /// Queues a request, and returns the wait for its answer.
@@ -139,15 +160,24 @@ impl Host {
     ) -> BoxFuture<'static, Answer> {
         let host = || Arc::clone(self);
         if let StoreOperation::Copy(request) = operation {
-            return host().answer(request).map(|state| Ok((StoreOutcome::Copy(state?), NO_CHECKPOINT))).boxed();
+            return host()
+                .answer(request)
+                .map(|state| Ok((StoreOutcome::Copy(state?), NO_CHECKPOINT)))
+                .boxed();
         }
         match (self.check_service(), operation) {
             (Err(refusal), _) => ready(Err(refusal)).boxed(),
             (Ok(()), StoreOperation::FirstAppend { key, after }) => {
                 let host = host();
                 Box::pin(async move {
-                    let first = host.engine.run(move |worker| Ok(worker.first_append(&key, after))).await;
-                    Ok((StoreOutcome::FirstAppend(first.map_err(StoreError::Unavailable)?), NO_CHECKPOINT))
+                    let first = host
+                        .engine
+                        .run(move |worker| Ok(worker.first_append(&key, after)))
+                        .await;
+                    Ok((
+                        StoreOutcome::FirstAppend(first.map_err(StoreError::Unavailable)?),
+                        NO_CHECKPOINT,
+                    ))
                 })
             }
             (Ok(()), operation) => self.engine.submit(seen, operation).await.boxed(),
@@ -157,9 +187,14 @@ impl Host {
     /// Checks that this node serves. If not, it looks whether it should.
     pub(super) fn check_service(&self) -> Result<(), StoreError> {
         if self.stopping.is_cancelled() {
-            return Err(StoreError::Paused(format!("node {} has the message store, and stops", self.id)));
+            return Err(StoreError::Paused(format!(
+                "node {} has the message store, and stops",
+                self.id
+            )));
         }
-        let Some(refusal) = self.refusal.lock().clone() else { return Ok(()) };
+        let Some(refusal) = self.refusal.lock().clone() else {
+            return Ok(());
+        };
         self.is_wanted.store(true, Ordering::Relaxed);
         self.wake.notify_one();
         Err(refusal)
@@ -176,19 +211,31 @@ impl Host {
     }
 
     pub(super) fn connection(&self) -> Connection {
-        Connection::new(self.routes.clone(), self.hello.clone(), Arc::clone(&self.placement))
+        Connection::new(
+            self.routes.clone(),
+            self.hello.clone(),
+            Arc::clone(&self.placement),
+        )
     }
 
     pub(super) async fn contents(&self) -> Result<Contents, String> {
         let dir = self.engine.dir().to_owned();
-        let read = apart(move || folder::contents(&dir)).await.map_err(std::io::Error::other).flatten();
+        let read = apart(move || folder::contents(&dir))
+            .await
+            .map_err(std::io::Error::other)
+            .flatten();
         read.map_err(|error| format!("the message store can't use its file: {error}"))
     }
 
     /// Choice of the cluster as of this call.
     pub(super) async fn confirmed_choice(&self) -> Result<Option<StoreChoice>, String> {
         let confirmed = self.placement.confirm().await;
-        confirmed.map_err(|why| format!("node {} can't confirm where the message store is: {why}", self.id))?;
+        confirmed.map_err(|why| {
+            format!(
+                "node {} can't confirm where the message store is: {why}",
+                self.id
+            )
+        })?;
         Ok(self.placement.choice())
     }
 
@@ -199,7 +246,11 @@ impl Host {
             return Ok(false);
         }
         let is_wanted = self.is_wanted.swap(false, Ordering::Relaxed);
-        let Contents { has_store, has_copy, handover } = self.contents().await?;
+        let Contents {
+            has_store,
+            has_copy,
+            handover,
+        } = self.contents().await?;
         if let Some(handover) = handover {
             return self.settle_handover(handover).await.map(|()| true);
         }
@@ -207,11 +258,18 @@ impl Host {
             return Ok(false);
         }
         // The owner is asked first: it also forgets a copy once the directory names this node.
-        let unwanted_by = if has_copy { self.owner_without_copy().await } else { None };
+        let unwanted_by = if has_copy {
+            self.owner_without_copy().await
+        } else {
+            None
+        };
         match self.confirmed_choice().await {
             Ok(Some(choice)) if choice.node == self.id => self.open().await?,
             Ok(choice) => {
-                self.refuse(StoreError::Paused(format!("node {} does not have the message store", self.id)));
+                self.refuse(StoreError::Paused(format!(
+                    "node {} does not have the message store",
+                    self.id
+                )));
                 if has_copy && choice == unwanted_by {
                     self.engine.run(Worker::discard_copies).await?;
                 }
@@ -235,25 +293,48 @@ impl Host {
 
     /// Choice of the cluster, if its node says that it copies nothing to this one.
     async fn owner_without_copy(&self) -> Option<StoreChoice> {
-        let choice = self.placement.choice().filter(|choice| choice.node != self.id)?;
-        match self.connection().copy(choice.node, CopyRequest::Report, REPORT_WITHIN).await.ok()? {
-            CopyState::Running { to: Some(to), .. } | CopyState::HandedOver { to, .. } if to == self.id => None,
+        let choice = self
+            .placement
+            .choice()
+            .filter(|choice| choice.node != self.id)?;
+        match self
+            .connection()
+            .copy(choice.node, CopyRequest::Report, REPORT_WITHIN)
+            .await
+            .ok()?
+        {
+            CopyState::Running { to: Some(to), .. } | CopyState::HandedOver { to, .. }
+                if to == self.id =>
+            {
+                None
+            }
             _ => Some(choice),
         }
     }
 
     async fn settle_handover(&self, handover: Handover) -> Result<(), String> {
-        self.refuse(StoreError::Paused(format!("the message store moves from node {} to {}", self.id, handover.to)));
-        let Ok(choice) = self.confirmed_choice().await else { return Ok(()) };
+        self.refuse(StoreError::Paused(format!(
+            "the message store moves from node {} to {}",
+            self.id, handover.to
+        )));
+        let Ok(choice) = self.confirmed_choice().await else {
+            return Ok(());
+        };
         match choice.filter(|choice| choice.generation == handover.generation) {
             Some(choice) if choice.node == self.id => Ok(()),
             Some(_) => self.engine.run(Worker::remove_former_store).await,
             // The cluster has begun another store, maybe instead of the move.
-            None => self.engine.run(move |worker| worker.take_back(handover)).await,
+            None => {
+                self.engine
+                    .run(move |worker| worker.take_back(handover))
+                    .await
+            }
         }
     }
 }
 
 fn opening(node: u64) -> StoreError {
-    StoreError::Paused(format!("node {node} opens the message store, and checks its file"))
+    StoreError::Paused(format!(
+        "node {node} opens the message store, and checks its file"
+    ))
 }

@@ -15,20 +15,31 @@ use super::streams::{ENTRY_OVERHEAD, StreamWriter, ms, position_at};
 
 /// Weight of imports, which is more than their encoded size.
 pub(super) fn weight(imports: &[Import]) -> usize {
-    let bodies =
-        |import: &Import| import.part.entries.iter().map(|entry| ITEM_WEIGHT + entry.body.len()).sum::<usize>();
-    imports.iter().map(|import| ITEM_WEIGHT + import.stream.key.len() + bodies(import)).sum()
+    let bodies = |import: &Import| {
+        import
+            .part
+            .entries
+            .iter()
+            .map(|entry| ITEM_WEIGHT + entry.body.len())
+            .sum::<usize>()
+    };
+    imports
+        .iter()
+        .map(|import| ITEM_WEIGHT + import.stream.key.len() + bodies(import))
+        .sum()
 }
 
 impl Head {
     /// Whether a message would be the oldest of the stream.
     fn begins_after(&self, entry: &Entry) -> bool {
-        self.oldest.is_none_or(|(before, _)| entry.link.position.offset <= before.offset)
+        self.oldest
+            .is_none_or(|(before, _)| entry.link.position.offset <= before.offset)
     }
 
     /// Whether the limits would remove a message at once.
     fn excludes(&self, entry: &Entry, limits: Retention, now_ms: u64) -> bool {
-        let is_full = self.count >= limits.count.into() || self.bytes + entry.body.len() as u64 > limits.bytes.into();
+        let is_full = self.count >= limits.count.into()
+            || self.bytes + entry.body.len() as u64 > limits.bytes.into();
         entry.at_ms + ms(limits.age_s) <= now_ms
             || entry.body.len() > limits.bytes as usize
             || (is_full && self.begins_after(entry))
@@ -38,11 +49,17 @@ impl Head {
 impl StreamWriter<'_> {
     pub(super) fn import(&mut self, imports: &[Import]) -> Result<ImportCounts, Error> {
         let mut counts = ImportCounts::default();
-        imports.iter().try_for_each(|import| self.import_part(import, &mut counts))?;
+        imports
+            .iter()
+            .try_for_each(|import| self.import_part(import, &mut counts))?;
         Ok(counts)
     }
 
-    fn import_part(&mut self, Import { stream, part }: &Import, counts: &mut ImportCounts) -> Result<(), Error> {
+    fn import_part(
+        &mut self,
+        Import { stream, part }: &Import,
+        counts: &mut ImportCounts,
+    ) -> Result<(), Error> {
         let name = head_key(&stream.key);
         let limits = stream.retention;
         let stored = get::<Head>(&self.records.table, &name)?;
@@ -55,7 +72,11 @@ impl StreamWriter<'_> {
         let (mut is_excluded, mut full) = (false, None::<StoreError>);
         for entry in &part.entries {
             if let Some(found) = self.position_of(&head, entry.link.position.offset)? {
-                *(if found == entry.link.position { &mut counts.present } else { &mut counts.conflicting }) += 1;
+                *(if found == entry.link.position {
+                    &mut counts.present
+                } else {
+                    &mut counts.conflicting
+                }) += 1;
                 continue;
             }
             is_excluded |= head.excludes(entry, limits, self.now_ms);
@@ -65,7 +86,11 @@ impl StreamWriter<'_> {
             }
             let size = (entry.body.len() + ENTRY_OVERHEAD) as u64;
             // Unlike a push, a restore evicts nothing.
-            full = full.or_else(|| self.room.for_saved_message(self.records.state, self.records.ledger, size).err());
+            full = full.or_else(|| {
+                self.room
+                    .for_saved_message(self.records.state, self.records.ledger, size)
+                    .err()
+            });
             if let Some(full) = &full {
                 counts.without_room += 1;
                 counts.room_error.get_or_insert_with(|| full.to_string());
@@ -74,7 +99,11 @@ impl StreamWriter<'_> {
             self.insert(&mut head, entry, part.head)?;
             self.trim(&mut head, limits, u64::MAX)?;
             is_excluded = head.begins_after(entry);
-            *(if is_excluded { &mut counts.expired } else { &mut counts.restored }) += 1;
+            *(if is_excluded {
+                &mut counts.expired
+            } else {
+                &mut counts.restored
+            }) += 1;
             // The ledger counts a message with its head.
             self.save(&name, &mut head)?;
         }
@@ -84,11 +113,21 @@ impl StreamWriter<'_> {
     /// Position of the retained message with this offset.
     fn position_of(&self, head: &Head, offset: u64) -> Result<Option<Position>, Error> {
         let found = self.records.table.get(&*message_key(head.number, offset))?;
-        found.map(|value| decode::<Entry>(value.value()).map(|entry| entry.link.position)).transpose()
+        found
+            .map(|value| decode::<Entry>(value.value()).map(|entry| entry.link.position))
+            .transpose()
     }
 
-    fn insert(&mut self, head: &mut Head, entry: &Entry, saved_head: Position) -> Result<(), Error> {
-        self.records.put(&message_key(head.number, entry.link.position.offset), &encode(entry))?;
+    fn insert(
+        &mut self,
+        head: &mut Head,
+        entry: &Entry,
+        saved_head: Position,
+    ) -> Result<(), Error> {
+        self.records.put(
+            &message_key(head.number, entry.link.position.offset),
+            &encode(entry),
+        )?;
         if head.begins_after(entry) {
             head.oldest = Some((entry.link.previous(), entry.at_ms));
         }

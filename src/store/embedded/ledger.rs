@@ -55,7 +55,11 @@ pub(super) fn charge(name: &[u8], head: &Head) -> u64 {
 
 /// Start of the keys of an app's streams.
 pub(super) fn prefix_of(app: &str) -> String {
-    if app.is_empty() { String::new() } else { format!("{app}:") }
+    if app.is_empty() {
+        String::new()
+    } else {
+        format!("{app}:")
+    }
 }
 
 /// Room of an account.
@@ -78,7 +82,12 @@ impl AccountUse {
             known.0 = charge;
         } else if self.large.len() < LARGE_STREAMS {
             self.large.push((charge, name.to_vec()));
-        } else if let Some(smallest) = self.large.iter_mut().min().filter(|(smallest, _)| *smallest < charge) {
+        } else if let Some(smallest) = self
+            .large
+            .iter_mut()
+            .min()
+            .filter(|(smallest, _)| *smallest < charge)
+        {
             *smallest = (charge, name.to_vec());
         }
     }
@@ -117,15 +126,24 @@ impl AppUse {
 
     pub(super) fn largest_account(&self) -> (Account, &AccountUse) {
         let largest = self.accounts.iter().max_by_key(|(_, used)| used.bytes);
-        largest.map(|(account, used)| (*account, used)).expect("an app in the ledger has a stream")
+        largest
+            .map(|(account, used)| (*account, used))
+            .expect("an app in the ledger has a stream")
     }
 
     /// Room of each sender with all its accounts, by [`sender_of`].
     pub(super) fn senders(&self) -> BTreeMap<u32, SenderUse> {
         let mut senders = BTreeMap::<u32, SenderUse>::new();
-        for (account, used) in self.accounts.iter().filter_map(|(account, used)| Some(((*account)?, used))) {
+        for (account, used) in self
+            .accounts
+            .iter()
+            .filter_map(|(account, used)| Some(((*account)?, used)))
+        {
             let sender = senders.entry(sender_of(account)).or_default();
-            (sender.bytes, sender.largest) = (sender.bytes + used.bytes, sender.largest.max((used.bytes, account)));
+            (sender.bytes, sender.largest) = (
+                sender.bytes + used.bytes,
+                sender.largest.max((used.bytes, account)),
+            );
         }
         senders
     }
@@ -133,14 +151,21 @@ impl AppUse {
     /// Replaces a head. The new one comes first, so an account with one stream keeps its state.
     fn replace(&mut self, name: &[u8], former: Option<&Head>, new: Option<&Head>) {
         if let Some(head) = new {
-            let (used, charge) = (self.accounts.entry(account_of(head)).or_default(), charge(name, head));
+            let (used, charge) = (
+                self.accounts.entry(account_of(head)).or_default(),
+                charge(name, head),
+            );
             (self.bytes, used.bytes) = (self.bytes + charge, used.bytes + charge);
-            (used.streams, used.numbers) = (used.streams + 1, used.numbers + u128::from(head.number));
+            (used.streams, used.numbers) =
+                (used.streams + 1, used.numbers + u128::from(head.number));
             used.offer(name, charge);
         }
         let Some(head) = former else { return };
         let (account, charge) = (account_of(head), charge(name, head));
-        let used = self.accounts.get_mut(&account).expect("the ledger has counted every head");
+        let used = self
+            .accounts
+            .get_mut(&account)
+            .expect("the ledger has counted every head");
         (self.bytes, used.bytes) = (self.bytes - charge, used.bytes - charge);
         (used.streams, used.numbers) = (used.streams - 1, used.numbers - u128::from(head.number));
         if used.streams == 0 {
@@ -194,9 +219,17 @@ impl Ledger {
     }
 
     /// Notes the change of a record of any kind.
-    pub(super) fn replace(&mut self, key: &[u8], former: Option<&[u8]>, new: Option<&[u8]>) -> Result<(), Error> {
+    pub(super) fn replace(
+        &mut self,
+        key: &[u8],
+        former: Option<&[u8]>,
+        new: Option<&[u8]>,
+    ) -> Result<(), Error> {
         if key.starts_with(&[HEAD]) {
-            let (former, new) = (former.map(decode::<Head>).transpose()?, new.map(decode::<Head>).transpose()?);
+            let (former, new) = (
+                former.map(decode::<Head>).transpose()?,
+                new.map(decode::<Head>).transpose()?,
+            );
             self.replace_head(key, former.as_ref(), new.as_ref());
         }
         Ok(())
@@ -204,13 +237,21 @@ impl Ledger {
 
     fn replace_head(&mut self, name: &[u8], former: Option<&Head>, new: Option<&Head>) {
         let part = app_part(stream_key(name));
-        let app = self.apps.get(part).map_or_else(|| part.into(), |used| Arc::clone(&used.app));
-        let empty = || AppUse { app: Arc::clone(&app), bytes: 0, accounts: BTreeMap::new() };
+        let app = self
+            .apps
+            .get(part)
+            .map_or_else(|| part.into(), |used| Arc::clone(&used.app));
+        let empty = || AppUse {
+            app: Arc::clone(&app),
+            bytes: 0,
+            accounts: BTreeMap::new(),
+        };
         let used = self.apps.entry(Arc::clone(&app)).or_insert_with(empty);
         let (bytes, idle_bytes) = (used.bytes, used.bytes_of(None));
         used.replace(name, former, new);
         self.by_bytes.change(&app, bytes, used.bytes);
-        self.by_idle_bytes.change(&app, idle_bytes, used.bytes_of(None));
+        self.by_idle_bytes
+            .change(&app, idle_bytes, used.bytes_of(None));
         self.idle_bytes = self.idle_bytes + used.bytes_of(None) - idle_bytes;
         self.stamp = self.stamp.max(new.map_or(0, |head| head.extra.stamp));
         if used.accounts.is_empty() {
@@ -237,7 +278,9 @@ impl Ledger {
 
     /// Largest account of idle streams.
     pub(super) fn most_idle(&self) -> Option<Owner> {
-        self.by_idle_bytes.largest().map(|app| (Arc::clone(app), None))
+        self.by_idle_bytes
+            .largest()
+            .map(|app| (Arc::clone(app), None))
     }
 
     pub(super) fn account(&mut self, (app, account): &Owner) -> Option<&mut AccountUse> {

@@ -32,24 +32,41 @@ struct Changes {
 impl Overlay {
     pub(super) fn new(file: File) -> io::Result<Self> {
         let length = file.metadata()?.len();
-        Ok(Self { file, changes: Lock::new(Changes { length, of_file: length, blocks: BTreeMap::new() }) })
+        Ok(Self {
+            file,
+            changes: Lock::new(Changes {
+                length,
+                of_file: length,
+                blocks: BTreeMap::new(),
+            }),
+        })
     }
 
     /// Reads from the file, and zeros beyond its first `of_file` bytes.
     fn read_file(&self, of_file: u64, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let (stored, beyond) = out.split_at_mut(of_file.saturating_sub(offset).min(out.len() as u64) as usize);
+        let (stored, beyond) =
+            out.split_at_mut(of_file.saturating_sub(offset).min(out.len() as u64) as usize);
         beyond.fill(0);
         self.file.read_exact_at(stored, offset)
     }
 }
 
 /// Blocks that some bytes touch: the offset of each, its common range, and that range in the bytes.
-fn blocks_of(offset: u64, length: usize) -> impl Iterator<Item = (u64, Range<usize>, Range<usize>)> {
+fn blocks_of(
+    offset: u64,
+    length: usize,
+) -> impl Iterator<Item = (u64, Range<usize>, Range<usize>)> {
     let end = offset + length as u64;
-    (offset - offset % BLOCK_BYTES..end).step_by(BLOCK_BYTES as usize).map(move |block| {
-        let (from, to) = (offset.max(block), end.min(block + BLOCK_BYTES));
-        (block, (from - block) as usize..(to - block) as usize, (from - offset) as usize..(to - offset) as usize)
-    })
+    (offset - offset % BLOCK_BYTES..end)
+        .step_by(BLOCK_BYTES as usize)
+        .map(move |block| {
+            let (from, to) = (offset.max(block), end.min(block + BLOCK_BYTES));
+            (
+                block,
+                (from - block) as usize..(to - block) as usize,
+                (from - offset) as usize..(to - offset) as usize,
+            )
+        })
 }
 
 impl StorageBackend for Overlay {
@@ -62,7 +79,8 @@ impl StorageBackend for Overlay {
         if offset.saturating_add(out.len() as u64) > changes.length {
             return Err(BackendError::Io(io::ErrorKind::UnexpectedEof.into()));
         }
-        self.read_file(changes.of_file, offset, out).map_err(BackendError::Io)?;
+        self.read_file(changes.of_file, offset, out)
+            .map_err(BackendError::Io)?;
         for (block, in_block, in_out) in blocks_of(offset, out.len()) {
             if let Some(changed) = changes.blocks.get(&block) {
                 out[in_out].copy_from_slice(&changed[in_block]);
@@ -92,7 +110,8 @@ impl StorageBackend for Overlay {
                 Entry::Occupied(changed) => changed.into_mut(),
                 Entry::Vacant(place) => {
                     let mut stored = vec![0; BLOCK_BYTES as usize];
-                    self.read_file(changes.of_file, block, &mut stored).map_err(BackendError::Io)?;
+                    self.read_file(changes.of_file, block, &mut stored)
+                        .map_err(BackendError::Io)?;
                     place.insert(stored)
                 }
             };

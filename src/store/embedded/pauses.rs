@@ -29,22 +29,28 @@ struct PauseRecord {
 
 impl Pauses {
     fn running(&self) -> Option<PauseRecord> {
-        self.0.borrow().filter(|record| Instant::now() < record.until)
+        self.0
+            .borrow()
+            .filter(|record| Instant::now() < record.until)
     }
 
     /// Pause that calls wait for.
     pub(super) fn current(&self) -> Option<Pause> {
-        self.running().map(|record| record.stop.unwrap_or(Pause { stopped: None }))
+        self.running()
+            .map(|record| record.stop.unwrap_or(Pause { stopped: None }))
     }
 
     /// Time and incarnation of the planned stop that calls wait for.
     pub(super) fn stop(&self) -> Option<(Instant, Option<u64>)> {
-        self.running().and_then(|record| Some((record.began, record.stop?.stopped)))
+        self.running()
+            .and_then(|record| Some((record.began, record.stop?.stopped)))
     }
 
     /// Whether the store has paused for longer than calls wait.
     pub(super) fn is_overdue(&self) -> bool {
-        self.0.borrow().is_some_and(|record| record.began.elapsed() >= PAUSE_MAX)
+        self.0
+            .borrow()
+            .is_some_and(|record| record.began.elapsed() >= PAUSE_MAX)
     }
 
     /// Records that the node has refused a request because it pauses.
@@ -53,8 +59,16 @@ impl Pauses {
         self.0.send_if_modified(|record| {
             record.take_if(|record| record.generation != generation);
             let is_new = record.is_none();
-            let record = record.get_or_insert(PauseRecord { generation, began: now, until: now, stop: None });
-            record.until = record.until.max(now + REFUSAL_LASTS).min(record.began + PAUSE_MAX);
+            let record = record.get_or_insert(PauseRecord {
+                generation,
+                began: now,
+                until: now,
+                stop: None,
+            });
+            record.until = record
+                .until
+                .max(now + REFUSAL_LASTS)
+                .min(record.began + PAUSE_MAX);
             is_new
         });
     }
@@ -64,8 +78,12 @@ impl Pauses {
         self.0.send_if_modified(|record| {
             let is_new = record.is_none_or(|record| record.stop.is_none() || record.began < at);
             if is_new {
-                *record =
-                    Some(PauseRecord { generation, began: at, until: at + PAUSE_MAX, stop: Some(Pause { stopped }) });
+                *record = Some(PauseRecord {
+                    generation,
+                    began: at,
+                    until: at + PAUSE_MAX,
+                    stop: Some(Pause { stopped }),
+                });
             }
             is_new
         });
@@ -81,14 +99,20 @@ impl Pauses {
     /// Waits until a pause is running.
     pub(super) async fn begun(&self) {
         // The sender lives as long as `self`.
-        let _ = self.0.subscribe().wait_for(|record| record.is_some_and(|record| Instant::now() < record.until)).await;
+        let _ = self
+            .0
+            .subscribe()
+            .wait_for(|record| record.is_some_and(|record| Instant::now() < record.until))
+            .await;
     }
 
     /// Waits until no pause is running.
     pub(super) async fn over(&self) {
         let mut changes = self.0.subscribe();
         while let Some(record) = self.running() {
-            let _ = Deadline::since(record.until, Duration::ZERO).limit(changes.changed()).await;
+            let _ = Deadline::since(record.until, Duration::ZERO)
+                .limit(changes.changed())
+                .await;
         }
     }
 }
@@ -113,7 +137,10 @@ mod tests {
         pauses.note_refusal(1);
         assert!(pauses.current().is_none() && pauses.is_overdue());
         pauses.note_refusal(2);
-        assert!(pauses.current().is_some() && !pauses.is_overdue(), "another store opens");
+        assert!(
+            pauses.current().is_some() && !pauses.is_overdue(),
+            "another store opens"
+        );
     }
 
     #[tokio::test(start_paused = true)]

@@ -47,7 +47,9 @@ impl Debug for ClusterChoice {
 
 impl Placement for ClusterChoice {
     fn choice(&self) -> Option<StoreChoice> {
-        self.view.store_choice().filter(|choice| !choice.is_external)
+        self.view
+            .store_choice()
+            .filter(|choice| !choice.is_external)
     }
 
     fn confirm(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
@@ -56,18 +58,27 @@ impl Placement for ClusterChoice {
 
     fn address(&self, node: u64) -> BoxFuture<'_, Result<String, String>> {
         Box::pin(async move {
-            let Ok(Answer::Cluster(cluster)) = self.directory.ask(DirectoryRequest::Cluster, MEMBERS_WITHIN).await
+            let Ok(Answer::Cluster(cluster)) = self
+                .directory
+                .ask(DirectoryRequest::Cluster, MEMBERS_WITHIN)
+                .await
             else {
                 return Err(String::from("no directory node tells its address"));
             };
             let member = cluster.members.into_iter().find(|member| member.id == node);
-            member.map(|member| member.peer).ok_or_else(|| String::from("it is no member of the cluster"))
+            member
+                .map(|member| member.peer)
+                .ok_or_else(|| String::from("it is no member of the cluster"))
         })
     }
 
     fn planned_stop(&self) -> BoxFuture<'_, Option<PlannedStop>> {
         Box::pin(async move {
-            match self.directory.ask(DirectoryRequest::StoreRestart, RESTART_WITHIN).await {
+            match self
+                .directory
+                .ask(DirectoryRequest::StoreRestart, RESTART_WITHIN)
+                .await
+            {
                 Ok(Answer::Store(StoreAnswer::Restart(stop))) => stop,
                 _ => None,
             }

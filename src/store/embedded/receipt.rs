@@ -33,8 +33,17 @@ fn created_ns(path: &Path) -> io::Result<u64> {
 }
 
 fn parse(name: &str) -> Option<(Checkpoint, u64)> {
-    let mut numbers = name.strip_prefix(PREFIX)?.split('-').map(|digits| u64::from_str_radix(digits, 16).ok());
-    Some((Checkpoint { incarnation: numbers.next()??, commit: numbers.next()?? }, numbers.next()??))
+    let mut numbers = name
+        .strip_prefix(PREFIX)?
+        .split('-')
+        .map(|digits| u64::from_str_radix(digits, 16).ok());
+    Some((
+        Checkpoint {
+            incarnation: numbers.next()??,
+            commit: numbers.next()??,
+        },
+        numbers.next()??,
+    ))
 }
 
 /// Receipts in a folder.
@@ -42,8 +51,14 @@ pub(super) fn all_in(dir: &Path) -> io::Result<Vec<FormerReceipt>> {
     let mut receipts = Vec::new();
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
-        if let Some((checkpoint, known_ns)) = path.file_name().and_then(|name| parse(name.to_str()?)) {
-            receipts.push(FormerReceipt { is_copy: known_ns != 0 && known_ns != created_ns(&path)?, path, checkpoint });
+        if let Some((checkpoint, known_ns)) =
+            path.file_name().and_then(|name| parse(name.to_str()?))
+        {
+            receipts.push(FormerReceipt {
+                is_copy: known_ns != 0 && known_ns != created_ns(&path)?,
+                path,
+                checkpoint,
+            });
         }
     }
     Ok(receipts)
@@ -51,23 +66,43 @@ pub(super) fn all_in(dir: &Path) -> io::Result<Vec<FormerReceipt>> {
 
 /// Removes the receipts of a store that has left the folder.
 pub(super) fn remove_all_in(dir: &Path) -> io::Result<()> {
-    all_in(dir)?.iter().try_for_each(|receipt| fs::remove_file(&receipt.path))
+    all_in(dir)?
+        .iter()
+        .try_for_each(|receipt| fs::remove_file(&receipt.path))
 }
 
 impl Receipt {
     /// Creates the receipt of an incarnation whose first commit has dealt with the former ones.
-    pub(super) fn replace(dir: &Path, checkpoint: Checkpoint, former: &[FormerReceipt]) -> io::Result<Self> {
+    pub(super) fn replace(
+        dir: &Path,
+        checkpoint: Checkpoint,
+        former: &[FormerReceipt],
+    ) -> io::Result<Self> {
         let path = dir.join(PREFIX).with_extension("new");
         File::create(&path)?;
-        let mut receipt = Self { created_ns: created_ns(&path)?, path };
+        let mut receipt = Self {
+            created_ns: created_ns(&path)?,
+            path,
+        };
         receipt.advance(checkpoint)?;
-        former.iter().try_for_each(|former| fs::remove_file(&former.path))?;
+        former
+            .iter()
+            .try_for_each(|former| fs::remove_file(&former.path))?;
         Ok(receipt)
     }
 
     /// Records a commit that is on the disk.
-    pub(super) fn advance(&mut self, Checkpoint { incarnation, commit }: Checkpoint) -> io::Result<()> {
-        let path = self.path.with_file_name(format!("{PREFIX}{incarnation:x}-{commit:x}-{:x}", self.created_ns));
+    pub(super) fn advance(
+        &mut self,
+        Checkpoint {
+            incarnation,
+            commit,
+        }: Checkpoint,
+    ) -> io::Result<()> {
+        let path = self.path.with_file_name(format!(
+            "{PREFIX}{incarnation:x}-{commit:x}-{:x}",
+            self.created_ns
+        ));
         fs::rename(&self.path, &path)?;
         self.path = path;
         Ok(())

@@ -113,7 +113,8 @@ pub(super) fn heads<'t>(
     let first = head_key(prefix);
     // UTF-8 never has this byte.
     let end = [&first[..], &[0xff]].concat();
-    let range: redb::Range<'t, Raw, Raw> = table.range(from.clamp(&first[..], &end[..])..&end[..])?;
+    let range: redb::Range<'t, Raw, Raw> =
+        table.range(from.clamp(&first[..], &end[..])..&end[..])?;
     Ok(range.map(|found| {
         let (key, value) = found?;
         Ok((key.value().to_vec(), decode(value.value())?))
@@ -141,14 +142,18 @@ pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
 }
 
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, redb::Error> {
-    postcard::from_bytes(bytes).map_err(|error| redb::Error::Corrupted(format!("a record is unreadable: {error}")))
+    postcard::from_bytes(bytes)
+        .map_err(|error| redb::Error::Corrupted(format!("a record is unreadable: {error}")))
 }
 
 pub(super) fn get<T: DeserializeOwned>(
     table: &impl ReadableTable<Raw, Raw>,
     key: &[u8],
 ) -> Result<Option<T>, redb::Error> {
-    table.get(key)?.map(|value| decode(value.value())).transpose()
+    table
+        .get(key)?
+        .map(|value| decode(value.value()))
+        .transpose()
 }
 
 /// Table of a write transaction, which keeps [`FileState::bytes`] and the [`Ledger`] up to date.

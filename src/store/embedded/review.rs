@@ -41,7 +41,10 @@ impl ConfirmedRules {
         // In this order, the time is never later than the rules.
         let confirmed = Instant::now().checked_sub(view.staleness()?)?;
         let rules = view.message_rules();
-        rules.store().filter(|store| !store.is_external && store.node == node).map(|_| Self { rules, confirmed })
+        rules
+            .store()
+            .filter(|store| !store.is_external && store.node == node)
+            .map(|_| Self { rules, confirmed })
     }
 }
 
@@ -65,24 +68,34 @@ struct Judge {
 impl Judge {
     fn adopt(&mut self, rules: Arc<MessageRules>, stamp: u64) {
         if !Arc::ptr_eq(&self.rules, &rules) {
-            self.by_generation = rules.apps().map(|of_app| (of_app.generation, Arc::clone(of_app))).collect();
+            self.by_generation = rules
+                .apps()
+                .map(|of_app| (of_app.generation, Arc::clone(of_app)))
+                .collect();
         }
         (self.rules, self.stamp) = (rules, stamp);
     }
 
     fn verdict(&self, app: &str) -> Verdict {
         let (of_store, app) = split_generation(app);
-        let (Some(store), Some(generation)) = (self.rules.store(), StreamName::generation_of(app)) else {
+        let (Some(store), Some(generation)) = (self.rules.store(), StreamName::generation_of(app))
+        else {
             return Verdict::Keep;
         };
-        let of_app = self.by_generation.get(&generation).filter(|_| of_store == store.generation);
+        let of_app = self
+            .by_generation
+            .get(&generation)
+            .filter(|_| of_store == store.generation);
         of_app.cloned().map_or(Verdict::Remove, Verdict::Limit)
     }
 
     /// Limits of the stream with this head key; `None` without a rule.
     fn limits(&self, of_app: &AppRules, name: &[u8]) -> Option<Retention> {
-        let StreamName { kind, name, .. } = StreamName::parse(split_generation(stream_key(name)).1)?;
-        self.rules.rule(kind, &scope::stored(of_app.id(), name)).map(|rule| rule.retention)
+        let StreamName { kind, name, .. } =
+            StreamName::parse(split_generation(stream_key(name)).1)?;
+        self.rules
+            .rule(kind, &scope::stored(of_app.id(), name))
+            .map(|rule| rule.retention)
     }
 }
 
@@ -126,20 +139,37 @@ impl Review {
     /// Id of an app, for operators.
     pub(super) fn app_id(&self, app: &str) -> Arc<str> {
         let (of_store, app) = split_generation(app);
-        let is_current = self.latest.store().is_some_and(|store| store.generation == of_store);
+        let is_current = self
+            .latest
+            .store()
+            .is_some_and(|store| store.generation == of_store);
         let generation = StreamName::generation_of(app).filter(|_| is_current);
-        let found = self.latest.apps().find(|of_app| Some(of_app.generation) == generation);
-        found.map_or("(unknown)", |of_app| of_app.id().unwrap_or(DEFAULT_APP)).into()
+        let found = self
+            .latest
+            .apps()
+            .find(|of_app| Some(of_app.generation) == generation);
+        found
+            .map_or("(unknown)", |of_app| of_app.id().unwrap_or(DEFAULT_APP))
+            .into()
     }
 
     /// Takes the current rules. `stamp` is the latest one of any head.
-    pub(super) fn follow(&mut self, rules: Option<ConfirmedRules>, apps: &BTreeMap<Arc<str>, AppUse>, stamp: u64) {
+    pub(super) fn follow(
+        &mut self,
+        rules: Option<ConfirmedRules>,
+        apps: &BTreeMap<Arc<str>, AppUse>,
+        stamp: u64,
+    ) {
         let Some(ConfirmedRules { rules, confirmed }) = rules else {
             *self = Self::default();
             return;
         };
         self.latest = Arc::clone(&rules);
-        self.is_shared = rules.apps().filter(|of_app| !of_app.rules.is_empty()).nth(1).is_some();
+        self.is_shared = rules
+            .apps()
+            .filter(|of_app| !of_app.rules.is_empty())
+            .nth(1)
+            .is_some();
         let (at, fenced) = *self.fence.get_or_insert((Instant::now(), stamp));
         if confirmed >= at + PLAN_EVERY {
             (self.fence, self.judged) = (Some((Instant::now(), stamp)), Some(at));
@@ -153,11 +183,20 @@ impl Review {
         for app in apps.keys() {
             let verdict = self.judge.verdict(app);
             let is_current = |pass: &Pass| {
-                pass.verdict == verdict && (pass.next.is_some() || !(pass.has_skipped || verdict == Verdict::Remove))
+                pass.verdict == verdict
+                    && (pass.next.is_some() || !(pass.has_skipped || verdict == Verdict::Remove))
             };
             if verdict != Verdict::Keep && !self.passes.get(app).is_some_and(is_current) {
-                let pass = Pass { verdict, next: Some(Vec::new()), has_skipped: false };
-                if self.passes.insert(Arc::clone(app), pass).is_none_or(|former| former.next.is_none()) {
+                let pass = Pass {
+                    verdict,
+                    next: Some(Vec::new()),
+                    has_skipped: false,
+                };
+                if self
+                    .passes
+                    .insert(Arc::clone(app), pass)
+                    .is_none_or(|former| former.next.is_none())
+                {
                     self.queue.push_back(Arc::clone(app));
                 }
             }
@@ -175,7 +214,9 @@ impl StreamWriter<'_> {
             let mut pass = self.records.ledger.review.passes[&app].clone();
             budget = self.take_turn(&app, &mut pass, budget)?;
             let review = &mut self.records.ledger.review;
-            review.queue.extend(pass.next.is_some().then(|| Arc::clone(&app)));
+            review
+                .queue
+                .extend(pass.next.is_some().then(|| Arc::clone(&app)));
             review.passes.insert(app, pass);
         }
         Ok(self.records.ledger.review.is_due())
@@ -197,7 +238,13 @@ impl StreamWriter<'_> {
     }
 
     /// Applies the verdict to a stream. Returns whether the budget was enough.
-    fn judge(&mut self, name: &[u8], mut head: Head, pass: &mut Pass, budget: &mut u64) -> Result<bool, Error> {
+    fn judge(
+        &mut self,
+        name: &[u8],
+        mut head: Head,
+        pass: &mut Pass,
+        budget: &mut u64,
+    ) -> Result<bool, Error> {
         let judge = &self.records.ledger.review.judge;
         let limits = match &pass.verdict {
             Verdict::Keep => return Ok(true),
@@ -215,7 +262,10 @@ impl StreamWriter<'_> {
         }
         *budget -= self.trim(&mut head, limits.unwrap_or(NOTHING), *budget)?;
         if let Some(limits) = limits {
-            (head.age_s, head.expires_ms) = (limits.age_s, head.expires_ms.min(expiry_max_ms(limits, self.now_ms)));
+            (head.age_s, head.expires_ms) = (
+                limits.age_s,
+                head.expires_ms.min(expiry_max_ms(limits, self.now_ms)),
+            );
         } else {
             *budget -= self.forget_keys(&mut head, 0, *budget)?;
         }

@@ -33,8 +33,7 @@ const IDLE_PART_MIN: u64 = 32;
 const DISK_FACTOR: u64 = 2;
 
 /// Remedies that every admin of an app has.
-const REMEDIES: &str =
-    "lower the limits of the message rules, or delete streams that `switchboard messages streams` lists";
+const REMEDIES: &str = "lower the limits of the message rules, or delete streams that `switchboard messages streams` lists";
 
 /// Space on the disk of the data directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,9 +77,23 @@ fn has_idle_to_spare(app: &AppUse, size: u64) -> bool {
 
 /// Account that gives way to a message whose sender is below its share of the app, or else whose
 /// account is below its share of the sender. So a sender gains nothing by many rules.
-fn larger_account(app: &AppUse, &Demand { account, stream, size, .. }: &Demand<'_>) -> Option<u32> {
+fn larger_account(
+    app: &AppUse,
+    &Demand {
+        account,
+        stream,
+        size,
+        ..
+    }: &Demand<'_>,
+) -> Option<u32> {
     let (senders, (former, stream_bytes)) = (app.senders(), stream.unwrap_or_default());
-    let (own, largest) = (senders.get(&sender_of(account)).copied().unwrap_or_default(), senders.values().max()?);
+    let (own, largest) = (
+        senders
+            .get(&sender_of(account))
+            .copied()
+            .unwrap_or_default(),
+        senders.values().max()?,
+    );
     // The message brings its stream along.
     let added = |has_stream: bool| size + if has_stream { 0 } else { stream_bytes };
     let sender_bytes = own.bytes + added(former.map(sender_of) == Some(sender_of(account)));
@@ -103,7 +116,12 @@ impl Room {
 
     /// Checks that a message of a backup fits. The saved store may have used the room that is
     /// reserved for shares, and the excess through replacements.
-    pub(super) fn for_saved_message(&self, state: &FileState, ledger: &Ledger, size: u64) -> Result<(), StoreError> {
+    pub(super) fn for_saved_message(
+        &self,
+        state: &FileState,
+        ledger: &Ledger,
+        size: u64,
+    ) -> Result<(), StoreError> {
         self.check_overdraft(state, ledger, size)?;
         self.check_disk_for_message(state, state.bytes + size)
     }
@@ -128,12 +146,21 @@ impl Room {
     }
 
     /// Ids of the apps whose shares refuse a message of this size, ordered.
-    pub(super) fn apps_without_room(&self, state: &FileState, ledger: &Ledger, size: u64) -> Vec<String> {
+    pub(super) fn apps_without_room(
+        &self,
+        state: &FileState,
+        ledger: &Ledger,
+        size: u64,
+    ) -> Vec<String> {
         if !ledger.review.is_shared || state.bytes + size <= self.unreserved() {
             return Vec::new();
         }
-        let refused = ledger.apps().filter(|used| !self.finds_room(used, state, ledger, size));
-        let mut ids: Vec<String> = refused.map(|used| ledger.review.app_id(&used.app).to_string()).collect();
+        let refused = ledger
+            .apps()
+            .filter(|used| !self.finds_room(used, state, ledger, size));
+        let mut ids: Vec<String> = refused
+            .map(|used| ledger.review.app_id(&used.app).to_string())
+            .collect();
         ids.sort();
         ids
     }
@@ -141,8 +168,12 @@ impl Room {
     /// Whether idle streams fill the store, so that every app still finds room for a message.
     pub(super) fn has_idle_room(&self, state: &FileState, ledger: &Ledger, size: u64) -> bool {
         self.may_lend(state, ledger)
-            && ledger.largest_app().is_some_and(|largest| has_idle_to_spare(largest, size))
-            && ledger.apps().all(|used| self.finds_room(used, state, ledger, size))
+            && ledger
+                .largest_app()
+                .is_some_and(|largest| has_idle_to_spare(largest, size))
+            && ledger
+                .apps()
+                .all(|used| self.finds_room(used, state, ledger, size))
     }
 
     fn finds_room(&self, app: &AppUse, state: &FileState, ledger: &Ledger, size: u64) -> bool {
@@ -150,19 +181,37 @@ impl Room {
     }
 
     /// Whether a message is taken that removes older ones of its stream, and leaves this growth.
-    pub(super) fn takes_replacement(&self, state: &FileState, ledger: &Ledger, growth: u64) -> bool {
+    pub(super) fn takes_replacement(
+        &self,
+        state: &FileState,
+        ledger: &Ledger,
+        growth: u64,
+    ) -> bool {
         let fits = self.check_overdraft(state, ledger, growth).is_ok();
-        if growth == 0 { self.check_disk(state.bytes, 6).is_ok() } else { fits && self.has_spare_disk(state) }
+        if growth == 0 {
+            self.check_disk(state.bytes, 6).is_ok()
+        } else {
+            fits && self.has_spare_disk(state)
+        }
     }
 
     /// Account that has to make room for a message that does not fit, if any.
-    pub(super) fn payer(&self, state: &FileState, ledger: &Ledger, demand: &Demand<'_>) -> Option<Owner> {
-        let Demand { app, stream, size, .. } = *demand;
+    pub(super) fn payer(
+        &self,
+        state: &FileState,
+        ledger: &Ledger,
+        demand: &Demand<'_>,
+    ) -> Option<Owner> {
+        let Demand {
+            app, stream, size, ..
+        } = *demand;
         if !self.may_lend(state, ledger) {
             return None;
         }
         if self.is_within_share(app, state, ledger, size) {
-            return ledger.largest_app().map(|largest| (Arc::clone(&largest.app), largest.largest_account().0));
+            return ledger
+                .largest_app()
+                .map(|largest| (Arc::clone(&largest.app), largest.largest_account().0));
         }
         let own = ledger.app(app)?;
         if has_idle_to_spare(own, size) {
@@ -171,21 +220,34 @@ impl Room {
         if let Some(larger) = larger_account(own, demand) {
             return Some((Arc::clone(&own.app), Some(larger)));
         }
-        let ((largest, used), (_, stream_bytes)) = (own.largest_account(), stream.unwrap_or_default());
+        let ((largest, used), (_, stream_bytes)) =
+            (own.largest_account(), stream.unwrap_or_default());
         // Anybody can create streams, so only a huge one gives way to others.
         let is_huge = |(bytes, _): &(u64, _)| {
             *bytes > own.bytes / SHARES as u64 && stream_bytes + size <= share(own.bytes, *bytes)
         };
-        used.largest_stream().is_some_and(is_huge).then(|| (Arc::clone(&own.app), largest))
+        used.largest_stream()
+            .is_some_and(is_huge)
+            .then(|| (Arc::clone(&own.app), largest))
     }
 
     /// Checks that another head fits, and names the idle streams whose place it has to take. A
     /// reader never displaces a message.
-    pub(super) fn for_head(&self, state: &FileState, ledger: &Ledger) -> Result<Option<Owner>, StoreError> {
+    pub(super) fn for_head(
+        &self,
+        state: &FileState,
+        ledger: &Ledger,
+    ) -> Result<Option<Owner>, StoreError> {
         self.check_disk(state.bytes, 6)?;
-        let fits = self.check_size(state.bytes, self.size_max.saturating_add(self.size_max / HEADS_PART));
+        let fits = self.check_size(
+            state.bytes,
+            self.size_max.saturating_add(self.size_max / HEADS_PART),
+        );
         let is_tight = fits.is_err() || !self.has_spare_disk(state);
-        if is_tight && ledger.idle_bytes > state.bytes / IDLE_PART_MIN && self.may_lend(state, ledger) {
+        if is_tight
+            && ledger.idle_bytes > state.bytes / IDLE_PART_MIN
+            && self.may_lend(state, ledger)
+        {
             return Ok(ledger.most_idle());
         }
         fits.map(|()| None)
@@ -197,14 +259,20 @@ impl Room {
 
     fn is_within_share(&self, app: &str, state: &FileState, ledger: &Ledger, size: u64) -> bool {
         // A store that is full below its limit has filled its disk.
-        let whole = if state.bytes + size > self.unreserved() { self.size_max } else { state.bytes };
-        let [own, largest] = [ledger.app(app), ledger.largest_app()].map(|used| used.map_or(0, |used| used.bytes));
+        let whole = if state.bytes + size > self.unreserved() {
+            self.size_max
+        } else {
+            state.bytes
+        };
+        let [own, largest] =
+            [ledger.app(app), ledger.largest_app()].map(|used| used.map_or(0, |used| used.bytes));
         own + size <= share(whole, largest)
     }
 
     /// Whether a record may come before its room is free.
     fn may_lend(&self, state: &FileState, ledger: &Ledger) -> bool {
-        ledger.evictions.owed <= self.size_max / OVERDRAFT_PART && self.check_disk(state.bytes, 6).is_ok()
+        ledger.evictions.owed <= self.size_max / OVERDRAFT_PART
+            && self.check_disk(state.bytes, 6).is_ok()
     }
 
     /// Whether the file may grow, and still leaves disk for the records that replace others.
@@ -223,9 +291,18 @@ impl Room {
     }
 
     /// Checks that the records, with this growth, stay within the excess through replacements.
-    fn check_overdraft(&self, state: &FileState, ledger: &Ledger, growth: u64) -> Result<(), StoreError> {
-        let counted = (state.bytes + growth).saturating_sub(ledger.idle_bytes.min(self.size_max / HEADS_PART));
-        self.check_size(counted, self.size_max.saturating_add(self.size_max / OVERDRAFT_PART))
+    fn check_overdraft(
+        &self,
+        state: &FileState,
+        ledger: &Ledger,
+        growth: u64,
+    ) -> Result<(), StoreError> {
+        let counted = (state.bytes + growth)
+            .saturating_sub(ledger.idle_bytes.min(self.size_max / HEADS_PART));
+        self.check_size(
+            counted,
+            self.size_max.saturating_add(self.size_max / OVERDRAFT_PART),
+        )
     }
 
     fn check_disk_for_message(&self, state: &FileState, bytes: u64) -> Result<(), StoreError> {
@@ -235,7 +312,11 @@ impl Room {
     /// Checks that a store of this size leaves this many quarters of the reserve free.
     fn check_disk(&self, bytes: u64, quarters: u64) -> Result<(), StoreError> {
         let unmeasured = bytes.saturating_sub(self.bytes_before) * DISK_FACTOR;
-        if self.disk.free < (self.disk.reserve / 4).saturating_mul(quarters).saturating_add(unmeasured) {
+        if self.disk.free
+            < (self.disk.reserve / 4)
+                .saturating_mul(quarters)
+                .saturating_add(unmeasured)
+        {
             return Err(StoreError::Full(format!(
                 "the disk of the message store has {} bytes free, and the store leaves twice the --disk-reserve to the \
                  log; free some space there",

@@ -54,12 +54,31 @@ pub async fn serve(
                 () = host.stopping.cancelled(), if knows_pauses => break,
                 next = reader.next() => next?,
             };
-            let Some(StoreRequest { id, seen, operation }) = next else { return Ok(()) };
+            let Some(StoreRequest {
+                id,
+                seen,
+                operation,
+            }) = next
+            else {
+                return Ok(());
+            };
             let operation = operation.received();
-            let permit = Arc::clone(&in_flight).acquire_many_owned(weight(&operation)).await;
+            let permit = Arc::clone(&in_flight)
+                .acquire_many_owned(weight(&operation))
+                .await;
             let answer = before_the_end(host, host.submit(seen, operation).await, knows_pauses);
             // The receiver lives as long as this future.
-            let _ = submitted.send(async move { (StoreResponse { id, result: answer.await }, permit) }).await;
+            let _ = submitted
+                .send(async move {
+                    (
+                        StoreResponse {
+                            id,
+                            result: answer.await,
+                        },
+                        permit,
+                    )
+                })
+                .await;
         }
         drop(submitted);
         // A socket that closes with unread bytes sends a reset, which may overtake the notice.
@@ -75,7 +94,10 @@ pub async fn serve(
                 else => break,
             }
         }
-        let notice = StoreResponse { id: STOP_NOTICE, result: Err(StoreError::Paused(String::new())) };
+        let notice = StoreResponse {
+            id: STOP_NOTICE,
+            result: Err(StoreError::Paused(String::new())),
+        };
         drop(answers.send(framed::encode(&notice)).await);
         pending().await
     };
@@ -87,7 +109,11 @@ pub async fn serve(
 }
 
 /// Answer that is there in time for the notice of a stop, in a form that the caller reads.
-async fn before_the_end(host: &Host, answer: impl Future<Output = Answer>, knows_pauses: bool) -> Answer {
+async fn before_the_end(
+    host: &Host,
+    answer: impl Future<Output = Answer>,
+    knows_pauses: bool,
+) -> Answer {
     let end = async {
         host.stopping.cancelled().await;
         sleep(FINISH_WITHIN).await;

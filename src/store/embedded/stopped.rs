@@ -33,13 +33,20 @@ pub struct StoppedStoreError {
 
 fn failed(file: &Path, error: &OpenError) -> StoppedStoreError {
     let why = match error {
-        OpenError::Database(Error::DatabaseAlreadyOpen) => String::from("a node uses this file; stop it first"),
-        OpenError::Database(Error::Io(error)) if error.kind() == io::ErrorKind::PermissionDenied => {
+        OpenError::Database(Error::DatabaseAlreadyOpen) => {
+            String::from("a node uses this file; stop it first")
+        }
+        OpenError::Database(Error::Io(error))
+            if error.kind() == io::ErrorKind::PermissionDenied =>
+        {
             format!("{error}; run the command as the user of the node")
         }
         error => error.to_string(),
     };
-    StoppedStoreError { file: file.to_owned(), why }
+    StoppedStoreError {
+        file: file.to_owned(),
+        why,
+    }
 }
 
 /// Verified file of a store.
@@ -59,9 +66,19 @@ impl StoppedStore {
     pub fn find(dir: &Path) -> Option<PathBuf> {
         let entries: Vec<_> = fs::read_dir(dir).ok()?.flatten().collect();
         let named = |start: &str| {
-            let is_named = |name: &str| if start.ends_with('-') { name.starts_with(start) } else { name == start };
-            let found = entries.iter().filter(|entry| entry.file_name().to_str().is_some_and(is_named));
-            found.max_by_key(|entry| entry.metadata().and_then(|file| file.modified()).ok()).map(fs::DirEntry::path)
+            let is_named = |name: &str| {
+                if start.ends_with('-') {
+                    name.starts_with(start)
+                } else {
+                    name == start
+                }
+            };
+            let found = entries
+                .iter()
+                .filter(|entry| entry.file_name().to_str().is_some_and(is_named));
+            found
+                .max_by_key(|entry| entry.metadata().and_then(|file| file.modified()).ok())
+                .map(fs::DirEntry::path)
         };
         NAMES.into_iter().find_map(named)
     }
@@ -77,7 +94,13 @@ impl StoppedStore {
     fn verified(path: &Path) -> Result<Self, OpenError> {
         let (lock, database) = open_unchanged(path)?;
         let state = stored_state(&database)?;
-        let mut store = Self { path: path.to_owned(), database, state, generation: 0, _lock: lock };
+        let mut store = Self {
+            path: path.to_owned(),
+            database,
+            state,
+            generation: 0,
+            _lock: lock,
+        };
         if store.state.is_some() {
             store.generation = export::latest_generation(&store.table()?)?;
         }
@@ -96,8 +119,12 @@ impl StoppedStore {
         if self.state.is_none() {
             return Ok(ExportPage::default());
         }
-        let export = Export { generation: self.generation, from };
-        guarded(|| Ok(export::page(&self.table()?, &export)?)).map_err(|error| failed(&self.path, &error))
+        let export = Export {
+            generation: self.generation,
+            from,
+        };
+        guarded(|| Ok(export::page(&self.table()?, &export)?))
+            .map_err(|error| failed(&self.path, &error))
     }
 
     /// Copies the store into a new folder. Returns whether its streams go on there without a gap:
@@ -115,21 +142,41 @@ impl StoppedStore {
 
     fn copy(&self, dir: &Path) -> Result<bool, Error> {
         DirBuilder::new().mode(0o700).create(dir)?;
-        let Some(state) = &self.state else { return Ok(true) };
+        let Some(state) = &self.state else {
+            return Ok(true);
+        };
         let draft = dir.join("store.draft");
         fs::copy(&self.path, &draft)?;
         let is_current = self.is_current(state)?;
         // No file was created at 0, so the first start begins an era then.
-        let created_ns = if is_current { clock::created_ns(&fs::metadata(&draft)?) } else { Some(0) };
-        let database = Database::builder().set_cache_size(CACHE_BYTES).open(&draft)?;
+        let created_ns = if is_current {
+            clock::created_ns(&fs::metadata(&draft)?)
+        } else {
+            Some(0)
+        };
+        let database = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .open(&draft)?;
         let transaction = database.begin_write()?;
-        transaction.open_table(TABLE)?.insert(STATE_KEY, &*encode(&FileState { created_ns, ..state.clone() }))?;
+        transaction.open_table(TABLE)?.insert(
+            STATE_KEY,
+            &*encode(&FileState {
+                created_ns,
+                ..state.clone()
+            }),
+        )?;
         transaction.commit()?;
         drop(database);
         File::open(&draft)?.sync_all()?;
         fs::rename(&draft, dir.join(NAME))?;
-        state.checkpoints.first().map(|checkpoint| Receipt::replace(dir, *checkpoint, &[])).transpose()?;
-        [dir, &dir.join("..")].into_iter().try_for_each(|folder| File::open(folder)?.sync_all())?;
+        state
+            .checkpoints
+            .first()
+            .map(|checkpoint| Receipt::replace(dir, *checkpoint, &[]))
+            .transpose()?;
+        [dir, &dir.join("..")]
+            .into_iter()
+            .try_for_each(|folder| File::open(folder)?.sync_all())?;
         Ok(is_current)
     }
 
@@ -139,12 +186,15 @@ impl StoppedStore {
         let receipts = receipt::all_in(self.path.parent().expect("the file is in a folder"))?;
         let is_contained = |found: &receipt::FormerReceipt| {
             state.checkpoints.iter().any(|checkpoint| {
-                checkpoint.incarnation == found.checkpoint.incarnation && checkpoint.commit >= found.checkpoint.commit
+                checkpoint.incarnation == found.checkpoint.incarnation
+                    && checkpoint.commit >= found.checkpoint.commit
             })
         };
         Ok(self.path.ends_with(NAME)
             && (state.created_ns.is_none() || state.created_ns == created_ns)
-            && receipts.iter().all(|found| !found.is_copy && is_contained(found)))
+            && receipts
+                .iter()
+                .all(|found| !found.is_copy && is_contained(found)))
     }
 }
 

@@ -3,13 +3,15 @@
 use redb::{Error, ReadableTable};
 use switchboard_directory::{Retention, Stream};
 use switchboard_runtime::random;
-use switchboard_wire::stored::{Append, AppendKey, Entry, Link, Page, Position, Read, ReadFrom, StoreError};
+use switchboard_wire::stored::{
+    Append, AppendKey, Entry, Link, Page, Position, Read, ReadFrom, StoreError,
+};
 use switchboard_wire::survey::app_part;
 
 use super::ledger::{self, Ledger, MESSAGE_BYTES};
 use super::records::{
-    DUE_PREFIX, HEAD, Head, HeadExtra, KeyRecord, Raw, Records, decode, due_key, encode, get, head_key,
-    idempotency_key, message_key,
+    DUE_PREFIX, HEAD, Head, HeadExtra, KeyRecord, Raw, Records, decode, due_key, encode, get,
+    head_key, idempotency_key, message_key,
 };
 use super::room::{Demand, Room};
 
@@ -25,13 +27,19 @@ pub(super) const PAGE_BYTES_MAX: usize = 3 << 20;
 pub(super) const ENTRY_OVERHEAD: usize = 40;
 
 /// Limits that no message meets.
-pub(super) const NOTHING: Retention = Retention { count: 0, age_s: 0, bytes: 0 };
+pub(super) const NOTHING: Retention = Retention {
+    count: 0,
+    age_s: 0,
+    bytes: 0,
+};
 
 impl Head {
     /// Whether the oldest message has to go.
     fn exceeds(&self, limits: Retention, now_ms: u64) -> bool {
         self.oldest.is_some_and(|(_, at_ms)| {
-            self.count > limits.count.into() || self.bytes > limits.bytes.into() || at_ms + ms(limits.age_s) <= now_ms
+            self.count > limits.count.into()
+                || self.bytes > limits.bytes.into()
+                || at_ms + ms(limits.age_s) <= now_ms
         })
     }
 
@@ -46,12 +54,15 @@ impl Head {
     /// Whether the sweeps of expired records leave this head beyond the limits.
     pub(super) fn differs_from(&self, limits: Retention, now_ms: u64) -> bool {
         let is_beyond = self.count > limits.count.into() || self.bytes > limits.bytes.into();
-        is_beyond || (self.count > 0 && self.age_s != limits.age_s) || self.expires_ms > expiry_max_ms(limits, now_ms)
+        is_beyond
+            || (self.count > 0 && self.age_s != limits.age_s)
+            || self.expires_ms > expiry_max_ms(limits, now_ms)
     }
 
     /// Time at which a sweep has something to remove.
     fn next_expiry_ms(&self) -> u64 {
-        self.oldest.map_or(self.expires_ms, |(_, at_ms)| at_ms + ms(self.age_s))
+        self.oldest
+            .map_or(self.expires_ms, |(_, at_ms)| at_ms + ms(self.age_s))
     }
 }
 
@@ -70,7 +81,10 @@ pub(super) fn expiry_max_ms(limits: Retention, now_ms: u64) -> u64 {
 
 /// Position with a new tag.
 pub(super) fn position_at(offset: u64) -> Position {
-    Position { offset, tag: random::number() as u32 }
+    Position {
+        offset,
+        tag: random::number() as u32,
+    }
 }
 
 /// Answers a read if that needs no write.
@@ -86,13 +100,22 @@ pub(super) fn read_only(
 }
 
 /// Whether a sweep has work.
-pub(super) fn is_sweep_due(table: &impl ReadableTable<Raw, Raw>, ledger: &Ledger, now_ms: u64) -> Result<bool, Error> {
+pub(super) fn is_sweep_due(
+    table: &impl ReadableTable<Raw, Raw>,
+    ledger: &Ledger,
+    now_ms: u64,
+) -> Result<bool, Error> {
     Ok(ledger.evictions.is_due() || ledger.review.is_due() || first_due(table, now_ms)?.is_some())
 }
 
 /// First [`due_key`] that is due, and its value.
-fn first_due(table: &impl ReadableTable<Raw, Raw>, now_ms: u64) -> Result<Option<[Vec<u8>; 2]>, Error> {
-    let first = between(table, &due_key(0, &[]), &due_key(now_ms + 1, &[]))?.next().transpose()?;
+fn first_due(
+    table: &impl ReadableTable<Raw, Raw>,
+    now_ms: u64,
+) -> Result<Option<[Vec<u8>; 2]>, Error> {
+    let first = between(table, &due_key(0, &[]), &due_key(now_ms + 1, &[]))?
+        .next()
+        .transpose()?;
     Ok(first.map(|(key, value)| [key.value().to_vec(), value.value().to_vec()]))
 }
 
@@ -110,12 +133,20 @@ fn messages<'t>(
     head: &Head,
     from: u64,
 ) -> Result<redb::Range<'t, Raw, Raw>, Error> {
-    between(table, &message_key(head.number, from), &message_key(head.number, u64::MAX))
+    between(
+        table,
+        &message_key(head.number, from),
+        &message_key(head.number, u64::MAX),
+    )
 }
 
 fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Result<Page, Error> {
     let oldest = head.oldest.map_or(head.position, |(position, _)| position);
-    let mut page = Page { oldest, head: head.position, entries: Vec::new() };
+    let mut page = Page {
+        oldest,
+        head: head.position,
+        entries: Vec::new(),
+    };
     if read.count_max == 0 || head.count == 0 {
         return Ok(page);
     }
@@ -124,7 +155,10 @@ fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Resul
         ReadFrom::Last(0) => return Ok(page),
         ReadFrom::Last(count) if u64::from(count) >= head.count => 0,
         // Offsets have holes where an era began.
-        ReadFrom::Last(count) => match messages(table, head, 0)?.nth_back(count as usize - 1).transpose()? {
+        ReadFrom::Last(count) => match messages(table, head, 0)?
+            .nth_back(count as usize - 1)
+            .transpose()?
+        {
             Some((_, value)) => decode::<Entry>(value.value())?.link.position.offset,
             None => 0,
         },
@@ -133,7 +167,8 @@ fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Resul
     for found in messages(table, head, from)?.take(read.count_max as usize) {
         let entry: Entry = decode(found?.1.value())?;
         bytes += entry.body.len();
-        let fits = bytes <= read.bytes_max as usize && bytes + page.entries.len() * ENTRY_OVERHEAD <= PAGE_BYTES_MAX;
+        let fits = bytes <= read.bytes_max as usize
+            && bytes + page.entries.len() * ENTRY_OVERHEAD <= PAGE_BYTES_MAX;
         if !fits && !page.entries.is_empty() {
             break;
         }
@@ -151,44 +186,88 @@ pub(super) struct StreamWriter<'a> {
 
 impl StreamWriter<'_> {
     pub(super) fn append(&mut self, append: &Append) -> Result<Result<Link, StoreError>, Error> {
-        let Append { stream, body, key, account } = append;
+        let Append {
+            stream,
+            body,
+            key,
+            account,
+        } = append;
         let name = head_key(&stream.key);
         let stored = get::<Head>(&self.records.table, &name)?;
         if let (Some(head), Some(key)) = (&stored, key)
-            && let Some(first) = get::<KeyRecord>(&self.records.table, &idempotency_key(head.number, &key.id))?
+            && let Some(first) =
+                get::<KeyRecord>(&self.records.table, &idempotency_key(head.number, &key.id))?
             && first.expires_ms > self.now_ms
         {
-            return Ok(if first.digest == key.digest { Ok(first.link) } else { Err(StoreError::KeyReused) });
+            return Ok(if first.digest == key.digest {
+                Ok(first.link)
+            } else {
+                Err(StoreError::KeyReused)
+            });
         }
         let (app, size) = (app_part(&stream.key), (body.len() + ENTRY_OVERHEAD) as u64);
-        let payer = match self.room.for_message_of(app, self.records.state, self.records.ledger, size) {
-            Ok(()) => None,
-            Err(_) if self.is_replacement(stored.as_ref(), append)? => None,
-            Err(full) => {
-                let stream = stored.as_ref().map(|head| (ledger::account_of(head), ledger::charge(&name, head)));
-                let demand = Demand { app, account: *account, stream, size };
-                let Some(payer) = self.room.payer(self.records.state, self.records.ledger, &demand) else {
-                    return Ok(Err(full));
-                };
-                Some(payer)
-            }
-        };
-        let (bytes_before, mut head) = (self.records.state.bytes, self.accessed(stored, stream.retention));
+        let payer =
+            match self
+                .room
+                .for_message_of(app, self.records.state, self.records.ledger, size)
+            {
+                Ok(()) => None,
+                Err(_) if self.is_replacement(stored.as_ref(), append)? => None,
+                Err(full) => {
+                    let stream = stored
+                        .as_ref()
+                        .map(|head| (ledger::account_of(head), ledger::charge(&name, head)));
+                    let demand = Demand {
+                        app,
+                        account: *account,
+                        stream,
+                        size,
+                    };
+                    let Some(payer) =
+                        self.room
+                            .payer(self.records.state, self.records.ledger, &demand)
+                    else {
+                        return Ok(Err(full));
+                    };
+                    Some(payer)
+                }
+            };
+        let (bytes_before, mut head) = (
+            self.records.state.bytes,
+            self.accessed(stored, stream.retention),
+        );
         if *account != 0 {
             head.extra.account = *account;
         }
-        let link = Link { position: position_at(head.position.offset + 1), previous_tag: head.position.tag };
-        let entry = Entry { link, at_ms: self.now_ms, body: body.clone() };
-        self.records.put(&message_key(head.number, link.position.offset), &encode(&entry))?;
+        let link = Link {
+            position: position_at(head.position.offset + 1),
+            previous_tag: head.position.tag,
+        };
+        let entry = Entry {
+            link,
+            at_ms: self.now_ms,
+            body: body.clone(),
+        };
+        self.records.put(
+            &message_key(head.number, link.position.offset),
+            &encode(&entry),
+        )?;
         head.oldest.get_or_insert((head.position, self.now_ms));
-        (head.position, head.count, head.bytes) = (link.position, head.count + 1, head.bytes + body.len() as u64);
+        (head.position, head.count, head.bytes) = (
+            link.position,
+            head.count + 1,
+            head.bytes + body.len() as u64,
+        );
         if let Some(key) = key {
             self.remember(&name, &mut head, key, link)?;
         }
         self.trim(&mut head, stream.retention, u64::MAX)?;
         self.save(&name, &mut head)?;
         if let Some(payer) = payer {
-            self.take_room(&payer, self.records.state.bytes.saturating_sub(bytes_before))?;
+            self.take_room(
+                &payer,
+                self.records.state.bytes.saturating_sub(bytes_before),
+            )?;
         }
         Ok(Ok(link))
     }
@@ -197,9 +276,16 @@ impl StreamWriter<'_> {
     fn is_replacement(&self, stored: Option<&Head>, append: &Append) -> Result<bool, Error> {
         let Some(head) = stored else { return Ok(false) };
         let (limits, body) = (append.stream.retention, append.body.len() as u64);
-        let key = append.key.as_ref().map_or(0, |key| ledger::key_charge(&append.stream.key, &key.id));
+        let key = append
+            .key
+            .as_ref()
+            .map_or(0, |key| ledger::key_charge(&append.stream.key, &key.id));
         let (size, mut freed) = (body + MESSAGE_BYTES + key, 0);
-        let mut after = Head { count: head.count + 1, bytes: head.bytes + body, ..head.clone() };
+        let mut after = Head {
+            count: head.count + 1,
+            bytes: head.bytes + body,
+            ..head.clone()
+        };
         for found in messages(&self.records.table, head, 0)? {
             let entry: Entry = decode(found?.1.value())?;
             after.oldest = Some((entry.link.previous(), entry.at_ms));
@@ -210,14 +296,34 @@ impl StreamWriter<'_> {
             freed += entry.body.len() as u64 + MESSAGE_BYTES;
         }
         Ok(freed > 0
-            && self.room.takes_replacement(self.records.state, self.records.ledger, size.saturating_sub(freed)))
+            && self.room.takes_replacement(
+                self.records.state,
+                self.records.ledger,
+                size.saturating_sub(freed),
+            ))
     }
 
     /// Stores an idempotency key.
-    fn remember(&mut self, name: &[u8], head: &mut Head, key: &AppendKey, link: Link) -> Result<(), Error> {
-        let (record, expires_ms) = (idempotency_key(head.number, &key.id), self.now_ms + ms(key.memory_s));
+    fn remember(
+        &mut self,
+        name: &[u8],
+        head: &mut Head,
+        key: &AppendKey,
+        link: Link,
+    ) -> Result<(), Error> {
+        let (record, expires_ms) = (
+            idempotency_key(head.number, &key.id),
+            self.now_ms + ms(key.memory_s),
+        );
         let bytes_before = self.records.state.bytes;
-        self.records.put(&record, &encode(&KeyRecord { digest: key.digest, link, expires_ms }))?;
+        self.records.put(
+            &record,
+            &encode(&KeyRecord {
+                digest: key.digest,
+                link,
+                expires_ms,
+            }),
+        )?;
         self.records.put(&due_key(expires_ms, &record), name)?;
         head.extra.key_bytes += self.records.state.bytes.saturating_sub(bytes_before);
         Ok(())
@@ -242,9 +348,14 @@ impl StreamWriter<'_> {
     /// Returns the number of messages that a read would have shown.
     pub(super) fn delete(&mut self, stream: &Stream) -> Result<u64, Error> {
         let name = head_key(&stream.key);
-        let Some(stored) = get::<Head>(&self.records.table, &name)? else { return Ok(0) };
+        let Some(stored) = get::<Head>(&self.records.table, &name)? else {
+            return Ok(0);
+        };
         // A stream without a rule comes with the widest limits, which must not prolong its life.
-        let life = Retention { age_s: stored.age_s.min(stream.retention.age_s), ..stream.retention };
+        let life = Retention {
+            age_s: stored.age_s.min(stream.retention.age_s),
+            ..stream.retention
+        };
         let mut head = self.accessed(Some(stored), life);
         self.trim(&mut head, stream.retention, u64::MAX)?;
         let deleted = self.trim(&mut head, NOTHING, u64::MAX)?;
@@ -278,20 +389,33 @@ impl StreamWriter<'_> {
     fn sweep_key(&mut self, due: &[u8], name: &[u8]) -> Result<(), Error> {
         let (record, bytes_before) = (&due[DUE_PREFIX..], self.records.state.bytes);
         self.records.remove(due)?;
-        if get::<KeyRecord>(&self.records.table, record)?.is_some_and(|key| key.expires_ms <= self.now_ms) {
+        if get::<KeyRecord>(&self.records.table, record)?
+            .is_some_and(|key| key.expires_ms <= self.now_ms)
+        {
             self.records.remove(record)?;
         }
         let head = get::<Head>(&self.records.table, name)?;
-        if let Some(mut head) = head.filter(|head| record.starts_with(&idempotency_key(head.number, ""))) {
-            head.extra.key_bytes = head.extra.key_bytes.saturating_sub(bytes_before - self.records.state.bytes);
+        if let Some(mut head) =
+            head.filter(|head| record.starts_with(&idempotency_key(head.number, "")))
+        {
+            head.extra.key_bytes = head
+                .extra
+                .key_bytes
+                .saturating_sub(bytes_before - self.records.state.bytes);
             self.save(name, &mut head)?;
         }
         Ok(())
     }
 
     fn sweep_stream(&mut self, name: &[u8], budget: u64) -> Result<u64, Error> {
-        let Some(mut head) = get::<Head>(&self.records.table, name)? else { return Ok(0) };
-        let by_age = Retention { count: u32::MAX, age_s: head.age_s, bytes: u32::MAX };
+        let Some(mut head) = get::<Head>(&self.records.table, name)? else {
+            return Ok(0);
+        };
+        let by_age = Retention {
+            count: u32::MAX,
+            age_s: head.age_s,
+            bytes: u32::MAX,
+        };
         let removed = self.trim(&mut head, by_age, budget)?;
         head.due_ms = u64::MAX;
         if head.oldest.is_none() && head.expires_ms <= self.now_ms {
@@ -321,7 +445,8 @@ impl StreamWriter<'_> {
             }
         });
         if head.era != state.era {
-            (head.era, head.position) = (state.era, position_at(clock.max(head.position.offset + 1)));
+            (head.era, head.position) =
+                (state.era, position_at(clock.max(head.position.offset + 1)));
         }
         let needed_ms = self.now_ms + life_ms(limits);
         if head.expires_ms < needed_ms {
@@ -333,16 +458,26 @@ impl StreamWriter<'_> {
     }
 
     /// Removes up to `count_max` messages that exceed the limits, and returns their number.
-    pub(super) fn trim(&mut self, head: &mut Head, limits: Retention, count_max: u64) -> Result<u64, Error> {
+    pub(super) fn trim(
+        &mut self,
+        head: &mut Head,
+        limits: Retention,
+        count_max: u64,
+    ) -> Result<u64, Error> {
         if !head.exceeds(limits, self.now_ms) {
             return Ok(0);
         }
         let (mut removed, mut first) = (0, self.first_message(head)?);
-        while let Some(entry) = first.filter(|_| removed < count_max && head.exceeds(limits, self.now_ms)) {
-            self.records.remove(&message_key(head.number, entry.link.position.offset))?;
+        while let Some(entry) =
+            first.filter(|_| removed < count_max && head.exceeds(limits, self.now_ms))
+        {
+            self.records
+                .remove(&message_key(head.number, entry.link.position.offset))?;
             (head.count, head.bytes) = (head.count - 1, head.bytes - entry.body.len() as u64);
             first = self.first_message(head)?;
-            head.oldest = first.as_ref().map(|next| (next.link.previous(), next.at_ms));
+            head.oldest = first
+                .as_ref()
+                .map(|next| (next.link.previous(), next.at_ms));
             removed += 1;
         }
         Ok(removed)

@@ -10,8 +10,14 @@ use super::records::{Raw, head_key, heads, stream_key};
 pub(super) const STEP_HEADS: usize = 10_000;
 
 /// Measures the streams from the cursor on, which is the key of the first one.
-pub(super) fn survey(table: &impl ReadableTable<Raw, Raw>, query: &SurveyQuery) -> Result<Survey, Error> {
-    let (mut survey, from) = (Survey::default(), head_key(query.cursor.as_deref().unwrap_or_default()));
+pub(super) fn survey(
+    table: &impl ReadableTable<Raw, Raw>,
+    query: &SurveyQuery,
+) -> Result<Survey, Error> {
+    let (mut survey, from) = (
+        Survey::default(),
+        head_key(query.cursor.as_deref().unwrap_or_default()),
+    );
     for (count, found) in heads(table, &query.prefix, &from)?.enumerate() {
         let (name, head) = found?;
         let key = stream_key(&name).to_owned();
@@ -19,7 +25,14 @@ pub(super) fn survey(table: &impl ReadableTable<Raw, Raw>, query: &SurveyQuery) 
             survey.next = Some(key);
             break;
         }
-        survey.add(StreamSize { key, messages: head.count, bytes: charge(&name, &head) }, query.count_max);
+        survey.add(
+            StreamSize {
+                key,
+                messages: head.count,
+                bytes: charge(&name, &head),
+            },
+            query.count_max,
+        );
     }
     Ok(survey)
 }

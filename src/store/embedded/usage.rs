@@ -21,20 +21,37 @@ pub(super) struct Refusals {
 impl Refusals {
     /// Notes the refused messages of a request.
     pub(super) fn note(&mut self, operation: &StoreOperation, outcome: &StoreOutcome) {
-        let (StoreOperation::Append(appends), StoreOutcome::Appended(results)) = (operation, outcome) else { return };
-        let refused = appends.iter().zip(results).filter(|(_, result)| matches!(result, Err(StoreError::Full(_))));
-        self.bytes = refused.map(|(append, _)| (append.body.len() + ENTRY_OVERHEAD) as u64).fold(self.bytes, u64::max);
+        let (StoreOperation::Append(appends), StoreOutcome::Appended(results)) =
+            (operation, outcome)
+        else {
+            return;
+        };
+        let refused = appends
+            .iter()
+            .zip(results)
+            .filter(|(_, result)| matches!(result, Err(StoreError::Full(_))));
+        self.bytes = refused
+            .map(|(append, _)| (append.body.len() + ENTRY_OVERHEAD) as u64)
+            .fold(self.bytes, u64::max);
     }
 
     pub(super) fn usage(&mut self, state: &FileState, ledger: &Ledger, room: &Room) -> Usage {
         // A message that exceeds the whole store must not make an empty store full.
         let wanted = self.bytes.min(room.size_max / 2).max(SMALL_MESSAGE_BYTES);
-        let refusal = room.for_message(state, wanted).err().filter(|_| !room.has_idle_room(state, ledger, wanted));
+        let refusal = room
+            .for_message(state, wanted)
+            .err()
+            .filter(|_| !room.has_idle_room(state, ledger, wanted));
         let refusal = refusal.map(|error| error.to_string());
         let full_apps = room.apps_without_room(state, ledger, wanted);
         if refusal.is_none() && full_apps.is_empty() {
             self.bytes = 0;
         }
-        Usage { bytes: state.bytes, bytes_max: Some(room.size_max), refusal, full_apps }
+        Usage {
+            bytes: state.bytes,
+            bytes_max: Some(room.size_max),
+            refusal,
+            full_apps,
+        }
     }
 }

@@ -92,12 +92,20 @@ impl Worker {
             self.next_sweep = Instant::now() + SWEEP_EVERY;
         }
         if !self.custody.serves {
-            let pause = StoreError::Paused(String::from("the message store finishes a move or a compaction"));
-            return jobs.into_iter().for_each(|job| job.finish(Err(pause.clone())));
+            let pause = StoreError::Paused(String::from(
+                "the message store finishes a move or a compaction",
+            ));
+            return jobs
+                .into_iter()
+                .for_each(|job| job.finish(Err(pause.clone())));
         }
         let mut file = match self.file.take().map_or_else(|| self.open(), Ok) {
             Ok(file) => file,
-            Err(why) => return jobs.into_iter().for_each(|job| job.finish(Err(StoreError::Unavailable(why.clone())))),
+            Err(why) => {
+                return jobs
+                    .into_iter()
+                    .for_each(|job| job.finish(Err(StoreError::Unavailable(why.clone()))));
+            }
         };
         jobs.retain(|job| !job.answer.is_closed());
         file.ledger.follow((self.settings.rules)());
@@ -115,7 +123,8 @@ impl Worker {
             }
             Err(error) => {
                 let why = self.fail(&error);
-                jobs.into_iter().for_each(|job| job.finish(Err(StoreError::Unknown(why.clone()))));
+                jobs.into_iter()
+                    .for_each(|job| job.finish(Err(StoreError::Unknown(why.clone()))));
                 // Closing a damaged file may panic again.
                 let _ = catch_unwind(AssertUnwindSafe(|| drop(file)));
             }
@@ -132,19 +141,26 @@ impl Worker {
     /// Whether the removals that the rules at this time call for are not planned yet.
     pub(super) fn awaits_rules(&mut self, time: Instant) -> bool {
         self.round(Vec::new());
-        self.file.as_ref().is_some_and(|file| file.ledger.review.is_behind(time))
+        self.file
+            .as_ref()
+            .is_some_and(|file| file.ledger.review.is_behind(time))
     }
 
     /// Closes the file of a store that has left this node.
     pub(super) fn close(&mut self) {
         self.custody.serves = false;
         if self.file.take().is_some() {
-            gauge!("switchboard_store_size_bytes", "process" => Arc::clone(&self.settings.process)).set(0);
+            gauge!("switchboard_store_size_bytes", "process" => Arc::clone(&self.settings.process))
+                .set(0);
         }
     }
 
     fn open(&mut self) -> Result<StoreFile, String> {
-        if let Some((_, why)) = self.failure.as_ref().filter(|(at, _)| at.elapsed() < REOPEN_PAUSE) {
+        if let Some((_, why)) = self
+            .failure
+            .as_ref()
+            .filter(|(at, _)| at.elapsed() < REOPEN_PAUSE)
+        {
             return Err(why.clone());
         }
         let began = Instant::now();
@@ -174,14 +190,20 @@ impl Worker {
         if at.elapsed() >= SWEEP_EVERY {
             (*earlier, *later, *at) = (*later, bytes, Instant::now());
         }
-        Room { size_max: self.settings.size_max, disk: (self.settings.disk)(), bytes_before: *earlier.min(later) }
+        Room {
+            size_max: self.settings.size_max,
+            disk: (self.settings.disk)(),
+            bytes_before: *earlier.min(later),
+        }
     }
 
     fn show(&self, file: &mut StoreFile) {
         let process = || Arc::clone(&self.settings.process);
         gauge!("switchboard_store_size_bytes", "process" => process()).set(file.state.bytes as f64);
-        gauge!("switchboard_store_size_max_bytes", "process" => process()).set(self.settings.size_max as f64);
-        counter!("switchboard_store_eras_total", "process" => process()).increment(std::mem::take(&mut file.new_eras));
+        gauge!("switchboard_store_size_max_bytes", "process" => process())
+            .set(self.settings.size_max as f64);
+        counter!("switchboard_store_eras_total", "process" => process())
+            .increment(std::mem::take(&mut file.new_eras));
         file.ledger.evictions.show(&self.settings.process);
     }
 }
@@ -202,7 +224,9 @@ fn serve(
     }
     // A caller forgets its checkpoint with the answer, so its consequences are synced first.
     if !has_changed {
-        answer_reads(file, jobs, now_ms, || refusals.usage(&file.state, &file.ledger, &room))?;
+        answer_reads(file, jobs, now_ms, || {
+            refusals.usage(&file.state, &file.ledger, &room)
+        })?;
     }
     let mut sweeps = sweeps && streams::is_sweep_due(&file.snapshot()?, &file.ledger, now_ms)?;
     if jobs.is_empty() && !sweeps {
@@ -210,10 +234,15 @@ fn serve(
     }
     let mut outcomes = Vec::with_capacity(jobs.len());
     file.write(|records| {
-        let mut writer = StreamWriter { records, room, now_ms };
+        let mut writer = StreamWriter {
+            records,
+            room,
+            now_ms,
+        };
         sweeps = sweeps && writer.sweep(SWEEP_RECORDS)?;
-        jobs.iter()
-            .try_for_each(|job| apply(&mut writer, &job.operation, refusals).map(|outcome| outcomes.push(outcome)))
+        jobs.iter().try_for_each(|job| {
+            apply(&mut writer, &job.operation, refusals).map(|outcome| outcomes.push(outcome))
+        })
     })?;
     for (job, outcome) in jobs.drain(..).zip(outcomes) {
         refusals.note(&job.operation, &outcome);
@@ -234,14 +263,18 @@ fn answer_reads(
     let outcome = |job: &Job| match &job.operation {
         StoreOperation::Check => Ok(Some(StoreOutcome::Checked)),
         StoreOperation::Usage => Ok(Some(StoreOutcome::Usage(usage()))),
-        StoreOperation::Read(read) => {
-            Ok(streams::read_only(&table, read, file.state.era, now_ms)?.map(|page| StoreOutcome::Read(Ok(page))))
+        StoreOperation::Read(read) => Ok(streams::read_only(&table, read, file.state.era, now_ms)?
+            .map(|page| StoreOutcome::Read(Ok(page)))),
+        StoreOperation::Export(wanted) => {
+            Ok(Some(StoreOutcome::Exported(export::page(&table, wanted)?)))
         }
-        StoreOperation::Export(wanted) => Ok(Some(StoreOutcome::Exported(export::page(&table, wanted)?))),
         StoreOperation::Survey(query) => Ok(Some(StoreOutcome::Surveyed(survey(&table, query)?))),
         _ => Ok(None),
     };
-    let outcomes = jobs.iter().map(outcome).collect::<Result<Vec<_>, Error>>()?;
+    let outcomes = jobs
+        .iter()
+        .map(outcome)
+        .collect::<Result<Vec<_>, Error>>()?;
     for (job, outcome) in std::mem::take(jobs).into_iter().zip(outcomes) {
         match outcome {
             Some(outcome) => job.finish(Ok((outcome, file.checkpoint()))),
@@ -258,17 +291,30 @@ fn apply(
 ) -> Result<StoreOutcome, Error> {
     Ok(match operation {
         StoreOperation::Check => StoreOutcome::Checked,
-        StoreOperation::Usage => {
-            StoreOutcome::Usage(refusals.usage(writer.records.state, writer.records.ledger, &writer.room))
-        }
+        StoreOperation::Usage => StoreOutcome::Usage(refusals.usage(
+            writer.records.state,
+            writer.records.ledger,
+            &writer.room,
+        )),
         StoreOperation::Append(appends) | StoreOperation::AppendFor(_, appends) => {
-            StoreOutcome::Appended(appends.iter().map(|append| writer.append(append)).collect::<Result<_, _>>()?)
+            StoreOutcome::Appended(
+                appends
+                    .iter()
+                    .map(|append| writer.append(append))
+                    .collect::<Result<_, _>>()?,
+            )
         }
         StoreOperation::Read(read) => StoreOutcome::Read(writer.read(read)?),
         StoreOperation::Delete(stream) => StoreOutcome::Deleted(writer.delete(stream)?),
-        StoreOperation::Survey(query) => StoreOutcome::Surveyed(survey(&writer.records.table, query)?),
-        StoreOperation::Export(wanted) => StoreOutcome::Exported(export::page(&writer.records.table, wanted)?),
+        StoreOperation::Survey(query) => {
+            StoreOutcome::Surveyed(survey(&writer.records.table, query)?)
+        }
+        StoreOperation::Export(wanted) => {
+            StoreOutcome::Exported(export::page(&writer.records.table, wanted)?)
+        }
         StoreOperation::Import(imports) => StoreOutcome::Imported(writer.import(imports)?),
-        StoreOperation::Copy(_) | StoreOperation::FirstAppend { .. } => unreachable!("the host answers these"),
+        StoreOperation::Copy(_) | StoreOperation::FirstAppend { .. } => {
+            unreachable!("the host answers these")
+        }
     })
 }

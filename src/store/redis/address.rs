@@ -22,11 +22,23 @@ impl FromStr for RedisAddress {
         let (start, query) = text.trim().split_once('?').unwrap_or((text, ""));
         let file = |name: &str| {
             let value = query.split('&').find_map(|pair| pair.strip_prefix(name))?;
-            Some(PathBuf::from(&*percent_decode_str(value).decode_utf8_lossy()))
+            Some(PathBuf::from(
+                &*percent_decode_str(value).decode_utf8_lossy(),
+            ))
         };
-        let is_other = |pair: &&str| !pair.is_empty() && !pair.starts_with(CERTIFICATE) && !pair.starts_with(KEY);
-        let others = query.split('&').filter(is_other).collect::<Vec<_>>().join("&");
-        let address: Address = if others.is_empty() { start.parse() } else { format!("{start}?{others}").parse() }?;
+        let is_other = |pair: &&str| {
+            !pair.is_empty() && !pair.starts_with(CERTIFICATE) && !pair.starts_with(KEY)
+        };
+        let others = query
+            .split('&')
+            .filter(is_other)
+            .collect::<Vec<_>>()
+            .join("&");
+        let address: Address = if others.is_empty() {
+            start.parse()
+        } else {
+            format!("{start}?{others}").parse()
+        }?;
         // An ignored parameter might have asked for encryption, or for another database.
         if matches!(address.location, Location::Tcp(_)) && !others.is_empty() {
             return Err(format!(
@@ -37,8 +49,13 @@ impl FromStr for RedisAddress {
         }
         match (file(CERTIFICATE), file(KEY)) {
             (None, None) => Ok(Self(Dialer::new(address))),
-            (Some(certificate), Some(key)) => Dialer::new(address).with_certificate(certificate, key).map(Self),
-            _ => Err(format!("{}: ssl_certfile and ssl_keyfile go together", address.shown)),
+            (Some(certificate), Some(key)) => Dialer::new(address)
+                .with_certificate(certificate, key)
+                .map(Self),
+            _ => Err(format!(
+                "{}: ssl_certfile and ssl_keyfile go together",
+                address.shown
+            )),
         }
     }
 }
@@ -60,13 +77,24 @@ mod tests {
             ("redis://host?password=hush", "only parameters"),
             ("redis://:hush?hush@host", "%3F"),
             ("rediss://:hush@host?ssl_certfile=a", "go together"),
-            ("redis://:hush@host?ssl_certfile=a&ssl_keyfile=b", "needs rediss://"),
-            ("rediss+cluster://:hush@a?ssl_certfile=no%20file&addr=b&ssl_keyfile=b", "no file"),
+            (
+                "redis://:hush@host?ssl_certfile=a&ssl_keyfile=b",
+                "needs rediss://",
+            ),
+            (
+                "rediss+cluster://:hush@a?ssl_certfile=no%20file&addr=b&ssl_keyfile=b",
+                "no file",
+            ),
         ] {
             let refused = url.parse::<RedisAddress>().unwrap_err();
-            assert!(refused.contains(why) && !refused.contains("hush"), "{refused}");
+            assert!(
+                refused.contains(why) && !refused.contains("hush"),
+                "{refused}"
+            );
         }
-        let address: RedisAddress = "redis+sentinel://:hush@a/main?sentinel_password=hush\n".parse().unwrap();
+        let address: RedisAddress = "redis+sentinel://:hush@a/main?sentinel_password=hush\n"
+            .parse()
+            .unwrap();
         assert!(!format!("{address} {address:?}").contains("hush"));
     }
 }

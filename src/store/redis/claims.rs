@@ -56,7 +56,8 @@ pub(super) struct Claims {
 impl Claims {
     /// Whether the claims are young, and of these rules.
     pub(super) fn are_of(&self, rules: &Arc<MessageRules>) -> bool {
-        Arc::ptr_eq(&self.rules, rules) && self.updated.is_some_and(|at| at.elapsed() < RENEW_INTERVAL)
+        Arc::ptr_eq(&self.rules, rules)
+            && self.updated.is_some_and(|at| at.elapsed() < RENEW_INTERVAL)
     }
 
     /// Takes the records of all clusters, and rules that were confirmed after their read.
@@ -66,13 +67,22 @@ impl Claims {
         for record in records {
             let words = record.text.split(' ');
             if record.cluster == cluster {
-                known.extend(words.filter_map(|word| StreamName::generation_of(word.trim_start_matches(REMOVED))));
+                known.extend(words.filter_map(|word| {
+                    StreamName::generation_of(word.trim_start_matches(REMOVED))
+                }));
             } else if record.age < CLAIM_LIFE {
-                self.disputed.extend(words.filter_map(StreamName::generation_of));
+                self.disputed
+                    .extend(words.filter_map(StreamName::generation_of));
             }
         }
-        self.live = rules.apps().map(|of_app| (of_app.generation, Arc::clone(of_app))).collect();
-        for generation in known.into_iter().filter(|generation| !self.live.contains_key(generation)) {
+        self.live = rules
+            .apps()
+            .map(|of_app| (of_app.generation, Arc::clone(of_app)))
+            .collect();
+        for generation in known
+            .into_iter()
+            .filter(|generation| !self.live.contains_key(generation))
+        {
             self.removed.entry(generation).or_insert_with(Instant::now);
         }
         (self.rules, self.updated) = (rules, Some(Instant::now()));
@@ -80,14 +90,23 @@ impl Claims {
 
     /// Text for the record of the cluster.
     pub(super) fn text(&self) -> String {
-        let live = self.live.keys().map(|generation| StreamName::app_part(*generation));
-        let removed = self.removed.keys().map(|generation| format!("{REMOVED}{}", StreamName::app_part(*generation)));
+        let live = self
+            .live
+            .keys()
+            .map(|generation| StreamName::app_part(*generation));
+        let removed = self
+            .removed
+            .keys()
+            .map(|generation| format!("{REMOVED}{}", StreamName::app_part(*generation)));
         live.chain(removed).collect::<Vec<_>>().join(" ")
     }
 
     /// Number of the cluster's apps that another cluster has, too.
     pub(super) fn disputes(&self) -> usize {
-        self.disputed.iter().filter(|it| self.live.contains_key(it) || self.removed.contains_key(it)).count()
+        self.disputed
+            .iter()
+            .filter(|it| self.live.contains_key(it) || self.removed.contains_key(it))
+            .count()
     }
 
     /// Forgets the apps that were removed long before a whole walk found none of their keys.
@@ -95,7 +114,9 @@ impl Claims {
     pub(super) fn forget(&mut self, found: &BTreeSet<u64>, walk_began: Instant) -> bool {
         let count = self.removed.len();
         self.removed.retain(|generation, since| {
-            found.contains(generation) || self.disputed.contains(generation) || *since + REMOVED_KEPT > walk_began
+            found.contains(generation)
+                || self.disputed.contains(generation)
+                || *since + REMOVED_KEPT > walk_began
         });
         self.removed.len() < count
     }
@@ -103,7 +124,14 @@ impl Claims {
     /// Verdict on a stream that existed before the rules were confirmed.
     pub(super) fn verdict(&self, key: &str) -> Verdict {
         let (of_store, key) = split_generation(key);
-        let (Some(StreamName { generation, kind, name }), Some(store)) = (StreamName::parse(key), self.rules.store())
+        let (
+            Some(StreamName {
+                generation,
+                kind,
+                name,
+            }),
+            Some(store),
+        ) = (StreamName::parse(key), self.rules.store())
         else {
             return Verdict::Foreign;
         };

@@ -48,26 +48,54 @@ impl Client {
         }
     }
 
-    pub(super) async fn master(&self, slot: u16, deadline: Deadline) -> Result<Arc<Master>, StoreError> {
+    pub(super) async fn master(
+        &self,
+        slot: u16,
+        deadline: Deadline,
+    ) -> Result<Arc<Master>, StoreError> {
         match self {
             Self::Single(master) => Ok(Arc::clone(master)),
-            Self::Cluster(cluster) => cluster.master(slot, deadline).await.map_err(|why| self.down(why)),
+            Self::Cluster(cluster) => cluster
+                .master(slot, deadline)
+                .await
+                .map_err(|why| self.down(why)),
         }
     }
 
     pub(super) async fn masters(&self, deadline: Deadline) -> Result<Vec<Arc<Master>>, StoreError> {
         match self {
             Self::Single(master) => Ok(vec![Arc::clone(master)]),
-            Self::Cluster(cluster) => cluster.masters(deadline).await.map_err(|why| self.down(why)),
+            Self::Cluster(cluster) => cluster
+                .masters(deadline)
+                .await
+                .map_err(|why| self.down(why)),
         }
     }
 
-    pub(super) async fn run(&self, call: &Call<'_>, deadline: Deadline) -> Result<Value, StoreError> {
+    pub(super) async fn run(
+        &self,
+        call: &Call<'_>,
+        deadline: Deadline,
+    ) -> Result<Value, StoreError> {
         let master = self.master(call.keys.slot(), deadline).await?;
-        let (mut route, mut tries) = (Route { master, is_asking: false, lacks_script: false }, 0);
+        let (mut route, mut tries) = (
+            Route {
+                master,
+                is_asking: false,
+                lacks_script: false,
+            },
+            0,
+        );
         loop {
-            let session = route.master.session(deadline).await.map_err(|why| self.down(why))?;
-            let error = match deadline.limit(session.send(call, route.is_asking, route.lacks_script)).await {
+            let session = route
+                .master
+                .session(deadline)
+                .await
+                .map_err(|why| self.down(why))?;
+            let error = match deadline
+                .limit(session.send(call, route.is_asking, route.lacks_script))
+                .await
+            {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) => error,
                 Err(_) => return Err(StoreError::Unknown(about(&route.master.shown, NO_ANSWER))),
@@ -78,7 +106,10 @@ impl Client {
                 return Err(errors::of_call(&route.master.shown, &error));
             }
             if !has_time {
-                return Err(StoreError::Unavailable(about(&route.master.shown, &explained(&error))));
+                return Err(StoreError::Unavailable(about(
+                    &route.master.shown,
+                    &explained(&error),
+                )));
             }
             tries += 1;
             if tries >= PROMPT_TRIES {
@@ -103,7 +134,9 @@ impl Client {
             _ if errors::is_failover(error) => session.connection.close(),
             (Some("TRYAGAIN"), Self::Cluster(_)) => {}
             (Some(code @ ("MOVED" | "ASK")), Self::Cluster(cluster)) => {
-                let target = error.redirect_node().and_then(|(address, _)| cluster.redirected(&route.master, address));
+                let target = error
+                    .redirect_node()
+                    .and_then(|(address, _)| cluster.redirected(&route.master, address));
                 let Some(master) = target else { return false };
                 (route.master, route.is_asking) = (master, code == "ASK");
                 cluster.doubt();

@@ -46,30 +46,53 @@ struct Nodes {
 impl Cluster {
     /// Begins to ask the seeds for the slots.
     pub(super) fn start(dialer: &Dialer, seeds: Vec<Host>) -> Self {
-        let nodes = Arc::new(Nodes { dialer: dialer.clone(), masters: Lock::default(), doubt: Notify::new() });
+        let nodes = Arc::new(Nodes {
+            dialer: dialer.clone(),
+            masters: Lock::default(),
+            doubt: Notify::new(),
+        });
         let (sender, table) = watch::channel(None);
         let mut refresher = JoinSet::new();
         refresher.spawn(refresh(Arc::clone(&nodes), seeds, sender));
-        Self { nodes, table, _refresher: refresher }
+        Self {
+            nodes,
+            table,
+            _refresher: refresher,
+        }
     }
 
     /// Master of a slot, or a sentence about the failure.
-    pub(super) async fn master(&self, slot: u16, deadline: Deadline) -> Result<Arc<Master>, String> {
+    pub(super) async fn master(
+        &self,
+        slot: u16,
+        deadline: Deadline,
+    ) -> Result<Arc<Master>, String> {
         if self.table.borrow().is_none() {
             let _ = deadline.limit(self.table.clone().changed()).await;
         }
         let failure = |cause: &str| about(&self.nodes.dialer.to_string(), cause);
         let table = self.table.borrow();
-        let table = table.as_ref().ok_or_else(|| failure(NO_ANSWER))?.as_ref().map_err(String::clone)?;
+        let table = table
+            .as_ref()
+            .ok_or_else(|| failure(NO_ANSWER))?
+            .as_ref()
+            .map_err(String::clone)?;
         let found = table.get(table.partition_point(|(slots, _)| *slots.end() < slot));
-        let master = found.filter(|(slots, _)| slots.contains(&slot)).map(|(_, master)| Arc::clone(master));
+        let master = found
+            .filter(|(slots, _)| slots.contains(&slot))
+            .map(|(_, master)| Arc::clone(master));
         master.ok_or_else(|| failure(&format!("no node of the Cluster serves the slot {slot}")))
     }
 
     /// All masters, or a sentence about a slot without one.
     pub(super) async fn masters(&self, deadline: Deadline) -> Result<Vec<Arc<Master>>, String> {
         self.master(0, deadline).await?;
-        let table = self.table.borrow().clone().and_then(Result::ok).unwrap_or_default();
+        let table = self
+            .table
+            .borrow()
+            .clone()
+            .and_then(Result::ok)
+            .unwrap_or_default();
         let mut masters: Vec<Arc<Master>> = Vec::new();
         for (slots, master) in table {
             if *slots.end() < LAST_SLOT {
@@ -85,7 +108,11 @@ impl Cluster {
     /// Master that `from` has named as `HOST:PORT` in a redirection.
     pub(super) fn redirected(&self, from: &Master, address: &str) -> Option<Arc<Master>> {
         let (name, port) = address.rsplit_once(':')?;
-        Some(self.nodes.master(announced(name.trim_matches(['[', ']']), port.parse().ok()?, from.host.as_ref()?)))
+        Some(self.nodes.master(announced(
+            name.trim_matches(['[', ']']),
+            port.parse().ok()?,
+            from.host.as_ref()?,
+        )))
     }
 
     /// Asks for the slots again soon.
@@ -96,15 +123,30 @@ impl Cluster {
 
 /// Address that a node has announced. Without a name, it is on the host of that node.
 fn announced(name: &str, port: u16, by: &Host) -> Host {
-    Host { name: if matches!(name, "" | "?") { by.name.clone() } else { name.to_owned() }, port }
+    Host {
+        name: if matches!(name, "" | "?") {
+            by.name.clone()
+        } else {
+            name.to_owned()
+        },
+        port,
+    }
 }
 
 async fn refresh(nodes: Arc<Nodes>, seeds: Vec<Host>, table: watch::Sender<Option<SlotTable>>) {
     let mut contacts = seeds.clone();
     for turn in 0.. {
-        let (earliest, latest) = (Deadline::after(ATTEMPT_INTERVAL), Deadline::after(REFRESH_INTERVAL));
-        let shards = Deadline::after(CHECK_TIMEOUT).limit(nodes.shards(turn, &contacts)).await;
-        match shards.map_or_else(|_| Err(String::from(NO_ANSWER)), |shards| shards.map_err(|error| explained(&error))) {
+        let (earliest, latest) = (
+            Deadline::after(ATTEMPT_INTERVAL),
+            Deadline::after(REFRESH_INTERVAL),
+        );
+        let shards = Deadline::after(CHECK_TIMEOUT)
+            .limit(nodes.shards(turn, &contacts))
+            .await;
+        match shards.map_or_else(
+            |_| Err(String::from(NO_ANSWER)),
+            |shards| shards.map_err(|error| explained(&error)),
+        ) {
             Ok(shards) => {
                 contacts.clone_from(&seeds);
                 for host in shards.iter().flat_map(|(_, hosts)| hosts) {
@@ -118,7 +160,11 @@ async fn refresh(nodes: Arc<Nodes>, seeds: Vec<Host>, table: watch::Sender<Optio
             Err(_) if matches!(*table.borrow(), Some(Ok(_))) => {}
             Err(why) => {
                 let is_single = why.contains("cluster support disabled");
-                let why = if is_single { "this server is in no Cluster; name it with redis://" } else { &why };
+                let why = if is_single {
+                    "this server is in no Cluster; name it with redis://"
+                } else {
+                    &why
+                };
                 table.send_replace(Some(Err(about(&nodes.dialer.to_string(), why))));
             }
         }
@@ -130,7 +176,10 @@ async fn refresh(nodes: Arc<Nodes>, seeds: Vec<Host>, table: watch::Sender<Optio
 impl Nodes {
     fn master(&self, host: Host) -> Arc<Master> {
         let mut masters = self.masters.lock();
-        if let Some(known) = masters.iter().find(|master| master.host.as_ref() == Some(&host)) {
+        if let Some(known) = masters
+            .iter()
+            .find(|master| master.host.as_ref() == Some(&host))
+        {
             return Arc::clone(known);
         }
         let master = Master::start(&self.dialer, Some(host));
@@ -141,35 +190,59 @@ impl Nodes {
     /// Builds a table, and forgets all other masters.
     fn table(&self, mut shards: Vec<Shard>) -> SlotTable {
         shards.sort_by_key(|(slots, _)| *slots.start());
-        let with_master = |(slots, hosts): Shard| Some((slots, self.master(hosts.into_iter().next()?)));
+        let with_master =
+            |(slots, hosts): Shard| Some((slots, self.master(hosts.into_iter().next()?)));
         let table: Vec<_> = shards.into_iter().filter_map(with_master).collect();
-        self.masters.lock().retain(|known| table.iter().any(|(_, master)| Arc::ptr_eq(known, master)));
+        self.masters
+            .lock()
+            .retain(|known| table.iter().any(|(_, master)| Arc::ptr_eq(known, master)));
         Ok(table)
     }
 
     /// Asks the connected masters in turn, so that one with an old view does no lasting harm.
     /// Without a usable answer, asks all contacts at once.
     async fn shards(&self, turn: usize, contacts: &[Host]) -> RedisResult<Vec<Shard>> {
-        let connected: Vec<_> =
-            self.masters.lock().iter().filter_map(|master| Some((master.host.clone()?, master.current()?))).collect();
-        if let Some((host, session)) = turn.checked_rem(connected.len()).map(|index| &connected[index])
+        let connected: Vec<_> = self
+            .masters
+            .lock()
+            .iter()
+            .filter_map(|master| Some((master.host.clone()?, master.current()?)))
+            .collect();
+        if let Some((host, session)) = turn
+            .checked_rem(connected.len())
+            .map(|index| &connected[index])
             && let Ok(shards) = shards_at(host, &session.connection).await
         {
             return Ok(shards);
         }
-        Ok(select_ok(contacts.iter().map(|host| Box::pin(self.shards_of_contact(host)))).await?.0)
+        Ok(select_ok(
+            contacts
+                .iter()
+                .map(|host| Box::pin(self.shards_of_contact(host))),
+        )
+        .await?
+        .0)
     }
 
     async fn shards_of_contact(&self, host: &Host) -> RedisResult<Vec<Shard>> {
-        let connection = Connection::over(self.dialer.dial(host).await?, &self.dialer.address().settings, None).await?;
+        let connection = Connection::over(
+            self.dialer.dial(host).await?,
+            &self.dialer.address().settings,
+            None,
+        )
+        .await?;
         shards_at(host, &connection).await
     }
 }
 
 async fn shards_at(host: &Host, connection: &Connection) -> RedisResult<Vec<Shard>> {
     let answer: Value = connection.send(cmd("CLUSTER").arg("SLOTS")).await?;
-    let shards: Vec<_> =
-        answer.as_sequence().unwrap_or_default().iter().filter_map(|value| shard(value, host)).collect();
+    let shards: Vec<_> = answer
+        .as_sequence()
+        .unwrap_or_default()
+        .iter()
+        .filter_map(|value| shard(value, host))
+        .collect();
     if shards.is_empty() {
         return Err(std::io::Error::other("the nodes of the Cluster have no slots yet").into());
     }
@@ -179,9 +252,20 @@ async fn shards_at(host: &Host, connection: &Connection) -> RedisResult<Vec<Shar
 fn shard(value: &Value, asked: &Host) -> Option<Shard> {
     let short = |value: &Value| u16::try_from(number(value)?).ok();
     let host = |node: &Value| {
-        let [name, port, ..] = node.as_sequence()? else { return None };
-        Some(announced(&String::from_redis_value_ref(name).unwrap_or_default(), short(port)?, asked))
+        let [name, port, ..] = node.as_sequence()? else {
+            return None;
+        };
+        Some(announced(
+            &String::from_redis_value_ref(name).unwrap_or_default(),
+            short(port)?,
+            asked,
+        ))
     };
-    let [first, last, nodes @ ..] = value.as_sequence()? else { return None };
-    Some((short(first)?..=short(last)?, nodes.iter().map(host).collect::<Option<_>>()?))
+    let [first, last, nodes @ ..] = value.as_sequence()? else {
+        return None;
+    };
+    Some((
+        short(first)?..=short(last)?,
+        nodes.iter().map(host).collect::<Option<_>>()?,
+    ))
 }

@@ -3,7 +3,8 @@
 use redis::{ErrorKind, RedisError};
 use switchboard_wire::stored::StoreError;
 
-pub(super) const REPLICA: &str = "this is a replica; name the master, or its Sentinels with redis+sentinel://";
+pub(super) const REPLICA: &str =
+    "this is a replica; name the master, or its Sentinels with redis+sentinel://";
 pub(super) const CLUSTER_NODE: &str = "this is a node of a Cluster; name it with redis+cluster://";
 pub(super) const LOADING: &str = "the server is loading its data";
 pub(super) const NO_ANSWER: &str = "no answer in time";
@@ -28,13 +29,18 @@ const SHARDS: &str = "this address hides several shards; give the database one s
                       and name it with redis+cluster://";
 const CREDENTIALS: &str = "check the user and the password in the URL";
 const SENTINEL_CREDENTIALS: &str = "check sentinel_username and sentinel_password in the URL";
-const CERTIFICATE: &str = "the server may want a client certificate of its authority; see ssl_certfile and ssl_keyfile";
-const RIGHTS: &str = "the user lacks a right; the manual lists the commands and keys of the message store";
+const CERTIFICATE: &str =
+    "the server may want a client certificate of its authority; see ssl_certfile and ssl_keyfile";
+const RIGHTS: &str =
+    "the user lacks a right; the manual lists the commands and keys of the message store";
 
 /// Codes with which a server refuses a script before its first write, and their usual causes.
 const REFUSALS: [(&str, &str); 15] = [
     ("BUSY", "another script blocks the server"),
-    ("CLUSTERDOWN", "the Cluster lacks a master, or this node is cut off from the others"),
+    (
+        "CLUSTERDOWN",
+        "the Cluster lacks a master, or this node is cut off from the others",
+    ),
     ("CROSSSLOT", SHARDS),
     (DEPOSED, FAILOVER),
     ("LOADING", LOADING),
@@ -42,16 +48,25 @@ const REFUSALS: [(&str, &str); 15] = [
     ("MISCONF", "the server can't write to its disk"),
     ("NOAUTH", CREDENTIALS),
     ("NOPERM", RIGHTS),
-    ("NOREPLICAS", "the master has fewer replicas than min-replicas-to-write"),
+    (
+        "NOREPLICAS",
+        "the master has fewer replicas than min-replicas-to-write",
+    ),
     ("READONLY", REPLICA),
     (REPLACED, FAILOVER),
     ("TRYAGAIN", "the slot of the stream is being moved"),
     ("WRONGPASS", CREDENTIALS),
-    ("WRONGTYPE", "another program uses the keys of the message store"),
+    (
+        "WRONGTYPE",
+        "another program uses the keys of the message store",
+    ),
 ];
 
 fn refusal(error: &RedisError) -> Option<&'static str> {
-    REFUSALS.iter().find(|(code, _)| error.code() == Some(code)).map(|(_, cause)| *cause)
+    REFUSALS
+        .iter()
+        .find(|(code, _)| error.code() == Some(code))
+        .map(|(_, cause)| *cause)
 }
 
 /// Error with a code, like one of a server.
@@ -74,13 +89,20 @@ pub(super) fn explained(error: &RedisError) -> String {
     let text = match (error.code(), error.detail()) {
         // The rest names a line of the script.
         (Some(code), Some(detail)) => {
-            format!("{code} {}", detail.rsplit_once(" script: ").map_or(detail, |parts| parts.0))
+            format!(
+                "{code} {}",
+                detail
+                    .rsplit_once(" script: ")
+                    .map_or(detail, |parts| parts.0)
+            )
         }
         _ => error.to_string(),
     };
     match refusal(error) {
         Some(cause) => format!("{text} ({cause})"),
-        None if error.kind() == ErrorKind::AuthenticationFailed => format!("{text} ({CREDENTIALS})"),
+        None if error.kind() == ErrorKind::AuthenticationFailed => {
+            format!("{text} ({CREDENTIALS})")
+        }
         None if text.contains("fatal alert") => format!("{text} ({CERTIFICATE})"),
         None if text.contains("CROSSSLOT") => format!("{text} ({SHARDS})"),
         None if text.contains("user executing the script") || text.contains("ACL failure") => {
@@ -114,5 +136,9 @@ pub(super) fn of_call(server: &str, error: &RedisError) -> StoreError {
     }
     let text = about(server, &explained(error));
     // Other errors, such as a missing right for one command, may come after the first write.
-    if refusal(error).is_some() { StoreError::Unavailable(text) } else { StoreError::Unknown(text) }
+    if refusal(error).is_some() {
+        StoreError::Unavailable(text)
+    } else {
+        StoreError::Unknown(text)
+    }
 }

@@ -38,7 +38,9 @@ impl ServerInfo {
     }
 
     pub(super) fn field(&self, name: &str) -> Option<&str> {
-        self.0.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+        self.0
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
     }
 
     pub(super) fn number(&self, name: &str) -> Option<u64> {
@@ -65,13 +67,17 @@ impl ServerInfo {
             return Err(REPLICA);
         }
         let run_id = self.short_id("run_id");
-        run_id.map(str::to_owned).ok_or("INFO shows no run_id, so a restart of the server could hide a loss")
+        run_id
+            .map(str::to_owned)
+            .ok_or("INFO shows no run_id, so a restart of the server could hide a loss")
     }
 
     /// Name of the server in an era: one id that changes with each start, and one with each
     /// promotion. Hosted servers may lack the second.
     pub(super) fn server(&self) -> String {
-        ["run_id", "master_replid2"].map(|name| self.short_id(name).unwrap_or("00000000")).concat()
+        ["run_id", "master_replid2"]
+            .map(|name| self.short_id(name).unwrap_or("00000000"))
+            .concat()
     }
 
     pub(super) fn is_master(&self) -> bool {
@@ -80,7 +86,8 @@ impl ServerInfo {
 
     /// Policy by which the server evicts keys, if it does.
     pub(super) fn eviction_policy(&self) -> Option<&str> {
-        self.field("maxmemory_policy").filter(|policy| *policy != "noeviction")
+        self.field("maxmemory_policy")
+            .filter(|policy| *policy != "noeviction")
     }
 
     /// A server that hides its policy may evict.
@@ -94,12 +101,18 @@ impl ServerInfo {
 
     /// Memory of a server that refuses writes at a limit.
     pub(super) fn memory(&self) -> Option<Memory> {
-        let max = self.number("maxmemory").filter(|max| *max > 0 && self.eviction_policy().is_none())?;
-        let used = self.number("used_memory")?.saturating_sub(self.number("mem_not_counted_for_evict").unwrap_or(0));
+        let max = self
+            .number("maxmemory")
+            .filter(|max| *max > 0 && self.eviction_policy().is_none())?;
+        let used = self
+            .number("used_memory")?
+            .saturating_sub(self.number("mem_not_counted_for_evict").unwrap_or(0));
         Some(Memory { used, max })
     }
 
     pub(super) fn clients(&self) -> u32 {
-        self.field("connected_clients").and_then(|count| count.parse().ok()).unwrap_or(0)
+        self.field("connected_clients")
+            .and_then(|count| count.parse().ok())
+            .unwrap_or(0)
     }
 }

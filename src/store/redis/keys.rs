@@ -24,7 +24,11 @@ pub(super) struct StreamKeys {
 
 impl StreamKeys {
     pub(super) fn of(name: &str) -> Self {
-        let hash_tag = if name.is_empty() { String::from("%") } else { escaped(name) };
+        let hash_tag = if name.is_empty() {
+            String::from("%")
+        } else {
+            escaped(name)
+        };
         Self { hash_tag }
     }
 
@@ -56,8 +60,16 @@ impl StreamKeys {
 
 /// Slot of a hash tag, or of a key without one: its CRC-16/XMODEM, as Cluster specifies.
 pub(super) fn slot_of(text: &str) -> u16 {
-    let shift = |crc: u16, _| if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };
-    text.bytes().fold(0, |crc, byte| (0..8).fold(crc ^ (u16::from(byte) << 8), shift)) % SLOTS
+    let shift = |crc: u16, _| {
+        if crc & 0x8000 == 0 {
+            crc << 1
+        } else {
+            (crc << 1) ^ 0x1021
+        }
+    };
+    text.bytes().fold(0, |crc, byte| {
+        (0..8).fold(crc ^ (u16::from(byte) << 8), shift)
+    }) % SLOTS
 }
 
 fn escaped(name: &str) -> String {
@@ -72,7 +84,10 @@ pub(super) fn pattern(start: &str) -> String {
 
 /// Name of the stream that a key belongs to, and the kind of the key.
 pub(super) fn parse(key: &str) -> Option<(String, KeyKind)> {
-    let (hash_tag, rest) = key.strip_prefix(PREFIX)?.strip_prefix('{')?.split_once("}:")?;
+    let (hash_tag, rest) = key
+        .strip_prefix(PREFIX)?
+        .strip_prefix('{')?
+        .split_once("}:")?;
     let kind = match rest {
         "head" => KeyKind::Head,
         "list" => KeyKind::List,
@@ -109,9 +124,18 @@ mod tests {
     #[test]
     fn a_name_with_braces_is_one_whole_hash_tag() {
         assert_eq!(StreamKeys::of("123456789").slot(), 0x31c3);
-        assert_eq!(StreamKeys::of("}{a}%7D").head(), "switchboard:messages:1:{%7D{a%7D%257D}:head");
-        assert_eq!(StreamKeys::of("").idempotency("}"), "switchboard:messages:1:{%}:key:}");
+        assert_eq!(
+            StreamKeys::of("}{a}%7D").head(),
+            "switchboard:messages:1:{%7D{a%7D%257D}:head"
+        );
+        assert_eq!(
+            StreamKeys::of("").idempotency("}"),
+            "switchboard:messages:1:{%}:key:}"
+        );
         let name = "}:{a}%7D%25";
-        assert_eq!(parse(&StreamKeys::of(name).idempotency("}:head")), Some((name.to_owned(), KeyKind::Idempotency)));
+        assert_eq!(
+            parse(&StreamKeys::of(name).idempotency("}:head")),
+            Some((name.to_owned(), KeyKind::Idempotency))
+        );
     }
 }

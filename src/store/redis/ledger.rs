@@ -25,18 +25,43 @@ pub(super) async fn read(client: &Client, key: &str) -> Result<Vec<Record>, Stor
         let (cluster, rest) = record.split_once(' ')?;
         let (at_ms, text) = rest.split_once(' ')?;
         let (cluster, at_ms) = (u64::from_str_radix(cluster, 16).ok()?, at_ms.parse().ok()?);
-        Some(Record { cluster, at_ms, age: Duration::from_millis(now_ms.saturating_sub(at_ms)), text: text.to_owned() })
+        Some(Record {
+            cluster,
+            at_ms,
+            age: Duration::from_millis(now_ms.saturating_sub(at_ms)),
+            text: text.to_owned(),
+        })
     };
     Ok(records.iter().filter_map(parse).collect())
 }
 
 /// Replaces the record of a cluster.
-pub(super) async fn write(client: &Client, key: &str, cluster: u64, text: &str) -> Result<(), StoreError> {
-    call(client, key, &[&format!("{cluster:016x}"), text]).await.map(drop)
+pub(super) async fn write(
+    client: &Client,
+    key: &str,
+    cluster: u64,
+    text: &str,
+) -> Result<(), StoreError> {
+    call(client, key, &[&format!("{cluster:016x}"), text])
+        .await
+        .map(drop)
 }
 
-async fn call(client: &Client, key: &str, arguments: &[&str]) -> Result<(u64, Vec<String>), StoreError> {
+async fn call(
+    client: &Client,
+    key: &str,
+    arguments: &[&str],
+) -> Result<(u64, Vec<String>), StoreError> {
     let deadline = Deadline::after(CALL_TIMEOUT);
     let master = client.master(slot_of(key), deadline).await?;
-    master.ask(cmd("EVAL").arg(include_str!("ledger.lua")).arg(1).arg(key).arg(arguments), deadline).await
+    master
+        .ask(
+            cmd("EVAL")
+                .arg(include_str!("ledger.lua"))
+                .arg(1)
+                .arg(key)
+                .arg(arguments),
+            deadline,
+        )
+        .await
 }

@@ -51,12 +51,19 @@ pub(super) struct Master {
 impl Master {
     /// Begins to connect to a node of a Cluster, or without `host` to the master of the address.
     pub(super) fn start(dialer: &Dialer, host: Option<Host>) -> Arc<Self> {
-        let shown =
-            host.as_ref().map_or_else(|| dialer.to_string(), |host| format!("{dialer}, node {}", host.address()));
+        let shown = host.as_ref().map_or_else(
+            || dialer.to_string(),
+            |host| format!("{dialer}, node {}", host.address()),
+        );
         let (sender, state) = watch::channel(State::Connecting);
         let mut keeper = JoinSet::new();
         keeper.spawn(keep(dialer.clone(), host.clone(), shown.clone(), sender));
-        Arc::new(Self { host, shown, state, _keeper: keeper })
+        Arc::new(Self {
+            host,
+            shown,
+            state,
+            _keeper: keeper,
+        })
     }
 
     /// Open session, if there is one now.
@@ -76,7 +83,9 @@ impl Master {
         let mut state = self.state.clone();
         loop {
             match &*state.borrow_and_update() {
-                State::Up(session) if !session.connection.is_closed() => return Ok(Arc::clone(session)),
+                State::Up(session) if !session.connection.is_closed() => {
+                    return Ok(Arc::clone(session));
+                }
                 State::Down(why) => return Err(why.clone()),
                 State::Up(_) | State::Connecting => {}
             }
@@ -87,8 +96,15 @@ impl Master {
     }
 
     /// Sends a command that needs no era, and follows no redirection.
-    pub(super) async fn ask<T: FromRedisValue>(&self, command: &Cmd, deadline: Deadline) -> Result<T, StoreError> {
-        let session = self.session(deadline).await.map_err(StoreError::Unavailable)?;
+    pub(super) async fn ask<T: FromRedisValue>(
+        &self,
+        command: &Cmd,
+        deadline: Deadline,
+    ) -> Result<T, StoreError> {
+        let session = self
+            .session(deadline)
+            .await
+            .map_err(StoreError::Unavailable)?;
         let answer = deadline.limit(session.connection.send(command)).await;
         let answer = answer.map_err(|_| StoreError::Unknown(about(&self.shown, NO_ANSWER)))?;
         answer.map_err(|error| of_call(&self.shown, &error))
@@ -112,7 +128,13 @@ async fn keep(dialer: Dialer, host: Option<Host>, shown: String, state: watch::S
         Location::Sentinels(sentinels) => Some(SentinelClient::new(&dialer, sentinels)),
         _ => None,
     };
-    let mut keeper = Keeper { dialer: &dialer, host, sentinels, testimony: Testimony::none(), eviction: None };
+    let mut keeper = Keeper {
+        dialer: &dialer,
+        host,
+        sentinels,
+        testimony: Testimony::none(),
+        eviction: None,
+    };
     loop {
         let next_attempt = Deadline::after(ATTEMPT_INTERVAL);
         let failure = match Deadline::after(CHECK_TIMEOUT).limit(keeper.connect()).await {
@@ -123,7 +145,9 @@ async fn keep(dialer: Dialer, host: Option<Host>, shown: String, state: watch::S
             Ok(Err(why)) => Some(why),
             Err(_) => Some(String::from(NO_ANSWER)),
         };
-        let former = state.send_replace(failure.map_or(State::Connecting, |why| State::Down(about(&shown, &why))));
+        let former = state.send_replace(
+            failure.map_or(State::Connecting, |why| State::Down(about(&shown, &why))),
+        );
         if let State::Up(session) = former {
             session.connection.close();
             keeper.testimony = session.testimony();
@@ -186,7 +210,10 @@ impl Keeper<'_> {
     async fn succession(&mut self, session: &Session) {
         if let Some(sentinels) = &mut self.sentinels {
             let master = other_master(sentinels, self.host.as_ref()).await;
-            tracing::info!(master = master.address(), "the message store has a new master");
+            tracing::info!(
+                master = master.address(),
+                "the message store has a new master"
+            );
             self.host = Some(master);
             return;
         }
@@ -194,7 +221,10 @@ impl Keeper<'_> {
             return std::future::pending().await;
         }
         let run_id = self.other_server(session.run_id()).await;
-        tracing::info!(run_id, "the address of the message store leads to a new master");
+        tracing::info!(
+            run_id,
+            "the address of the message store leads to a new master"
+        );
     }
 
     /// Waits until a new connection reaches another master. Open connections stay with the former
@@ -203,14 +233,20 @@ impl Keeper<'_> {
         let (shortest, longest) = PROBE_INTERVAL;
         let mut interval = shortest;
         loop {
-            Deadline::after(random::jittered(interval, 0.2)).passed().await;
-            let Ok(Ok((_, info))) = Deadline::after(CHECK_TIMEOUT).limit(self.open()).await else { continue };
+            Deadline::after(random::jittered(interval, 0.2))
+                .passed()
+                .await;
+            let Ok(Ok((_, info))) = Deadline::after(CHECK_TIMEOUT).limit(self.open()).await else {
+                continue;
+            };
             match info.run_id(false) {
                 Ok(other) if other != run_id => return other,
                 Ok(_) => self.warn_of_eviction(&info),
                 Err(_) => {}
             }
-            interval = PROBE_INTERVAL_PER_CLIENT.saturating_mul(info.clients()).clamp(shortest, longest);
+            interval = PROBE_INTERVAL_PER_CLIENT
+                .saturating_mul(info.clients())
+                .clamp(shortest, longest);
         }
     }
 }
@@ -222,7 +258,9 @@ async fn other_master(sentinels: &mut SentinelClient<'_>, current: Option<&Host>
         Deadline::after(CHECK_INTERVAL).passed().await;
         match named_master(sentinels).await {
             Ok(master) if current != Some(&master) => return master,
-            Err(error) if warnings.is_due() => tracing::warn!(error, "the message store can't follow a failover"),
+            Err(error) if warnings.is_due() => {
+                tracing::warn!(error, "the message store can't follow a failover")
+            }
             _ => {}
         }
     }
@@ -230,7 +268,12 @@ async fn other_master(sentinels: &mut SentinelClient<'_>, current: Option<&Host>
 
 /// Asks the Sentinels, and leaves half of the time of an attempt for the master.
 async fn named_master(sentinels: &mut SentinelClient<'_>) -> Result<Host, String> {
-    let master = Deadline::after(CHECK_TIMEOUT / 2).limit(sentinels.master()).await;
-    let master = master.map_or_else(|_| Err(NO_ANSWER.into()), |master| master.map_err(|error| of_sentinel(&error)));
+    let master = Deadline::after(CHECK_TIMEOUT / 2)
+        .limit(sentinels.master())
+        .await;
+    let master = master.map_or_else(
+        |_| Err(NO_ANSWER.into()),
+        |master| master.map_err(|error| of_sentinel(&error)),
+    );
     master.map_err(|why| format!("no Sentinel names the master: {why}"))
 }

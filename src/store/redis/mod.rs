@@ -64,12 +64,23 @@ impl fmt::Debug for RedisStore {
 impl RedisStore {
     /// Creates a store that connects at its first call, and stays connected from then on.
     pub fn new(address: RedisAddress) -> Self {
-        Self { address, rules: Box::new(Arc::default), client: OnceLock::new(), refusals: usage::Refusals::default() }
+        Self {
+            address,
+            rules: Box::new(Arc::default),
+            client: OnceLock::new(),
+            refusals: usage::Refusals::default(),
+        }
     }
 
     /// The same store with a share for each app in these rules.
-    pub(crate) fn with_rules(self, rules: impl Fn() -> Arc<MessageRules> + Send + Sync + 'static) -> Self {
-        Self { rules: Box::new(rules), ..self }
+    pub(crate) fn with_rules(
+        self,
+        rules: impl Fn() -> Arc<MessageRules> + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            rules: Box::new(rules),
+            ..self
+        }
     }
 
     /// Connects without a call, so that this process is a witness of the server from now on. Then
@@ -86,32 +97,65 @@ impl RedisStore {
         self.client.get_or_init(|| Client::start(&self.address.0))
     }
 
-    async fn run(&self, stream: &Stream, operation: Operation<'_>, deadline: Deadline) -> Result<Value, StoreError> {
-        self.client().run(&Call { is_shared: self.is_shared(), ..Call::new(stream, operation) }, deadline).await
+    async fn run(
+        &self,
+        stream: &Stream,
+        operation: Operation<'_>,
+        deadline: Deadline,
+    ) -> Result<Value, StoreError> {
+        self.client()
+            .run(
+                &Call {
+                    is_shared: self.is_shared(),
+                    ..Call::new(stream, operation)
+                },
+                deadline,
+            )
+            .await
     }
 
     fn unreadable(&self) -> StoreError {
-        StoreError::Unknown(errors::about(&self.address.to_string(), "its answer has an unknown form"))
+        StoreError::Unknown(errors::about(
+            &self.address.to_string(),
+            "its answer has an unknown form",
+        ))
     }
 
     /// Appends one or more messages of one stream.
-    async fn append_together(&self, appends: &[Append], deadline: Deadline) -> Vec<Result<Link, StoreError>> {
-        let answer = self.run(&appends[0].stream, Operation::Append(appends), deadline).await;
+    async fn append_together(
+        &self,
+        appends: &[Append],
+        deadline: Deadline,
+    ) -> Vec<Result<Link, StoreError>> {
+        let answer = self
+            .run(&appends[0].stream, Operation::Append(appends), deadline)
+            .await;
         let links = answer.and_then(|answer| {
-            script::links(&answer).filter(|links| links.len() == appends.len()).ok_or_else(|| self.unreadable())
+            script::links(&answer)
+                .filter(|links| links.len() == appends.len())
+                .ok_or_else(|| self.unreadable())
         });
         links.unwrap_or_else(|error| vec![Err(error); appends.len()])
     }
 
     /// Appends messages of any streams, with one call for each stream.
-    async fn append_by_stream(&self, appends: Vec<Append>, deadline: Deadline) -> Vec<Result<Link, StoreError>> {
+    async fn append_by_stream(
+        &self,
+        appends: Vec<Append>,
+        deadline: Deadline,
+    ) -> Vec<Result<Link, StoreError>> {
         let mut numbered: Vec<_> = appends.into_iter().enumerate().collect();
         numbered.sort_by(|(_, one), (_, other)| one.stream.key.cmp(&other.stream.key));
         let (places, appends): (Vec<_>, Vec<_>) = numbered.into_iter().unzip();
         let streams = appends.chunk_by(|one, other| one.stream.key == other.stream.key);
-        let calls: Vec<_> = streams.map(|appends| self.append_together(appends, deadline)).collect();
+        let calls: Vec<_> = streams
+            .map(|appends| self.append_together(appends, deadline))
+            .collect();
         let mut results = vec![Err(StoreError::KeyReused); places.len()];
-        for (place, result) in places.into_iter().zip(join_all(calls).await.into_iter().flatten()) {
+        for (place, result) in places
+            .into_iter()
+            .zip(join_all(calls).await.into_iter().flatten())
+        {
             results[place] = result;
         }
         results
@@ -129,24 +173,36 @@ impl MessageStore for RedisStore {
 
     fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
         Box::pin(async move {
-            let answer = self.run(&read.stream, Operation::Read(&read), Deadline::after(CALL_TIMEOUT)).await?;
+            let answer = self
+                .run(
+                    &read.stream,
+                    Operation::Read(&read),
+                    Deadline::after(CALL_TIMEOUT),
+                )
+                .await?;
             script::page(answer).ok_or_else(|| self.unreadable())
         })
     }
 
     fn survey(&self, query: SurveyQuery) -> BoxFuture<'_, Result<Survey, StoreError>> {
-        Box::pin(async move { walk::survey(self.client(), &query, Deadline::after(CALL_TIMEOUT)).await })
+        Box::pin(
+            async move { walk::survey(self.client(), &query, Deadline::after(CALL_TIMEOUT)).await },
+        )
     }
 
     fn delete(&self, stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
         Box::pin(async move {
-            let answer = self.run(&stream, Operation::Delete, Deadline::after(CALL_TIMEOUT)).await?;
+            let answer = self
+                .run(&stream, Operation::Delete, Deadline::after(CALL_TIMEOUT))
+                .await?;
             script::number(&answer).ok_or_else(|| self.unreadable())
         })
     }
 
     fn usage(&self) -> BoxFuture<'_, Result<Option<Usage>, StoreError>> {
         let deadline = Deadline::after(CALL_TIMEOUT);
-        Box::pin(async move { usage::of(self.client(), &self.refusals, &(self.rules)(), deadline).await })
+        Box::pin(async move {
+            usage::of(self.client(), &self.refusals, &(self.rules)(), deadline).await
+        })
     }
 }

@@ -16,12 +16,20 @@ use super::shares::{Room, Share};
 
 /// Script for a stream.
 static STREAM: LazyLock<Script> = LazyLock::new(|| {
-    Script::new(concat!(include_str!("era.lua"), include_str!("index.lua"), include_str!("stream.lua")))
+    Script::new(concat!(
+        include_str!("era.lua"),
+        include_str!("index.lua"),
+        include_str!("stream.lua")
+    ))
 });
 
 /// Script for a connection.
-static SESSION: LazyLock<Script> =
-    LazyLock::new(|| Script::new(concat!(include_str!("era.lua"), include_str!("session.lua"))));
+static SESSION: LazyLock<Script> = LazyLock::new(|| {
+    Script::new(concat!(
+        include_str!("era.lua"),
+        include_str!("session.lua")
+    ))
+});
 
 struct Script {
     source: &'static str,
@@ -32,12 +40,23 @@ struct Script {
 impl Script {
     fn new(source: &'static str) -> Self {
         let sha1 = digest(&SHA1_FOR_LEGACY_USE_ONLY, source.as_bytes());
-        Self { source, sha1: sha1.as_ref().iter().map(|byte| format!("{byte:02x}")).collect() }
+        Self {
+            source,
+            sha1: sha1
+                .as_ref()
+                .iter()
+                .map(|byte| format!("{byte:02x}"))
+                .collect(),
+        }
     }
 
     /// First words of a call.
     fn invocation(&self, lacks_script: bool) -> [&str; 2] {
-        if lacks_script { ["EVAL", self.source] } else { ["EVALSHA", &self.sha1] }
+        if lacks_script {
+            ["EVAL", self.source]
+        } else {
+            ["EVALSHA", &self.sha1]
+        }
     }
 }
 
@@ -106,11 +125,14 @@ impl Target<'_> {
             Some(epoch) => command.arg(format!("{}{epoch:08x}", self.server)),
             None => command.arg(self.server),
         };
-        command.arg(tag()).arg(self.sighting).arg(match self.eviction {
-            Eviction::Never => "never",
-            Eviction::Possible => "possible",
-            Eviction::Happened => "happened",
-        });
+        command
+            .arg(tag())
+            .arg(self.sighting)
+            .arg(match self.eviction {
+                Eviction::Never => "never",
+                Eviction::Possible => "possible",
+                Eviction::Happened => "happened",
+            });
     }
 }
 
@@ -121,7 +143,12 @@ fn tag() -> u32 {
 
 impl<'a> Call<'a> {
     pub(super) fn new(stream: &'a Stream, operation: Operation<'a>) -> Self {
-        Self { keys: StreamKeys::of(&stream.key), operation, stream, is_shared: false }
+        Self {
+            keys: StreamKeys::of(&stream.key),
+            operation,
+            stream,
+            is_shared: false,
+        }
     }
 
     pub(super) fn is_read(&self) -> bool {
@@ -130,7 +157,9 @@ impl<'a> Call<'a> {
 
     /// Size of the bodies, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        let Operation::Append(appends) = self.operation else { return 0 };
+        let Operation::Append(appends) = self.operation else {
+            return 0;
+        };
         appends.iter().map(|append| append.body.len()).sum()
     }
 
@@ -153,13 +182,20 @@ impl<'a> Call<'a> {
         command.arg(&head).arg(self.keys.list());
         // A slot that is being moved refuses a call with a key that does not exist.
         let spares_pages = target.epoch.is_some() && key_count == 0 && name != "sweep";
-        command.arg(if spares_pages { head } else { self.keys.pages() });
+        command.arg(if spares_pages {
+            head
+        } else {
+            self.keys.pages()
+        });
         for key in keys {
             command.arg(self.keys.idempotency(&key.id));
         }
         target.add_arguments(name, &mut command);
         let limits = self.stream.retention;
-        command.arg(limits.count).arg(limits.age_s).arg(limits.bytes);
+        command
+            .arg(limits.count)
+            .arg(limits.age_s)
+            .arg(limits.bytes);
         let share = match room.share {
             Share::Free => "free",
             Share::Used => "used",
@@ -169,7 +205,9 @@ impl<'a> Call<'a> {
         for Append { body, key, .. } in appends {
             command.arg(&body[..]).arg(tag());
             match key {
-                Some(key) => command.arg(format!("{:016x}", key.digest)).arg(key.memory_s.max(1)),
+                Some(key) => command
+                    .arg(format!("{:016x}", key.digest))
+                    .arg(key.memory_s.max(1)),
                 None => command.arg("").arg(""),
             };
         }
@@ -181,7 +219,13 @@ impl<'a> Call<'a> {
             command.arg(read.count_max).arg(read.bytes_max);
         }
         if let Operation::Sweep { found, drops_idle } = self.operation {
-            command.arg(if found == KeyKind::Head { "head" } else { "list" }).arg(u8::from(drops_idle));
+            command
+                .arg(if found == KeyKind::Head {
+                    "head"
+                } else {
+                    "list"
+                })
+                .arg(u8::from(drops_idle));
         }
         command
     }
@@ -204,14 +248,22 @@ impl SessionCall {
     pub(super) fn command(self, target: Target<'_>) -> Cmd {
         let start = |name| {
             let mut command = Cmd::new();
-            command.arg(&SESSION.invocation(target.lacks_script)).arg(2).arg(era_mark()).arg(era_state());
+            command
+                .arg(&SESSION.invocation(target.lacks_script))
+                .arg(2)
+                .arg(era_mark())
+                .arg(era_state());
             target.add_arguments(name, &mut command);
             command
         };
         match self {
-            Self::Join { absence, is_former_deposed } => {
-                start("join").arg(absence.as_micros().to_string()).arg(u8::from(is_former_deposed)).take()
-            }
+            Self::Join {
+                absence,
+                is_former_deposed,
+            } => start("join")
+                .arg(absence.as_micros().to_string())
+                .arg(u8::from(is_former_deposed))
+                .take(),
             Self::Check => start("check"),
             Self::Leave => start("leave"),
         }
@@ -236,26 +288,40 @@ pub(super) fn with_growth(answer: Value) -> Option<(Value, i64)> {
 
 /// Result of a sweep; `None` if another key stands for the stream.
 pub(super) fn measure(answer: &Value) -> Option<Measure> {
-    let [messages, bytes, is_idle] = answer.as_sequence()? else { return None };
-    Some(Measure { messages: number(messages)?, bytes: number(bytes)?, is_idle: number(is_idle)? == 1 })
+    let [messages, bytes, is_idle] = answer.as_sequence()? else {
+        return None;
+    };
+    Some(Measure {
+        messages: number(messages)?,
+        bytes: number(bytes)?,
+        is_idle: number(is_idle)? == 1,
+    })
 }
 
 fn position(offset: &Value, tag: &Value) -> Option<Position> {
-    Some(Position { offset: number(offset)?, tag: number(tag)?.try_into().ok()? })
+    Some(Position {
+        offset: number(offset)?,
+        tag: number(tag)?.try_into().ok()?,
+    })
 }
 
 /// Integer in an answer.
 pub(super) fn number(value: &Value) -> Option<u64> {
-    if let Value::Int(number) = value { (*number).try_into().ok() } else { None }
+    if let Value::Int(number) = value {
+        (*number).try_into().ok()
+    } else {
+        None
+    }
 }
 
 /// Results in the answer to an append.
 pub(super) fn links(answer: &Value) -> Option<Vec<Result<Link, StoreError>>> {
     let link = |value: &Value| match value.as_sequence()? {
         [] => Some(Err(StoreError::KeyReused)),
-        [offset, tag, previous] => {
-            Some(Ok(Link { position: position(offset, tag)?, previous_tag: number(previous)?.try_into().ok()? }))
-        }
+        [offset, tag, previous] => Some(Ok(Link {
+            position: position(offset, tag)?,
+            previous_tag: number(previous)?.try_into().ok()?,
+        })),
         _ => None,
     };
     answer.as_sequence()?.iter().map(link).collect()
@@ -263,18 +329,36 @@ pub(super) fn links(answer: &Value) -> Option<Vec<Result<Link, StoreError>>> {
 
 /// Page in the answer to a read.
 pub(super) fn page(answer: Value) -> Option<Page> {
-    let [oldest, oldest_tag, head, head_tag, elements] = <[Value; 5]>::try_from(answer.into_sequence().ok()?).ok()?;
+    let [oldest, oldest_tag, head, head_tag, elements] =
+        <[Value; 5]>::try_from(answer.into_sequence().ok()?).ok()?;
     let (mut elements, mut entries) = (elements.into_sequence().ok()?.into_iter(), Vec::new());
     while let Some(header) = elements.next() {
-        let (Value::BulkString(header), Value::BulkString(body)) = (header, elements.next()?) else { return None };
+        let (Value::BulkString(header), Value::BulkString(body)) = (header, elements.next()?)
+        else {
+            return None;
+        };
         entries.push(entry(&header, body.into())?);
     }
-    Some(Page { oldest: position(&oldest, &oldest_tag)?, head: position(&head, &head_tag)?, entries })
+    Some(Page {
+        oldest: position(&oldest, &oldest_tag)?,
+        head: position(&head, &head_tag)?,
+        entries,
+    })
 }
 
 fn entry(mut header: &[u8], body: Bytes) -> Option<Entry> {
     (header.len() == HEADER_BYTES).then(|| {
-        let position = Position { offset: header.get_f64() as u64, tag: header.get_u32() };
-        Entry { link: Link { position, previous_tag: header.get_u32() }, at_ms: header.get_f64() as u64, body }
+        let position = Position {
+            offset: header.get_f64() as u64,
+            tag: header.get_u32(),
+        };
+        Entry {
+            link: Link {
+                position,
+                previous_tag: header.get_u32(),
+            },
+            at_ms: header.get_f64() as u64,
+            body,
+        }
     })
 }

@@ -62,11 +62,22 @@ impl Session {
         former: &Testimony,
     ) -> Result<Self, String> {
         info.run_id(is_cluster)?;
-        let condition = Lock::new(Condition { epoch: is_cluster.then_some(0), eviction: info.eviction() });
-        let session =
-            Self { connection, server: info.server(), condition, witness: Witness::new(), shares: Shares::default() };
-        let joined =
-            if is_cluster { session.check().await } else { session.run(former.join(), &former.sighting).await };
+        let condition = Lock::new(Condition {
+            epoch: is_cluster.then_some(0),
+            eviction: info.eviction(),
+        });
+        let session = Self {
+            connection,
+            server: info.server(),
+            condition,
+            witness: Witness::new(),
+            shares: Shares::default(),
+        };
+        let joined = if is_cluster {
+            session.check().await
+        } else {
+            session.run(former.join(), &former.sighting).await
+        };
         joined.map_err(|error| explained(&error))?;
         Ok(session)
     }
@@ -82,13 +93,31 @@ impl Session {
 
     fn target<'a>(&'a self, sighting: &'a [u8], lacks_script: bool) -> Target<'a> {
         let Condition { epoch, eviction } = *self.condition.lock();
-        Target { server: &self.server, sighting, epoch, eviction, lacks_script }
+        Target {
+            server: &self.server,
+            sighting,
+            epoch,
+            eviction,
+            lacks_script,
+        }
     }
 
     /// Sends a call for a stream. `is_asking` says that the server is still importing its slot.
-    pub(super) async fn send(&self, call: &Call<'_>, is_asking: bool, lacks_script: bool) -> RedisResult<Value> {
-        let admission = self.shares.admit(app_part(&call.stream.key), call.bytes() as u64, call.is_shared);
-        let command = call.command(self.target(&self.witness.sighting(), lacks_script), admission.room);
+    pub(super) async fn send(
+        &self,
+        call: &Call<'_>,
+        is_asking: bool,
+        lacks_script: bool,
+    ) -> RedisResult<Value> {
+        let admission = self.shares.admit(
+            app_part(&call.stream.key),
+            call.bytes() as u64,
+            call.is_shared,
+        );
+        let command = call.command(
+            self.target(&self.witness.sighting(), lacks_script),
+            admission.room,
+        );
         let sections = match call.operation {
             // A sweep returns no position, and its removals are right at any server.
             Operation::Sweep { .. } => &[],
@@ -96,8 +125,13 @@ impl Session {
             _ => NAME_SECTIONS,
         };
         let (answer, info) = self.exchange(command, is_asking, sections).await?;
-        let answer = if sections.is_empty() { answer } else { self.confirm(answer, &info, !call.is_read()) };
-        let (result, growth) = script::with_growth(self.witness.observe(answer)?).unwrap_or((Value::Nil, 0));
+        let answer = if sections.is_empty() {
+            answer
+        } else {
+            self.confirm(answer, &info, !call.is_read())
+        };
+        let (result, growth) =
+            script::with_growth(self.witness.observe(answer)?).unwrap_or((Value::Nil, 0));
         admission.settle(growth, info.memory());
         Ok(result)
     }
@@ -121,18 +155,30 @@ impl Session {
         for section in sections {
             commands.cmd("INFO").arg(section);
         }
-        let mut answers = self.connection.send_together(&commands).await?.into_iter().skip(is_asking.into());
+        let mut answers = self
+            .connection
+            .send_together(&commands)
+            .await?
+            .into_iter()
+            .skip(is_asking.into());
         let answer = answers.next().unwrap_or(Value::Nil).extract_error();
         let texts = answers.map(|text| Ok(String::from_redis_value(text.extract_error()?)?));
         match texts.collect::<RedisResult<String>>() {
             Ok(text) => Ok((answer, ServerInfo(text))),
             // The code of this error would say that the command did not run.
-            Err(error) => Err(answer.err().unwrap_or_else(|| coded(UNCONFIRMED, &explained(&error)))),
+            Err(error) => Err(answer
+                .err()
+                .unwrap_or_else(|| coded(UNCONFIRMED, &explained(&error)))),
         }
     }
 
     /// Answer of a script, as far as it is valid at the server that `info` shows afterwards.
-    fn confirm(&self, answer: RedisResult<Value>, info: &ServerInfo, is_change: bool) -> RedisResult<Value> {
+    fn confirm(
+        &self,
+        answer: RedisResult<Value>,
+        info: &ServerInfo,
+        is_change: bool,
+    ) -> RedisResult<Value> {
         let server = info.server();
         if server == self.server && info.is_master() {
             return answer;
@@ -142,7 +188,9 @@ impl Session {
             Ok(answer) if is_change => {
                 // The next session begins an era, so a gap follows this change.
                 self.connection.close();
-                info.is_master().then_some(answer).ok_or_else(|| coded(UNCONFIRMED, "the server is a replica now"))
+                info.is_master()
+                    .then_some(answer)
+                    .ok_or_else(|| coded(UNCONFIRMED, "the server is a replica now"))
             }
             _ if server.starts_with(self.run_id()) && !info.is_master() => {
                 Err(coded(DEPOSED, "this server is a replica"))
@@ -157,7 +205,9 @@ impl Session {
             let (answer, info) = self.exchange(command, false, USUAL_SECTIONS).await?;
             self.condition.lock().eviction = info.eviction();
             self.shares.note_memory(info.memory());
-            self.witness.observe(self.confirm(answer, &info, false)).map(drop)
+            self.witness
+                .observe(self.confirm(answer, &info, false))
+                .map(drop)
         };
         match send(false).await {
             Err(error) if lacks_script(&error) => send(true).await,
@@ -176,12 +226,19 @@ impl Session {
     /// Asks for the configuration epoch, which grows when the node takes over slots. A slot that
     /// returns from another node may have lost messages there, together with the era of that node.
     async fn check_node(&self) -> RedisResult<()> {
-        let (answer, info) = self.exchange(cmd("CLUSTER").arg("INFO").take(), false, USUAL_SECTIONS).await?;
+        let (answer, info) = self
+            .exchange(cmd("CLUSTER").arg("INFO").take(), false, USUAL_SECTIONS)
+            .await?;
         if info.server() != self.server {
             return Err(replaced());
         }
-        let epoch = ServerInfo(String::from_redis_value(answer?)?).number("cluster_my_epoch").unwrap_or(0);
-        *self.condition.lock() = Condition { epoch: Some(epoch as u32), eviction: info.eviction() };
+        let epoch = ServerInfo(String::from_redis_value(answer?)?)
+            .number("cluster_my_epoch")
+            .unwrap_or(0);
+        *self.condition.lock() = Condition {
+            epoch: Some(epoch as u32),
+            eviction: info.eviction(),
+        };
         self.shares.note_memory(info.memory());
         Ok(())
     }
@@ -203,7 +260,9 @@ impl Session {
     pub(super) async fn leave(&self) {
         let sighting = self.witness.sighting();
         // The witness has the outcome. Without a fence, each process reports for itself.
-        let _ = Deadline::after(FENCE_TIMEOUT).limit(self.run(SessionCall::Leave, &sighting)).await;
+        let _ = Deadline::after(FENCE_TIMEOUT)
+            .limit(self.run(SessionCall::Leave, &sighting))
+            .await;
     }
 
     /// Knowledge for the next session, once this one is closed.
@@ -213,5 +272,8 @@ impl Session {
 }
 
 fn replaced() -> redis::RedisError {
-    coded(REPLACED, "the connection leads to another master than at its start")
+    coded(
+        REPLACED,
+        "the connection leads to another master than at its start",
+    )
 }

@@ -101,13 +101,19 @@ pub(super) struct Admission<'a> {
 
 impl State {
     fn share(&self, app: &str, bytes: u64, memory: Option<Memory>) -> Share {
-        let (Some(memory), Some(own)) = (memory, self.apps.get(app)) else { return Share::Free };
+        let (Some(memory), Some(own)) = (memory, self.apps.get(app)) else {
+            return Share::Free;
+        };
         let free = memory.free().saturating_sub(self.pending + bytes);
         let is_reserved = |own| free < memory.max / RESERVED_PART && own > memory.max / SMALL_PART;
         match own.bytes + own.pending {
             own if own <= free.saturating_mul(FACTOR) && !is_reserved(own) => Share::Free,
             // A small app gets positions also from a server that others have filled.
-            own if own <= memory.max / OVERDRAFT_PART || own <= free.saturating_mul(OVERDRAFT_FACTOR) => Share::Used,
+            own if own <= memory.max / OVERDRAFT_PART
+                || own <= free.saturating_mul(OVERDRAFT_FACTOR) =>
+            {
+                Share::Used
+            }
             _ => Share::Exceeded,
         }
     }
@@ -119,7 +125,9 @@ impl Shares {
         let mut state = self.0.lock();
         let app = (is_shared && state.memory.is_some()).then_some(app);
         let share = app.map_or(Share::Free, |app| state.share(app, bytes, state.memory));
-        let is_overfull = state.memory.is_some_and(|it| it.used + state.pending > it.max + it.max / OVERDRAFT_PART);
+        let is_overfull = state
+            .memory
+            .is_some_and(|it| it.used + state.pending > it.max + it.max / OVERDRAFT_PART);
         let pending = if share == Share::Free { bytes } else { 0 };
         state.pending += pending;
         if let Some(app) = app {
@@ -127,13 +135,24 @@ impl Shares {
             own.pending += pending;
             own.refused = own.refused.max(bytes - pending);
         }
-        let room = Room { share, has_overdraft: share != Share::Exceeded && !is_overfull };
-        Admission { room, needs_memory: app.is_some(), shares: self, app, pending }
+        let room = Room {
+            share,
+            has_overdraft: share != Share::Exceeded && !is_overfull,
+        };
+        Admission {
+            room,
+            needs_memory: app.is_some(),
+            shares: self,
+            app,
+            pending,
+        }
     }
 
     /// Ids of the apps whose share takes no further message, or not the largest that it refused.
     pub(super) fn full_apps(&self, rules: &MessageRules, memory: Option<Memory>) -> Vec<String> {
-        let Some(store) = rules.store().filter(|_| is_shared(rules)) else { return Vec::new() };
+        let Some(store) = rules.store().filter(|_| is_shared(rules)) else {
+            return Vec::new();
+        };
         let (mut state, mut ids) = (self.0.lock(), Vec::new());
         for of_app in rules.apps().filter(|of_app| !of_app.rules.is_empty()) {
             let app = prefix(store.generation) + &StreamName::app_part(of_app.generation);
@@ -166,7 +185,9 @@ impl Shares {
         }
         state.apps.retain(|app, own| {
             let measured = sizes.get(&**app).copied().unwrap_or(0);
-            own.bytes = own.bytes.clamp(measured, measured + own.recent[0] + own.recent[1]);
+            own.bytes = own
+                .bytes
+                .clamp(measured, measured + own.recent[0] + own.recent[1]);
             own.recent = [0, own.recent[0]];
             own.bytes + own.pending > 0
         });
@@ -177,7 +198,10 @@ impl Admission<'_> {
     /// Takes note of the growth of the stream, and of the memory right after the call.
     pub(super) fn settle(self, growth: i64, memory: Option<Memory>) {
         let mut state = self.shares.0.lock();
-        let grown = state.memory.map(|known| Memory { used: known.used.saturating_add_signed(growth), ..known });
+        let grown = state.memory.map(|known| Memory {
+            used: known.used.saturating_add_signed(growth),
+            ..known
+        });
         state.memory = memory.or(grown);
         if let Some(app) = self.app.filter(|_| growth != 0) {
             let own = state.apps.entry(app.to_owned()).or_default();
@@ -199,7 +223,11 @@ impl Drop for Admission<'_> {
 
 /// Whether several apps have rules, so that each has a share.
 pub(super) fn is_shared(rules: &MessageRules) -> bool {
-    rules.apps().filter(|of_app| !of_app.rules.is_empty()).nth(1).is_some()
+    rules
+        .apps()
+        .filter(|of_app| !of_app.rules.is_empty())
+        .nth(1)
+        .is_some()
 }
 
 /// Line of the leader's record for the size of an app at a master.
@@ -213,7 +241,11 @@ pub(super) async fn follow(client: &Client, is_shared: impl Fn() -> bool) {
     loop {
         if is_shared() {
             // The requests of this process report a store that fails.
-            let _ = fetch(client, began.elapsed().as_secs() / FORGET_INTERVAL.as_secs()).await;
+            let _ = fetch(
+                client,
+                began.elapsed().as_secs() / FORGET_INTERVAL.as_secs(),
+            )
+            .await;
         }
         Deadline::after(FOLLOW_INTERVAL).passed().await;
     }
@@ -221,8 +253,14 @@ pub(super) async fn follow(client: &Client, is_shared: impl Fn() -> bool) {
 
 pub(super) async fn fetch(client: &Client, period: u64) -> Result<(), StoreError> {
     let masters = client.masters(Deadline::after(CALL_TIMEOUT)).await?;
-    let sessions: Vec<_> = masters.iter().filter_map(|master| master.current()).collect();
-    if sessions.iter().all(|session| session.shares.memory().is_none()) {
+    let sessions: Vec<_> = masters
+        .iter()
+        .filter_map(|master| master.current())
+        .collect();
+    if sessions
+        .iter()
+        .all(|session| session.shares.memory().is_none())
+    {
         return Ok(());
     }
     let mut records = ledger::read(client, &keys::app_sizes()).await?;
@@ -231,11 +269,19 @@ pub(super) async fn fetch(client: &Client, period: u64) -> Result<(), StoreError
     records.sort_by_key(|record| record.at_ms);
     for session in sessions {
         let size = |line| {
-            let (app, bytes) = str::strip_prefix(line, session.run_id())?.trim_start().split_once(' ')?;
+            let (app, bytes) = str::strip_prefix(line, session.run_id())?
+                .trim_start()
+                .split_once(' ')?;
             Some((app, bytes.parse().ok()?))
         };
-        let sizes = records.iter().flat_map(|record| record.text.lines()).filter_map(size).collect();
-        session.shares.adopt(records.last().map_or(period, |record| record.at_ms), &sizes);
+        let sizes = records
+            .iter()
+            .flat_map(|record| record.text.lines())
+            .filter_map(size)
+            .collect();
+        session
+            .shares
+            .adopt(records.last().map_or(period, |record| record.at_ms), &sizes);
     }
     Ok(())
 }

@@ -65,7 +65,12 @@ impl RuleSource for Arc<dyn View> {
     }
 
     fn confirm(&self) -> BoxFuture<'_, bool> {
-        Box::pin(async { matches!(Deadline::after(LINEARIZE_MAX).limit(self.linearize()).await, Ok(Ok(()))) })
+        Box::pin(async {
+            matches!(
+                Deadline::after(LINEARIZE_MAX).limit(self.linearize()).await,
+                Ok(Ok(()))
+            )
+        })
     }
 }
 
@@ -126,7 +131,8 @@ pub async fn sweep(
         Deadline::after(TICK).passed().await;
         match led_cluster().filter(|_| view.store_choice().is_some_and(|store| store.is_external)) {
             Some(cluster) => {
-                let start = || Sweeper::start(&address, cluster, Arc::clone(&view), Arc::clone(&process));
+                let start =
+                    || Sweeper::start(&address, cluster, Arc::clone(&view), Arc::clone(&process));
                 sweeper.get_or_insert_with(start).do_what_is_due().await;
             }
             None => sweeper = None,
@@ -139,7 +145,12 @@ fn unconfirmed() -> StoreError {
 }
 
 impl<S: RuleSource> Sweeper<S> {
-    pub(super) fn start(address: &RedisAddress, cluster: u64, source: S, process: Arc<str>) -> Self {
+    pub(super) fn start(
+        address: &RedisAddress,
+        cluster: u64,
+        source: S,
+        process: Arc<str>,
+    ) -> Self {
         Self {
             client: Client::start(&address.0),
             cluster,
@@ -172,13 +183,25 @@ impl<S: RuleSource> Sweeper<S> {
         let rules = self.source.rules();
         self.keep_claims().await?;
         let masters = self.client.masters(Deadline::after(CALL_TIMEOUT)).await?;
-        if self.is_due(&rules, &masters) { self.walk().await } else { Ok(()) }
+        if self.is_due(&rules, &masters) {
+            self.walk().await
+        } else {
+            Ok(())
+        }
     }
 
     fn is_due(&self, rules: &Arc<MessageRules>, masters: &[Arc<Master>]) -> bool {
-        let Some(last) = self.last.as_ref().filter(|last| Arc::ptr_eq(&last.rules, rules)) else { return true };
+        let Some(last) = self
+            .last
+            .as_ref()
+            .filter(|last| Arc::ptr_eq(&last.rules, rules))
+        else {
+            return true;
+        };
         let sessions = || masters.iter().filter_map(|master| master.current());
-        let is_tight = sessions().filter_map(|session| session.shares.memory()).any(|it| it.free() < it.max / 3);
+        let is_tight = sessions()
+            .filter_map(|session| session.shares.memory())
+            .any(|it| it.free() < it.max / 3);
         let pause = if last.is_unfinished || is_tight {
             last.took * TIGHT_PAUSE_FACTOR
         } else if sessions().any(|session| session.may_evict()) {
@@ -199,7 +222,8 @@ impl<S: RuleSource> Sweeper<S> {
             return Err(unconfirmed());
         }
         let disputes = self.claims.disputes();
-        self.claims.update(self.cluster, &records, self.source.rules());
+        self.claims
+            .update(self.cluster, &records, self.source.rules());
         match self.claims.disputes() {
             apps if apps < disputes => self.last = None,
             apps if apps > 0 && self.dispute_warnings.is_due() => tracing::warn!(
@@ -213,23 +237,40 @@ impl<S: RuleSource> Sweeper<S> {
     }
 
     async fn write_claims(&self) -> Result<(), StoreError> {
-        ledger::write(&self.client, &keys::cluster_apps(), self.cluster, &self.claims.text()).await
+        ledger::write(
+            &self.client,
+            &keys::cluster_apps(),
+            self.cluster,
+            &self.claims.text(),
+        )
+        .await
     }
 
     /// Walks once over all masters.
     pub(super) async fn walk(&mut self) -> Result<(), StoreError> {
         self.keep_claims().await?;
-        let (rules, began, mut findings) = (self.source.rules(), Instant::now(), Findings::default());
+        let (rules, began, mut findings) =
+            (self.source.rules(), Instant::now(), Findings::default());
         for master in self.client.masters(Deadline::after(CALL_TIMEOUT)).await? {
             match self.sweep_master(&master, &mut findings).await {
                 Ok(apps) => self.conclude(&master, apps, &mut findings),
                 Err(error) => drop(findings.failure.get_or_insert(error)),
             }
         }
-        let Findings { sizes, removed, idle_excess, failure } = findings;
+        let Findings {
+            sizes,
+            removed,
+            idle_excess,
+            failure,
+        } = findings;
         let is_unfinished = failure.is_some() || !removed.is_empty() || !idle_excess.is_empty();
         self.idle_excess = idle_excess;
-        self.last = Some(Round { rules, ended: Instant::now(), took: began.elapsed(), is_unfinished });
+        self.last = Some(Round {
+            rules,
+            ended: Instant::now(),
+            took: began.elapsed(),
+            is_unfinished,
+        });
         if !sizes.is_empty() {
             ledger::write(&self.client, &keys::app_sizes(), self.cluster, &sizes).await?;
         }
@@ -237,7 +278,11 @@ impl<S: RuleSource> Sweeper<S> {
         if self.claims.forget(&removed, began) {
             self.write_claims().await?;
         }
-        self.count(if self.claims.disputes() == 0 { "ok" } else { "partial" });
+        self.count(if self.claims.disputes() == 0 {
+            "ok"
+        } else {
+            "partial"
+        });
         Ok(())
     }
 
@@ -248,7 +293,8 @@ impl<S: RuleSource> Sweeper<S> {
     ) -> Result<BTreeMap<String, AppRoom>, StoreError> {
         let (mut apps, mut cursor) = (BTreeMap::<String, AppRoom>::new(), 0);
         loop {
-            let (found, next) = walk::page(master, "", cursor, Deadline::after(CALL_TIMEOUT)).await?;
+            let (found, next) =
+                walk::page(master, "", cursor, Deadline::after(CALL_TIMEOUT)).await?;
             // A process that stands still must not act on a confirmation from before.
             let deadline = Deadline::after(CALL_TIMEOUT);
             if !found.is_empty() && !self.source.confirm().await {
@@ -258,7 +304,8 @@ impl<S: RuleSource> Sweeper<S> {
             if deadline.has_passed() {
                 return Err(unconfirmed());
             }
-            self.sweep_page(master, &found, deadline, &mut apps, findings).await;
+            self.sweep_page(master, &found, deadline, &mut apps, findings)
+                .await;
             if next == 0 {
                 return Ok(apps);
             }
@@ -279,23 +326,41 @@ impl<S: RuleSource> Sweeper<S> {
         for key in found {
             let verdict = self.claims.verdict(&key.stream);
             if verdict != Verdict::Foreign {
-                let drops_idle = !self.idle_excess.is_empty() && self.idle_excess.contains_key(&place(key));
+                let drops_idle =
+                    !self.idle_excess.is_empty() && self.idle_excess.contains_key(&place(key));
                 plans.push((key, verdict, drops_idle));
-                calls.push(apply(&self.client, master, (key, verdict, drops_idle), deadline));
+                calls.push(apply(
+                    &self.client,
+                    master,
+                    (key, verdict, drops_idle),
+                    deadline,
+                ));
             }
         }
         let results = join_all(calls).await;
         for ((key, verdict, drops_idle), result) in plans.into_iter().zip(results) {
-            let measure = result.map_err(|error| findings.failure.get_or_insert(error)).ok().flatten();
+            let measure = result
+                .map_err(|error| findings.failure.get_or_insert(error))
+                .ok()
+                .flatten();
             match (verdict, measure) {
                 (Verdict::Remove(generation), _) => drop(findings.removed.insert(generation)),
-                (Verdict::Limit(_), Some(Measure { bytes, is_idle: true, .. })) if drops_idle => {
+                (
+                    Verdict::Limit(_),
+                    Some(Measure {
+                        bytes,
+                        is_idle: true,
+                        ..
+                    }),
+                ) if drops_idle => {
                     self.note_dropped(&place(key), bytes);
                 }
                 _ => {
                     let room = apps.entry(app_part(&key.stream).to_owned()).or_default();
                     room.bytes += key.own_bytes() + measure.map_or(0, |measure| measure.bytes);
-                    room.idle_bytes += measure.filter(|measure| measure.is_idle).map_or(0, |measure| measure.bytes);
+                    room.idle_bytes += measure
+                        .filter(|measure| measure.is_idle)
+                        .map_or(0, |measure| measure.bytes);
                 }
             }
         }
@@ -317,7 +382,9 @@ impl<S: RuleSource> Sweeper<S> {
 
     /// Draws the conclusions from the sizes of the apps at a master with a limit.
     fn conclude(&self, master: &Master, apps: BTreeMap<String, AppRoom>, findings: &mut Findings) {
-        let Some((session, memory)) = master.current().and_then(|it| it.shares.memory().map(|memory| (it, memory)))
+        let Some((session, memory)) = master
+            .current()
+            .and_then(|it| it.shares.memory().map(|memory| (it, memory)))
         else {
             return;
         };
@@ -327,12 +394,14 @@ impl<S: RuleSource> Sweeper<S> {
             // A master without apps has a line, too, so that its former sizes are replaced.
             findings.sizes += &size_line(session.run_id(), "-", 0);
             let largest = apps.iter().take(LARGEST_APPS);
-            findings.sizes.extend(largest.map(|(app, room)| size_line(session.run_id(), app, room.bytes)));
+            findings
+                .sizes
+                .extend(largest.map(|(app, room)| size_line(session.run_id(), app, room.bytes)));
         }
         for (app, room) in apps {
-            findings
-                .idle_excess
-                .extend(idle_excess(room, memory, is_shared).map(|it| ((master.shown.clone(), app), it)));
+            findings.idle_excess.extend(
+                idle_excess(room, memory, is_shared).map(|it| ((master.shown.clone(), app), it)),
+            );
         }
     }
 }
@@ -346,7 +415,10 @@ async fn apply(
 ) -> Result<Option<Measure>, StoreError> {
     match verdict {
         Verdict::Limit(limits) => key.sweep(client, limits, drops_idle, deadline).await,
-        Verdict::Remove(_) => master.ask(cmd("UNLINK").arg(&key.key), deadline).await.map(|()| None),
+        Verdict::Remove(_) => master
+            .ask(cmd("UNLINK").arg(&key.key), deadline)
+            .await
+            .map(|()| None),
         Verdict::Disputed | Verdict::Foreign => key.sweep(client, UNLIMITED, false, deadline).await,
     }
 }
@@ -354,6 +426,7 @@ async fn apply(
 /// Bytes of idle streams that an app has to give up. Any client can create such streams.
 fn idle_excess(room: AppRoom, memory: Memory, is_shared: bool) -> Option<u64> {
     let idle_max = memory.max / IDLE_PART;
-    let lacks_room = memory.free() < idle_max / 2 || (is_shared && room.bytes > memory.free().saturating_mul(FACTOR));
+    let lacks_room = memory.free() < idle_max / 2
+        || (is_shared && room.bytes > memory.free().saturating_mul(FACTOR));
     (lacks_room && room.idle_bytes > idle_max).then(|| room.idle_bytes - idle_max / 2)
 }

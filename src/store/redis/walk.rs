@@ -21,7 +21,11 @@ const PAGE_KEYS: u32 = 256;
 const RECORD_BYTES: u64 = 150;
 
 /// Limits that remove no message.
-pub(super) const UNLIMITED: Retention = Retention { count: u32::MAX, age_s: u32::MAX, bytes: u32::MAX };
+pub(super) const UNLIMITED: Retention = Retention {
+    count: u32::MAX,
+    age_s: u32::MAX,
+    bytes: u32::MAX,
+};
 
 /// Key that a walk has found.
 pub(super) struct FoundKey {
@@ -37,7 +41,13 @@ pub(super) async fn page(
     cursor: u64,
     deadline: Deadline,
 ) -> Result<(Vec<FoundKey>, u64), StoreError> {
-    let scan = cmd("SCAN").arg(cursor).arg("MATCH").arg(keys::pattern(start)).arg("COUNT").arg(PAGE_KEYS).take();
+    let scan = cmd("SCAN")
+        .arg(cursor)
+        .arg("MATCH")
+        .arg(keys::pattern(start))
+        .arg("COUNT")
+        .arg(PAGE_KEYS)
+        .take();
     let (next, keys): (u64, Vec<Vec<u8>>) = master.ask(&scan, deadline).await.map_err(|error| {
         let needs = "lists of streams, and the removal of messages from idle streams and removed apps, need +scan";
         let why = error.to_string();
@@ -46,7 +56,11 @@ pub(super) async fn page(
     let found = |key| {
         let key = String::from_utf8(key).ok()?;
         let (stream, kind) = keys::parse(&key)?;
-        Some(FoundKey { key, stream: stream.into(), kind })
+        Some(FoundKey {
+            key,
+            stream: stream.into(),
+            kind,
+        })
     };
     Ok((keys.into_iter().filter_map(found).collect(), next))
 }
@@ -54,7 +68,11 @@ pub(super) async fn page(
 impl FoundKey {
     /// Memory of the key, if it counts for its app and not for its stream.
     pub(super) fn own_bytes(&self) -> u64 {
-        if self.kind == KeyKind::Idempotency { self.key.len() as u64 + RECORD_BYTES } else { 0 }
+        if self.kind == KeyKind::Idempotency {
+            self.key.len() as u64 + RECORD_BYTES
+        } else {
+            0
+        }
     }
 
     /// Applies limits to the stream and measures it, if this key stands for the stream.
@@ -68,27 +86,65 @@ impl FoundKey {
         if !matches!(self.kind, KeyKind::Head | KeyKind::List) {
             return Ok(None);
         }
-        let stream = Stream { key: Arc::clone(&self.stream), retention };
-        let call = Call::new(&stream, Operation::Sweep { found: self.kind, drops_idle });
+        let stream = Stream {
+            key: Arc::clone(&self.stream),
+            retention,
+        };
+        let call = Call::new(
+            &stream,
+            Operation::Sweep {
+                found: self.kind,
+                drops_idle,
+            },
+        );
         Ok(script::measure(&client.run(&call, deadline).await?))
     }
 }
 
 /// Measures one page. A cursor has the place of a master, and the cursor of that master.
-pub(super) async fn survey(client: &Client, query: &SurveyQuery, deadline: Deadline) -> Result<Survey, StoreError> {
-    let parse = |text: &str| text.split_once(':').and_then(|(place, at)| place.parse().ok().zip(at.parse().ok()));
+pub(super) async fn survey(
+    client: &Client,
+    query: &SurveyQuery,
+    deadline: Deadline,
+) -> Result<Survey, StoreError> {
+    let parse = |text: &str| {
+        text.split_once(':')
+            .and_then(|(place, at)| place.parse().ok().zip(at.parse().ok()))
+    };
     let (place, cursor): (usize, u64) = query.cursor.as_deref().and_then(parse).unwrap_or_default();
     let (masters, mut survey) = (client.masters(deadline).await?, Survey::default());
-    let Some(master) = masters.get(place) else { return Ok(survey) };
+    let Some(master) = masters.get(place) else {
+        return Ok(survey);
+    };
     let (found, cursor) = page(master, &query.prefix, cursor, deadline).await?;
-    let calls: Vec<_> = found.iter().map(|key| key.sweep(client, UNLIMITED, false, deadline)).collect();
+    let calls: Vec<_> = found
+        .iter()
+        .map(|key| key.sweep(client, UNLIMITED, false, deadline))
+        .collect();
     let measures = join_all(calls).await;
     for (key, measure) in found.iter().zip(measures) {
-        if let Some(Measure { messages, bytes, .. }) = measure? {
-            survey.add(StreamSize { key: key.stream.to_string(), messages, bytes }, query.count_max);
+        if let Some(Measure {
+            messages, bytes, ..
+        }) = measure?
+        {
+            survey.add(
+                StreamSize {
+                    key: key.stream.to_string(),
+                    messages,
+                    bytes,
+                },
+                query.count_max,
+            );
         }
-        let size = AppSize { bytes: key.own_bytes(), ..AppSize::default() };
-        survey.apps.entry(app_part(&key.stream).to_owned()).or_default().add(size);
+        let size = AppSize {
+            bytes: key.own_bytes(),
+            ..AppSize::default()
+        };
+        survey
+            .apps
+            .entry(app_part(&key.stream).to_owned())
+            .or_default()
+            .add(size);
     }
     let place = place + usize::from(cursor == 0);
     survey.next = (place < masters.len()).then(|| format!("{place}:{cursor}"));

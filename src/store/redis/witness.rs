@@ -32,12 +32,19 @@ pub(super) struct Testimony {
 impl Testimony {
     /// Knowledge of a process that has used no server yet.
     pub(super) fn none() -> Self {
-        Self { sighting: Bytes::new(), until: Instant::now(), is_deposed: false }
+        Self {
+            sighting: Bytes::new(),
+            until: Instant::now(),
+            is_deposed: false,
+        }
     }
 
     /// First call at the next server, which may be the same one.
     pub(super) fn join(&self) -> SessionCall {
-        SessionCall::Join { absence: self.until.elapsed(), is_former_deposed: self.is_deposed }
+        SessionCall::Join {
+            absence: self.until.elapsed(),
+            is_former_deposed: self.is_deposed,
+        }
     }
 }
 
@@ -57,13 +64,22 @@ impl Witness {
     /// Takes note of the answer of a script, and returns its result: nil if it has an unknown form.
     pub(super) fn observe(&self, answer: RedisResult<Value>) -> RedisResult<Value> {
         let mut known = self.0.lock();
-        if answer.as_ref().err().is_none_or(|error| error.code().is_some()) {
+        if answer
+            .as_ref()
+            .err()
+            .is_none_or(|error| error.code().is_some())
+        {
             known.until = Instant::now();
         }
-        let answer = answer.inspect_err(|error| known.is_deposed |= error.code() == Some(DEPOSED))?;
-        let Some((sighting, result)) = script::parts(answer) else { return Ok(Value::Nil) };
+        let answer =
+            answer.inspect_err(|error| known.is_deposed |= error.code() == Some(DEPOSED))?;
+        let Some((sighting, result)) = script::parts(answer) else {
+            return Ok(Value::Nil);
+        };
         // Callers take their answers in any order.
-        if sighting.get(SERVER) != known.sighting.get(SERVER) || sighting.get(NUMBER) > known.sighting.get(NUMBER) {
+        if sighting.get(SERVER) != known.sighting.get(SERVER)
+            || sighting.get(NUMBER) > known.sighting.get(NUMBER)
+        {
             (known.sighting, known.is_deposed) = (sighting, false);
         }
         Ok(result)
@@ -73,6 +89,9 @@ impl Witness {
     /// after the last answer has stood still, and says nothing about that time.
     pub(super) fn testimony(&self, silence: Duration) -> Testimony {
         let known = self.0.lock().clone();
-        Testimony { until: Instant::now().min(known.until + silence), ..known }
+        Testimony {
+            until: Instant::now().min(known.until + silence),
+            ..known
+        }
     }
 }

@@ -84,13 +84,22 @@ impl TailFields {
 pub(crate) mod tagged_tails {
     use super::{Arc, Deserialize, PushTail, Serialize};
 
-    pub(crate) fn serialize<S: serde::Serializer>(tails: &[Arc<PushTail>], to: S) -> Result<S::Ok, S::Error> {
-        let all = tails.iter().map(|tail| (&tail.text, tail.id_end, tail.resolved, &tail.fields));
+    pub(crate) fn serialize<S: serde::Serializer>(
+        tails: &[Arc<PushTail>],
+        to: S,
+    ) -> Result<S::Ok, S::Error> {
+        let all = tails
+            .iter()
+            .map(|tail| (&tail.text, tail.id_end, tail.resolved, &tail.fields));
         all.collect::<Vec<_>>().serialize(to)
     }
 
-    pub(crate) fn deserialize<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Arc<PushTail>>, D::Error> {
-        let tail = |(text, id_end, resolved, fields)| Arc::new(PushTail::from_parts(text, id_end, resolved, fields));
+    pub(crate) fn deserialize<'de, D: serde::Deserializer<'de>>(
+        from: D,
+    ) -> Result<Vec<Arc<PushTail>>, D::Error> {
+        let tail = |(text, id_end, resolved, fields)| {
+            Arc::new(PushTail::from_parts(text, id_end, resolved, fields))
+        };
         Ok(Vec::deserialize(from)?.into_iter().map(tail).collect())
     }
 }
@@ -110,21 +119,50 @@ impl PushTail {
     pub fn of(message: &Message) -> Self {
         let bare = |topic: &Arc<str>| match scope::bare(topic) {
             "" => None,
-            bare => Some(if bare.len() == topic.len() { Arc::clone(topic) } else { bare.into() }),
+            bare => Some(if bare.len() == topic.len() {
+                Arc::clone(topic)
+            } else {
+                bare.into()
+            }),
         };
         let (topic, event) = (message.topic.as_ref().and_then(bare), message.event.clone());
-        let Message { is_keyed, link, is_volatile, .. } = *message;
-        let fields = TailFields { topic, event, attempt: None, is_keyed, link, is_volatile };
-        let from = message.publisher().map(|from| serde_json::to_string(&from).expect("texts have a JSON form"));
-        let from = from.map(|from| format!("\"from\":{from},")).unwrap_or_default();
-        let volatile = if is_volatile { "\"volatile\":true," } else { "" };
+        let Message {
+            is_keyed,
+            link,
+            is_volatile,
+            ..
+        } = *message;
+        let fields = TailFields {
+            topic,
+            event,
+            attempt: None,
+            is_keyed,
+            link,
+            is_volatile,
+        };
+        let from = message
+            .publisher()
+            .map(|from| serde_json::to_string(&from).expect("texts have a JSON form"));
+        let from = from
+            .map(|from| format!("\"from\":{from},"))
+            .unwrap_or_default();
+        let volatile = if is_volatile {
+            "\"volatile\":true,"
+        } else {
+            ""
+        };
         let (before, data, after) = match &message.data {
             Payload::Json(data) => ("\"data\":", data, ""),
             Payload::Base64(data) => ("\"data_b64\":\"", data, "\""),
         };
         // The strict check is several times faster than the lossy one.
         let data = str::from_utf8(data).map_or_else(|_| String::from_utf8_lossy(data), Into::into);
-        Self::encode(&message.id, fields, message.ack == Ack::Client, &[&from, volatile, before, &data, after])
+        Self::encode(
+            &message.id,
+            fields,
+            message.ack == Ack::Client,
+            &[&from, volatile, before, &data, after],
+        )
     }
 
     /// Encodes the fields of a call.
@@ -132,13 +170,23 @@ impl PushTail {
     pub fn of_call(message: &Message) -> Self {
         let (Payload::Json(data) | Payload::Base64(data)) = &message.data;
         let data = str::from_utf8(data).map_or_else(|_| String::from_utf8_lossy(data), Into::into);
-        let (fields, mut digits) =
-            (TailFields { event: message.event.clone(), ..Default::default() }, itoa::Buffer::new());
+        let (fields, mut digits) = (
+            TailFields {
+                event: message.event.clone(),
+                ..Default::default()
+            },
+            itoa::Buffer::new(),
+        );
         Self::encode(
             &message.id,
             fields,
             false,
-            &["\"timeout_ms\":", digits.format(message.timeout_ms), ",\"data\":", &data],
+            &[
+                "\"timeout_ms\":",
+                digits.format(message.timeout_ms),
+                ",\"data\":",
+                &data,
+            ],
         )
     }
 
@@ -148,8 +196,14 @@ impl PushTail {
         field(&mut head, "id", id);
         // An id that is longer than any generated one is not compared.
         let id_end = u16::try_from(head.len() - AFTER_ID.len()).unwrap_or_default();
-        fields.topic.iter().for_each(|topic| field(&mut head, "topic", topic));
-        fields.event.iter().for_each(|event| field(&mut head, "event", event));
+        fields
+            .topic
+            .iter()
+            .for_each(|topic| field(&mut head, "topic", topic));
+        fields
+            .event
+            .iter()
+            .for_each(|event| field(&mut head, "event", event));
         // A replacement has no topic, so a client would take its position for that of the inbox.
         if let Some(link) = fields.link.filter(|_| !fields.is_notice()) {
             write!(head, "\"position\":\"{}\",", link.position).expect("a vector takes all bytes");
@@ -157,21 +211,37 @@ impl PushTail {
         if ack {
             head.extend_from_slice(b"\"ack\":true,");
         }
-        let mut text = String::with_capacity(head.len() + data.iter().map(|part| part.len()).sum::<usize>() + 1);
+        let mut text = String::with_capacity(
+            head.len() + data.iter().map(|part| part.len()).sum::<usize>() + 1,
+        );
         text.push_str(str::from_utf8(&head).expect("it consists of texts"));
         text.extend(data.iter().copied().chain(["}"]));
         Self::from_parts(text.into(), id_end, None, fields)
     }
 
-    pub(crate) fn from_parts(text: Box<str>, id_end: u16, resolved: Option<Revision>, fields: TailFields) -> Self {
-        Self { text, id_end, resolved, fields, charge: Charge::default() }
+    pub(crate) fn from_parts(
+        text: Box<str>,
+        id_end: u16,
+        resolved: Option<Revision>,
+        fields: TailFields,
+    ) -> Self {
+        Self {
+            text,
+            id_end,
+            resolved,
+            fields,
+            charge: Charge::default(),
+        }
     }
 
     /// Marks the message as a broadcast whose sender knew this revision. To keep a broadcast for
     /// another client costs hardly any memory.
     #[must_use]
     pub fn shared(self, resolved: Revision) -> Self {
-        Self { resolved: Some(resolved), ..self }
+        Self {
+            resolved: Some(resolved),
+            ..self
+        }
     }
 
     /// Revision that the sender of a broadcast knew; `None` for other messages.
@@ -188,13 +258,18 @@ impl PushTail {
     /// Id of the message.
     pub fn id(&self) -> &str {
         // A message from another process can contain anything.
-        self.text.get(BEFORE_ID.len()..self.id_end.into()).unwrap_or_default()
+        self.text
+            .get(BEFORE_ID.len()..self.id_end.into())
+            .unwrap_or_default()
     }
 
     /// Topic and link of a stored message. Without a topic, the message is from an inbox.
     #[doc(hidden)]
     pub fn stored(&self) -> Option<(Option<&str>, Link)> {
-        Some((self.fields.topic.as_deref(), self.link().filter(|_| !self.is_notice())?))
+        Some((
+            self.fields.topic.as_deref(),
+            self.link().filter(|_| !self.is_notice())?,
+        ))
     }
 
     /// Link of a stored message, or of the one that this message replaces.
@@ -213,7 +288,9 @@ impl PushTail {
     #[doc(hidden)]
     pub fn asks_for_ack(&self) -> bool {
         // The quotes of names are escaped, so only the data could contain these texts, too.
-        self.text.split_once(",\"data").is_some_and(|(head, _)| head.contains(",\"ack\":true"))
+        self.text
+            .split_once(",\"data")
+            .is_some_and(|(head, _)| head.contains(",\"ack\":true"))
     }
 
     /// Whether the message is dropped for a client that is away or behind.
@@ -232,7 +309,11 @@ impl PushTail {
     /// Memory that is freed when one client no longer needs the message, in bytes.
     #[inline]
     pub fn own_bytes(&self) -> usize {
-        if self.is_shared() && self.attempt() == 1 { 0 } else { self.text.len() }
+        if self.is_shared() && self.attempt() == 1 {
+            0
+        } else {
+            self.text.len()
+        }
     }
 
     /// Adds the bytes that no single client owns to a counter, once, for the life of this value.
@@ -254,10 +335,20 @@ impl PushTail {
     /// The same message for the next attempt. `None` if the text has no place for the number.
     pub fn next_attempt(&self) -> Option<Self> {
         let after_id = usize::from(self.id_end) + AFTER_ID.len();
-        let (before, rest) = self.text.split_at_checked(after_id).filter(|_| self.id_end > 0)?;
-        let rest = if self.fields.attempt.is_some() { rest.split_once(',')?.1 } else { rest };
+        let (before, rest) = self
+            .text
+            .split_at_checked(after_id)
+            .filter(|_| self.id_end > 0)?;
+        let rest = if self.fields.attempt.is_some() {
+            rest.split_once(',')?.1
+        } else {
+            rest
+        };
         let attempt = self.attempt().saturating_add(1);
-        let fields = TailFields { attempt: Some(attempt), ..self.fields.clone() };
+        let fields = TailFields {
+            attempt: Some(attempt),
+            ..self.fields.clone()
+        };
         let text = format!("{before}\"attempt\":{attempt},{rest}").into();
         Some(Self::from_parts(text, self.id_end, self.resolved, fields))
     }
@@ -271,9 +362,17 @@ impl PushTail {
                 data[name] = json!(**value);
             }
         }
-        let fields = TailFields { topic: None, event: Some(DROPPED_EVENT.into()), attempt: None, ..self.fields };
+        let fields = TailFields {
+            topic: None,
+            event: Some(DROPPED_EVENT.into()),
+            attempt: None,
+            ..self.fields
+        };
         let notice = Self::encode(self.id(), fields, false, &["\"data\":", &data.to_string()]);
-        (!self.is_notice()).then_some(Self { resolved: self.resolved, ..notice })
+        (!self.is_notice()).then_some(Self {
+            resolved: self.resolved,
+            ..notice
+        })
     }
 
     /// Whether this message replaces a rejected one.
@@ -287,8 +386,13 @@ type Head = SmallVec<[u8; 256]>;
 
 #[inline]
 fn field(to: &mut Head, name: &str, value: &str) {
-    ["\"", name, "\":"].iter().for_each(|part| to.extend_from_slice(part.as_bytes()));
-    if value.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
+    ["\"", name, "\":"]
+        .iter()
+        .for_each(|part| to.extend_from_slice(part.as_bytes()));
+    if value
+        .bytes()
+        .all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
+    {
         to.push(b'"');
         to.extend_from_slice(value.as_bytes());
         to.push(b'"');
@@ -302,7 +406,16 @@ fn field(to: &mut Head, name: &str, value: &str) {
 /// and the shared tail.
 #[inline]
 pub fn push_frame(seq: u64, granted: u64, tail: &PushTail) -> (PushHead, &str) {
-    (PushHead::new(&["{\"type\":\"push\",\"seq\":", itoa::Buffer::new().format(seq)], granted), &tail.text)
+    (
+        PushHead::new(
+            &[
+                "{\"type\":\"push\",\"seq\":",
+                itoa::Buffer::new().format(seq),
+            ],
+            granted,
+        ),
+        &tail.text,
+    )
 }
 
 /// Like [`push_frame`], for a call. A call has no place in the sequence of pushes.
@@ -321,7 +434,10 @@ pub struct PushHead {
 impl PushHead {
     #[inline]
     fn new(start: &[&str], granted: u64) -> Self {
-        let mut head = Self { text: [0; 80], length: 0 };
+        let mut head = Self {
+            text: [0; 80],
+            length: 0,
+        };
         start.iter().for_each(|part| head.add(part));
         head.add(",\"granted\":");
         head.add(itoa::Buffer::new().format(granted));
@@ -349,44 +465,91 @@ mod tests {
     fn a_push_frame_is_the_json_of_the_contract() {
         let tail = PushTail::new("m-1", None, Some("chat\"x"), ("data", "{\"a\":1}"), true);
         let (head, rest) = push_frame(42, 900, &tail);
-        let value: serde_json::Value = serde_json::from_slice(&[head.as_bytes(), rest.as_bytes()].concat()).unwrap();
+        let value: serde_json::Value =
+            serde_json::from_slice(&[head.as_bytes(), rest.as_bytes()].concat()).unwrap();
         let expected = serde_json::json!({"type":"push","id":"m-1","seq":42,"event":"chat\"x","data":{"a":1},"ack":true,"granted":900});
         assert_eq!(value, expected);
         assert_eq!(tail.id(), "m-1");
-        assert_eq!(push_frame(u64::MAX, u64::MAX, &tail).0.as_bytes().len(), 73, "the longest fits");
+        assert_eq!(
+            push_frame(u64::MAX, u64::MAX, &tail).0.as_bytes().len(),
+            73,
+            "the longest fits"
+        );
     }
     #[test]
     fn an_attempt_is_counted_in_the_text_of_the_message() {
-        let first = PushTail::new("m-1", Some("room"), Some("e"), ("data", "[1,2]"), true).shared(7);
+        let first =
+            PushTail::new("m-1", Some("room"), Some("e"), ("data", "[1,2]"), true).shared(7);
         assert_eq!((first.attempt(), first.own_bytes()), (1, 0));
-        let third = first.next_attempt().and_then(|second| second.next_attempt()).unwrap();
-        assert_eq!((third.attempt(), third.id(), third.resolved()), (3, "m-1", Some(7)));
-        assert_eq!(third.own_bytes(), third.bytes(), "it is a copy for one client");
+        let third = first
+            .next_attempt()
+            .and_then(|second| second.next_attempt())
+            .unwrap();
+        assert_eq!(
+            (third.attempt(), third.id(), third.resolved()),
+            (3, "m-1", Some(7))
+        );
+        assert_eq!(
+            third.own_bytes(),
+            third.bytes(),
+            "it is a copy for one client"
+        );
         let (head, rest) = push_frame(1, 2, &third);
-        let value: serde_json::Value = serde_json::from_slice(&[head.as_bytes(), rest.as_bytes()].concat()).unwrap();
-        assert_eq!((&value["attempt"], &value["topic"], &value["data"]), (&3.into(), &"room".into(), &json!([1, 2])));
+        let value: serde_json::Value =
+            serde_json::from_slice(&[head.as_bytes(), rest.as_bytes()].concat()).unwrap();
+        assert_eq!(
+            (&value["attempt"], &value["topic"], &value["data"]),
+            (&3.into(), &"room".into(), &json!([1, 2]))
+        );
         let endless = PushTail::new(&"x".repeat(70_000), None, None, ("data", "1"), false);
         assert_eq!((endless.attempt(), endless.next_attempt()), (1, None));
     }
 
     #[test]
     fn what_takes_the_place_of_a_message_names_it_and_is_never_replaced_itself() {
-        let message = PushTail::new("m-1", Some("room"), Some("e\""), ("data", &"1".repeat(5000)), true);
+        let message = PushTail::new(
+            "m-1",
+            Some("room"),
+            Some("e\""),
+            ("data", &"1".repeat(5000)),
+            true,
+        );
         let notice = message.next_attempt().unwrap().dropped(1009).unwrap();
         let (head, rest) = push_frame(1, 2, &notice);
-        let value: serde_json::Value = serde_json::from_slice(&[head.as_bytes(), rest.as_bytes()].concat()).unwrap();
-        assert_eq!((&value["id"], &value["event"]), (&json!("m-1"), &json!(DROPPED_EVENT)));
+        let value: serde_json::Value =
+            serde_json::from_slice(&[head.as_bytes(), rest.as_bytes()].concat()).unwrap();
+        assert_eq!(
+            (&value["id"], &value["event"]),
+            (&json!("m-1"), &json!(DROPPED_EVENT))
+        );
         let bytes = message.next_attempt().unwrap().bytes();
-        assert_eq!(value["data"], json!({"topic": "room", "event": "e\"", "bytes": bytes, "close_code": 1009}));
+        assert_eq!(
+            value["data"],
+            json!({"topic": "room", "event": "e\"", "bytes": bytes, "close_code": 1009})
+        );
         assert_eq!(notice.dropped(1003), None);
         assert_eq!(notice.next_attempt().unwrap().dropped(1003), None);
     }
 
     #[test]
     fn a_tail_is_the_same_at_another_gateway() {
-        let first = PushTail::new("m-1", Some("r\"é"), Some("e"), ("data", r#"{"attempt":7}"#), true).shared(7);
-        for tail in [first.next_attempt().unwrap(), first.dropped(1009).unwrap(), first] {
-            assert_eq!(serde_json::from_value::<PushTail>(serde_json::to_value(&tail).unwrap()).unwrap(), tail);
+        let first = PushTail::new(
+            "m-1",
+            Some("r\"é"),
+            Some("e"),
+            ("data", r#"{"attempt":7}"#),
+            true,
+        )
+        .shared(7);
+        for tail in [
+            first.next_attempt().unwrap(),
+            first.dropped(1009).unwrap(),
+            first,
+        ] {
+            assert_eq!(
+                serde_json::from_value::<PushTail>(serde_json::to_value(&tail).unwrap()).unwrap(),
+                tail
+            );
         }
     }
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use serde::de::value::Error;
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, MapAccess, SeqAccess,
-    VariantAccess, Visitor,
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer,
+    MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
 /// Names of an enum and of one of its variants.
@@ -25,7 +25,12 @@ pub(super) struct RandomValues {
 
 impl RandomValues {
     pub(super) fn new(seed: u64) -> Self {
-        Self { rng: fastrand::Rng::with_seed(seed), known: BTreeSet::new(), returned: BTreeSet::new(), chosen: vec![] }
+        Self {
+            rng: fastrand::Rng::with_seed(seed),
+            known: BTreeSet::new(),
+            returned: BTreeSet::new(),
+            chosen: vec![],
+        }
     }
 
     /// Makes a value. Types that check their contents take several attempts.
@@ -48,7 +53,11 @@ impl RandomValues {
     /// Number of at most `bits` bits: next to a power of two, or any below one.
     fn number(&mut self, bits: u32) -> u64 {
         let power = 1_u128 << self.rng.u32(0..=bits);
-        let number = if self.rng.bool() { power - 1 + self.rng.u128(0..3) } else { self.rng.u128(0..power) };
+        let number = if self.rng.bool() {
+            power - 1 + self.rng.u128(0..3)
+        } else {
+            self.rng.u128(0..power)
+        };
         u64::try_from(number.min((1 << bits) - 1)).unwrap()
     }
 
@@ -105,10 +114,18 @@ impl<'de> Deserializer<'de> for &mut RandomValues {
     }
 
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        if self.rng.bool() { visitor.visit_some(self) } else { visitor.visit_none() }
+        if self.rng.bool() {
+            visitor.visit_some(self)
+        } else {
+            visitor.visit_none()
+        }
     }
 
-    fn deserialize_newtype_struct<V: Visitor<'de>>(self, _: &str, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         visitor.visit_newtype_struct(self)
     }
 
@@ -122,15 +139,32 @@ impl<'de> Deserializer<'de> for &mut RandomValues {
         visitor.visit_map(Elements { values: self, left })
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Elements { values: self, left: length })
+    fn deserialize_tuple<V: Visitor<'de>>(
+        self,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_seq(Elements {
+            values: self,
+            left: length,
+        })
     }
 
-    fn deserialize_tuple_struct<V: Visitor<'de>>(self, _: &str, length: usize, visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        length: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         self.deserialize_tuple(length, visitor)
     }
 
-    fn deserialize_struct<V: Visitor<'de>>(self, _: &str, fields: &[&str], visitor: V) -> Result<V::Value, Error> {
+    fn deserialize_struct<V: Visitor<'de>>(
+        self,
+        _: &str,
+        fields: &[&str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         self.deserialize_tuple(fields.len(), visitor)
     }
 
@@ -140,8 +174,10 @@ impl<'de> Deserializer<'de> for &mut RandomValues {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.known.extend(variants.iter().map(|variant| (name, *variant)));
-        self.chosen.push((name, variants[self.rng.usize(0..variants.len())]));
+        self.known
+            .extend(variants.iter().map(|variant| (name, *variant)));
+        self.chosen
+            .push((name, variants[self.rng.usize(0..variants.len())]));
         visitor.visit_enum(self)
     }
 
@@ -159,8 +195,13 @@ struct Elements<'a> {
 impl<'de> SeqAccess<'de> for Elements<'_> {
     type Error = Error;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, Error> {
+        let Some(left) = self.left.checked_sub(1) else {
+            return Ok(None);
+        };
         self.left = left;
         seed.deserialize(&mut *self.values).map(Some)
     }
@@ -169,7 +210,10 @@ impl<'de> SeqAccess<'de> for Elements<'_> {
 impl<'de> MapAccess<'de> for Elements<'_> {
     type Error = Error;
 
-    fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
+    fn next_key_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, Error> {
         self.next_element_seed(seed)
     }
 
@@ -184,7 +228,10 @@ impl<'de> EnumAccess<'de> for &mut RandomValues {
 
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self), Error> {
         let (_, variant) = *self.chosen.last().unwrap();
-        Ok((seed.deserialize(IntoDeserializer::<Error>::into_deserializer(variant))?, self))
+        Ok((
+            seed.deserialize(IntoDeserializer::<Error>::into_deserializer(variant))?,
+            self,
+        ))
     }
 }
 
@@ -203,7 +250,11 @@ impl<'de> VariantAccess<'de> for &mut RandomValues {
         self.deserialize_tuple(length, visitor)
     }
 
-    fn struct_variant<V: Visitor<'de>>(self, fields: &[&str], visitor: V) -> Result<V::Value, Error> {
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        fields: &[&str],
+        visitor: V,
+    ) -> Result<V::Value, Error> {
         self.deserialize_tuple(fields.len(), visitor)
     }
 }

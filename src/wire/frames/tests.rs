@@ -18,12 +18,20 @@ fn round_trips<T: Frame + Debug + PartialEq>(make: impl Fn(&mut RandomValues) ->
     let mut cases = 0;
     while cases < CASES || !values.missing_variants().is_empty() {
         cases += 1;
-        assert!(cases < 50 * CASES, "no frame had {:?}", values.missing_variants());
+        assert!(
+            cases < 50 * CASES,
+            "no frame had {:?}",
+            values.missing_variants()
+        );
         let frame = make(&mut values);
         let bytes = encode(&frame)[4..].to_vec();
         assert_eq!(decode::<T>(&bytes).as_ref(), Ok(&frame));
         for damaged in [&bytes[..bytes.len() - 1], &[&bytes[..], &[0]].concat()] {
-            assert_ne!(decode::<T>(damaged).as_ref(), Ok(&frame), "every byte counts");
+            assert_ne!(
+                decode::<T>(damaged).as_ref(),
+                Ok(&frame),
+                "every byte counts"
+            );
         }
     }
 }
@@ -48,19 +56,34 @@ fn hellos_read_back() {
 
 #[test]
 fn requests_and_replies_read_back() {
-    round_trips(|values| RequestFrame { id: values.value(), request: values.value() });
+    round_trips(|values| RequestFrame {
+        id: values.value(),
+        request: values.value(),
+    });
     let same_bytes = |released: NumberedRequest| {
-        let (bytes, frame) = (postcard::to_allocvec(&released).unwrap(), RequestFrame::from(released));
+        let (bytes, frame) = (
+            postcard::to_allocvec(&released).unwrap(),
+            RequestFrame::from(released),
+        );
         assert_eq!(frame.append_to(Vec::new()).unwrap(), bytes, "{frame:?}");
         frame
     };
     round_trips(|values| {
-        same_bytes(NumberedRequest { id: values.value(), request: AnyRequest::First(values.value()) })
+        same_bytes(NumberedRequest {
+            id: values.value(),
+            request: AnyRequest::First(values.value()),
+        })
     });
     round_trips(|values| {
-        same_bytes(NumberedRequest { id: values.value(), request: AnyRequest::Later(values.value()) })
+        same_bytes(NumberedRequest {
+            id: values.value(),
+            request: AnyRequest::Later(values.value()),
+        })
     });
-    round_trips(|values| Reply { response: values.value(), term: values.value() });
+    round_trips(|values| Reply {
+        response: values.value(),
+        term: values.value(),
+    });
 }
 
 #[test]
@@ -73,7 +96,10 @@ fn watches_read_back() {
 
 #[test]
 fn deliveries_and_queries_read_back() {
-    round_trips(|values| DeliverFrame { deliver: values.value(), trace: values.value() });
+    round_trips(|values| DeliverFrame {
+        deliver: values.value(),
+        trace: values.value(),
+    });
     round_trips(RandomValues::value::<Delivered>);
     round_trips(|values| LinkRequest::Tagged(values.value()));
     round_trips(|values| LinkAnswer::Tagged(values.value()));

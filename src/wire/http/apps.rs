@@ -102,10 +102,21 @@ impl TryFrom<AppWebhookFields> for AppWebhookBody {
     type Error = String;
 
     fn try_from(
-        AppWebhookFields { url, headers, events, channel_prefix, batch }: AppWebhookFields,
+        AppWebhookFields {
+            url,
+            headers,
+            events,
+            channel_prefix,
+            batch,
+        }: AppWebhookFields,
     ) -> Result<Self, String> {
         let url = with_headers(&url, &headers).map_err(|why| format!("headers: {why}"))?;
-        Ok(Self { url, events, channel_prefix, batch })
+        Ok(Self {
+            url,
+            events,
+            channel_prefix,
+            batch,
+        })
     }
 }
 

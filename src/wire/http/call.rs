@@ -41,7 +41,11 @@ pub struct CallResponse {
     /// Id of the call, as the client saw it.
     pub id: String,
     /// Result of the client's handler: any JSON.
-    #[serde(default, deserialize_with = "super::present", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "super::present",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub reply: Option<Box<RawValue>>,
     /// Failure of the client's handler.
     #[serde(default, skip_serializing_if = "Option::is_none")]

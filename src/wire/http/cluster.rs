@@ -31,7 +31,11 @@ pub struct Gateway {
 
 /// Answer to `GET /v1/gateways`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Gateways"))]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "Gateways")
+)]
 pub struct GatewayList {
     /// Gateways with a live session.
     #[serde(flatten)]

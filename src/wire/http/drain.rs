@@ -21,7 +21,12 @@ impl Default for DrainBody {
     /// Most orchestrators wait one minute for a process to stop. Any other gateway can take 500
     /// clients per second beside its own work.
     fn default() -> Self {
-        Self { rate_per_s: 500, deadline_ms: 60_000, redirect_to: Vec::new(), jitter_ms: 5000 }
+        Self {
+            rate_per_s: 500,
+            deadline_ms: 60_000,
+            redirect_to: Vec::new(),
+            jitter_ms: 5000,
+        }
     }
 }
 

@@ -6,7 +6,11 @@ use switchboard_directory::{Epoch, Reason, Revision};
 
 /// Change of the directory. Fields that its type does not have are omitted.
 #[derive(Debug, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Event"))]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "Event")
+)]
 pub struct EventLine<'a> {
     /// Revision of the change.
     pub revision: Revision,

@@ -27,7 +27,10 @@ pub struct UserBody {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct HistoryBody {
     /// Events of the user in the format of a watch, the oldest first.
-    #[cfg_attr(all(feature = "schema", feature = "directory"), schemars(with = "Vec<super::EventLine<'static>>"))]
+    #[cfg_attr(
+        all(feature = "schema", feature = "directory"),
+        schemars(with = "Vec<super::EventLine<'static>>")
+    )]
     pub events: Vec<Box<RawValue>>,
     /// The list has all events after this revision, and none up to it.
     pub oldest_revision: u64,

@@ -52,7 +52,13 @@ pub enum StoreState {
 
 impl StoreState {
     /// All states.
-    pub const ALL: [Self; 5] = [Self::Ready, Self::Paused, Self::Full, Self::Unavailable, Self::Unknown];
+    pub const ALL: [Self; 5] = [
+        Self::Ready,
+        Self::Paused,
+        Self::Full,
+        Self::Unavailable,
+        Self::Unknown,
+    ];
 
     /// Name in JSON and in metrics.
     #[must_use]

@@ -32,7 +32,11 @@ pub struct StoredMessageBody {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub event: Option<String>,
     /// Payload: any JSON. Either this field or `data_b64` is set.
-    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        default,
+        deserialize_with = "present",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub data: Option<RawValueEq>,
     /// Payload: binary data in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]

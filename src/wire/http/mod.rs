@@ -40,30 +40,38 @@ pub use apps::{AppBody, AppDetails, AppId, AppList, AppWebhookBody, RotateBody};
 pub use audit::{AuditEntry, AuditList};
 pub use call::{CallBody, CallResponse, HandlerError};
 pub use cluster::{
-    AddMemberBody, Cluster, Gateway, GatewayList, Gateways, Info, LeaderAnswer, Member, MemberAnswer, MemberRemoved,
-    MemberRole, ReconnectBackoff, TransferLeaderBody,
+    AddMemberBody, Cluster, Gateway, GatewayList, Gateways, Info, LeaderAnswer, Member,
+    MemberAnswer, MemberRemoved, MemberRole, ReconnectBackoff, TransferLeaderBody,
 };
-pub use control::{BanAnswer, BanBody, BanList, BannedBody, DisconnectAnswer, DisconnectBody, MetaAnswer};
+pub use control::{
+    BanAnswer, BanBody, BanList, BannedBody, DisconnectAnswer, DisconnectBody, MetaAnswer,
+};
 pub use drain::{DrainAnswer, DrainBody};
 pub use error::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
 #[cfg(feature = "directory")]
 pub use events::EventLine;
 pub use keys::{KeyBody, KeyCreated, KeyDetails, KeyList};
 pub use logout::{LogoutAnswer, LogoutBody};
-pub use lookup::{ConnectionBody, ConnectionList, HistoryBody, Stats, UserBody, UsersBody, UsersQuery};
+pub use lookup::{
+    ConnectionBody, ConnectionList, HistoryBody, Stats, UserBody, UsersBody, UsersQuery,
+};
 pub use message_backup::MessagesRestored;
 pub use message_rules::{
     KEEP_MESSAGES_HEADER, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody,
     MessageStoreCompacted, MessageStoreDetails, MessageStoreMoved, StoreEngine,
 };
 pub use message_store::{MessageStoreReport, StoreState};
-pub use messages::{AppStreams, MessagePage, MessagesDeleted, StoredMessageBody, StreamDetails, StreamList};
-pub use push::{PushAnswer, PushBatchAnswer, PushOutcome, PushResult, PushTarget, UserPushed, UsersPushAnswer};
+pub use messages::{
+    AppStreams, MessagePage, MessagesDeleted, StoredMessageBody, StreamDetails, StreamList,
+};
+pub use push::{
+    PushAnswer, PushBatchAnswer, PushOutcome, PushResult, PushTarget, UserPushed, UsersPushAnswer,
+};
 pub use push_bodies::{PushBatch, PushBody, PushItem, UsersPushBody, storing};
 pub use push_stats::{FailingGateway, OutageCause, PushCounts, PushOutage, PushResults, PushStats};
 pub use sessions::{
-    BatchAnswer, DeliverAnswer, DeliverBody, DeliverManyAnswer, DeliverResult, EndSessionBody, OpAnswer,
-    OpenSessionBody, ReleaseBody, ReleaseRequest, RenewAnswer, RenewBody, SessionBody,
+    BatchAnswer, DeliverAnswer, DeliverBody, DeliverManyAnswer, DeliverResult, EndSessionBody,
+    OpAnswer, OpenSessionBody, ReleaseBody, ReleaseRequest, RenewAnswer, RenewBody, SessionBody,
 };
 #[cfg(feature = "directory")]
 pub use sessions::{BatchBody, OpBody};
@@ -72,12 +80,16 @@ pub use state::{INVARIANTS_HOLD, SnapshotTaken, StateHash, cluster_id, hex};
 pub use sync::{SyncAnswer, SyncBody};
 pub use tenancy::{APP_HEADER, InApp};
 pub use topics::{
-    SubscribeAnswer, SubscribeBody, SubscribeRefused, TopicBody, TopicCount, TopicList, TopicMember, TopicMembers,
+    SubscribeAnswer, SubscribeBody, SubscribeRefused, TopicBody, TopicCount, TopicList,
+    TopicMember, TopicMembers,
 };
 #[cfg(feature = "directory")]
-pub use upstream::{AdmissionBody, UpstreamAnswer, UpstreamBody, UpstreamError, UpstreamKind, UpstreamRefusal};
+pub use upstream::{
+    AdmissionBody, UpstreamAnswer, UpstreamBody, UpstreamError, UpstreamKind, UpstreamRefusal,
+};
 pub use webhooks::{
-    DeadLetterBody, DeadLetters, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing, WebhookList, WebhookStatus,
+    DeadLetterBody, DeadLetters, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
+    WebhookList, WebhookStatus,
 };
 
 /// Deserializes an optional field whose `null` is a value like any other.

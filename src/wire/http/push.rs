@@ -96,15 +96,21 @@ impl PushAnswer {
     /// # Errors
     /// If a reply has another form.
     pub fn replies<T: DeserializeOwned>(&self) -> serde_json::Result<Vec<T>> {
-        let replies = self.results.iter().filter_map(|result| result.reply.as_ref());
-        replies.map(|reply| serde_json::from_str(reply.0.get())).collect()
+        let replies = self
+            .results
+            .iter()
+            .filter_map(|result| result.reply.as_ref());
+        replies
+            .map(|reply| serde_json::from_str(reply.0.get()))
+            .collect()
     }
 }
 
 /// Adds the field `stale` of the HTTP API, which the released structs have no place for.
 #[cfg(feature = "schema")]
 fn describe_stale(schema: &mut schemars::Schema) {
-    let description = "`true` if no majority has confirmed the view: the push may have missed new clients.";
+    let description =
+        "`true` if no majority has confirmed the view: the push may have missed new clients.";
     if let Some(properties) = schema.get_mut("properties") {
         properties["stale"] = serde_json::json!({ "type": "boolean", "description": description });
     }
@@ -113,7 +119,8 @@ fn describe_stale(schema: &mut schemars::Schema) {
 /// Adds the fields of a stored push, likewise.
 #[cfg(feature = "schema")]
 fn describe_stored(schema: &mut schemars::Schema) {
-    let offline = "With `position`: whether nobody is connected, which is exact. Absent if that is unknown.";
+    let offline =
+        "With `position`: whether nobody is connected, which is exact. Absent if that is unknown.";
     if let Some(properties) = schema.get_mut("properties") {
         properties["position"] =
             serde_json::json!({ "type": "string", "description": "Position of a stored message." });
@@ -124,9 +131,11 @@ fn describe_stored(schema: &mut schemars::Schema) {
 /// Adds the number of acknowledgements that lack their reply, likewise.
 #[cfg(feature = "schema")]
 fn describe_reply_errors(schema: &mut schemars::Schema) {
-    let description = "Number of connections that have acknowledged the message, and whose reply is lacking.";
+    let description =
+        "Number of connections that have acknowledged the message, and whose reply is lacking.";
     if let Some(properties) = schema.get_mut("properties") {
-        properties["reply_errors"] = serde_json::json!({ "type": "integer", "minimum": 0, "description": description });
+        properties["reply_errors"] =
+            serde_json::json!({ "type": "integer", "minimum": 0, "description": description });
     }
 }
 
@@ -134,7 +143,13 @@ fn describe_reply_errors(schema: &mut schemars::Schema) {
 #[cfg(feature = "schema")]
 fn describe_reply_error(schema: &mut schemars::Schema) {
     let description = "With the status `acked`: reason why the reply of the client is lacking.";
-    let reasons = ["missing", "listener_failed", "too_large", "invalid", "dropped"];
+    let reasons = [
+        "missing",
+        "listener_failed",
+        "too_large",
+        "invalid",
+        "dropped",
+    ];
     if let Some(properties) = schema.get_mut("properties") {
         properties["reply_error"] =
             serde_json::json!({ "type": "string", "enum": reasons, "description": description });

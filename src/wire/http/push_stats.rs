@@ -7,7 +7,11 @@ use super::TargetStatus;
 
 /// Answer to `GET /v1/cluster/pushes`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "PushStats"))]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "PushStats")
+)]
 pub struct PushResults {
     /// Numbers of pushes, and the gateways at which they fail.
     #[serde(flatten)]

@@ -109,7 +109,11 @@ impl ReleaseRequest {
     #[must_use]
     pub fn new(id: ConnectionId, release: &Release) -> Self {
         let Release { code, reason } = release;
-        Self { connection: id.to_string(), code: *code, reason: reason.as_deref().map(str::to_owned) }
+        Self {
+            connection: id.to_string(),
+            code: *code,
+            reason: reason.as_deref().map(str::to_owned),
+        }
     }
 }
 
@@ -267,7 +271,10 @@ pub struct DeliverBody {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub event: Option<String>,
     /// Payload: any JSON.
-    #[serde(deserialize_with = "super::present", skip_serializing_if = "Option::is_none")]
+    #[serde(
+        deserialize_with = "super::present",
+        skip_serializing_if = "Option::is_none"
+    )]
     pub data: Option<Box<RawValue>>,
     /// Payload: binary data in base64.
     #[serde(skip_serializing_if = "Option::is_none")]

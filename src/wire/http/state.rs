@@ -26,7 +26,10 @@ pub struct StateHash {
 impl StateHash {
     /// First 52 bits of the hash, which a metric can represent exactly.
     pub fn metric(&self) -> u64 {
-        self.sha256.get(..13).and_then(|digits| u64::from_str_radix(digits, 16).ok()).unwrap_or(0)
+        self.sha256
+            .get(..13)
+            .and_then(|digits| u64::from_str_radix(digits, 16).ok())
+            .unwrap_or(0)
     }
 }
 
@@ -55,7 +58,13 @@ mod tests {
     #[test]
     fn a_metric_shows_as_much_of_a_hash_as_it_can_exactly() {
         let sha256 = hex(&[0xff; 32]);
-        let hash = StateHash { revision: 1, sha256, connections: 0, sessions: 0, invariants: None };
+        let hash = StateHash {
+            revision: 1,
+            sha256,
+            connections: 0,
+            sessions: 0,
+            invariants: None,
+        };
         assert_eq!(hash.metric(), (1 << 52) - 1);
         assert_eq!(cluster_id(0xab), "00000000000000ab");
     }

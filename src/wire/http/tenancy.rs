@@ -7,7 +7,11 @@ pub const APP_HEADER: &str = "switchboard-app";
 
 /// Object with the app that it belongs to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "{T}"))]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "{T}")
+)]
 pub struct InApp<T> {
     /// Fields of the object.
     #[serde(flatten)]
@@ -20,6 +24,9 @@ pub struct InApp<T> {
 impl<T> InApp<T> {
     /// Adds an app to an object; `None` is the default app.
     pub fn new(app: Option<&str>, value: T) -> Self {
-        Self { value, app: app.map(str::to_owned) }
+        Self {
+            value,
+            app: app.map(str::to_owned),
+        }
     }
 }

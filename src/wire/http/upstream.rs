@@ -59,7 +59,22 @@ impl<'a> UpstreamBody<'a> {
         gateway: &'a str,
     ) -> Self {
         let (event, data, remote, meta, former, reason, code, at) = Default::default();
-        Self { kind, user, device, connection, granted, gateway, event, data, remote, meta, former, reason, code, at }
+        Self {
+            kind,
+            user,
+            device,
+            connection,
+            granted,
+            gateway,
+            event,
+            data,
+            remote,
+            meta,
+            former,
+            reason,
+            code,
+            at,
+        }
     }
 }
 

@@ -26,7 +26,10 @@ pub struct WebhookBody {
     pub secret: Option<String>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde hands references over")]
+#[expect(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde hands references over"
+)]
 fn is_zero(number: &u32) -> bool {
     *number == 0
 }
@@ -127,7 +130,10 @@ pub struct DeadLetters {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct DeadLetterBody {
     /// Refused change. Its `revision` and `n` are its mark.
-    #[cfg_attr(all(feature = "schema", feature = "directory"), schemars(with = "super::EventLine<'static>"))]
+    #[cfg_attr(
+        all(feature = "schema", feature = "directory"),
+        schemars(with = "super::EventLine<'static>")
+    )]
     pub event: Box<RawValue>,
     /// Time at which the change was given up.
     pub at: String,

@@ -20,7 +20,9 @@ const UNKNOWN_USER: &str = "pusher:";
 /// Gives the client events in a batch their senders.
 pub(super) fn with_senders(mut batch: DeliveryBatch) -> DeliveryBatch {
     for delivery in &mut batch.deliveries {
-        let Some(connection) = unnamed_sender(delivery) else { continue };
+        let Some(connection) = unnamed_sender(delivery) else {
+            continue;
+        };
 
         let message = Arc::make_mut(&mut delivery.message);
         message.pusher_origin = Some(PusherOrigin::Client);
@@ -31,8 +33,12 @@ pub(super) fn with_senders(mut batch: DeliveryBatch) -> DeliveryBatch {
 }
 
 fn unnamed_sender(Delivery { message, to, .. }: &Delivery) -> Option<ConnectionId> {
-    let Recipients::Broadcast(filter) = to else { return None };
-    let [connection] = filter.except[..] else { return None };
+    let Recipients::Broadcast(filter) = to else {
+        return None;
+    };
+    let [connection] = filter.except[..] else {
+        return None;
+    };
     let (app, channel) = scope::split(message.topic.as_deref()?);
 
     let is_unnamed = message.pusher_origin.is_none() && message.sender_connection.is_none();

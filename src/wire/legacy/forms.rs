@@ -1,6 +1,9 @@
 //! Positional forms of the versions 3 to 13, under their released names. They never change.
 
-#![expect(missing_docs, reason = "`delivery` and `recovery` describe the same fields")]
+#![expect(
+    missing_docs,
+    reason = "`delivery` and `recovery` describe the same fields"
+)]
 
 use std::sync::Arc;
 
@@ -61,7 +64,10 @@ pub struct DeliverFrame {
 
 impl From<Deliver> for DeliverFrame {
     fn from(deliver: Deliver) -> Self {
-        Self { deliver, trace: None }
+        Self {
+            deliver,
+            trace: None,
+        }
     }
 }
 
@@ -70,13 +76,23 @@ impl Frame for DeliverFrame {
 
     fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
         let bytes = self.deliver.append_to(bytes)?;
-        self.trace.iter().try_fold(bytes, |bytes, trace| to_extend(trace, bytes))
+        self.trace
+            .iter()
+            .try_fold(bytes, |bytes, trace| to_extend(trace, bytes))
     }
 
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
         match Deliver::take_from(bytes)? {
             (deliver, []) => Ok((deliver.into(), &[])),
-            (deliver, rest) => take_from_bytes(rest).map(|(trace, rest)| (Self { deliver, trace: Some(trace) }, rest)),
+            (deliver, rest) => take_from_bytes(rest).map(|(trace, rest)| {
+                (
+                    Self {
+                        deliver,
+                        trace: Some(trace),
+                    },
+                    rest,
+                )
+            }),
         }
     }
 }

@@ -16,25 +16,69 @@ impl Link {
     /// Link in the id of a message; `None` if the message is not stored.
     pub fn of_message_id(id: &str) -> Option<Self> {
         // A sender can be any text.
-        let (_, link) = id.split_once('.').filter(|(plain_id, _)| !plain_id.contains('@'))?;
+        let (_, link) = id
+            .split_once('.')
+            .filter(|(plain_id, _)| !plain_id.contains('@'))?;
         let (position, previous_tag) = link.split_once('.')?;
-        Some(Self { position: position.parse().ok()?, previous_tag: tag_of(previous_tag)? })
+        Some(Self {
+            position: position.parse().ok()?,
+            previous_tag: tag_of(previous_tag)?,
+        })
     }
 }
 
 impl From<&forms::Message> for Message {
     fn from(message: &forms::Message) -> Self {
-        let forms::Message { id, topic, event, data, ack, timeout_ms, keep_ms } = message.clone();
-        let plain = Self { id: (*id).into(), topic, event, data, ack, timeout_ms, keep_ms, ..Self::default() };
+        let forms::Message {
+            id,
+            topic,
+            event,
+            data,
+            ack,
+            timeout_ms,
+            keep_ms,
+        } = message.clone();
+        let plain = Self {
+            id: (*id).into(),
+            topic,
+            event,
+            data,
+            ack,
+            timeout_ms,
+            keep_ms,
+            ..Self::default()
+        };
         let sender = id.split_once('@').map(|(_, sender)| sender.into());
-        Self { is_keyed: id.starts_with(KEYED_PREFIX), link: Link::of_message_id(&id), sender, ..plain }
+        Self {
+            is_keyed: id.starts_with(KEYED_PREFIX),
+            link: Link::of_message_id(&id),
+            sender,
+            ..plain
+        }
     }
 }
 
 impl From<&Message> for forms::Message {
     fn from(message: &Message) -> Self {
-        let Message { id, topic, event, data, ack, timeout_ms, keep_ms, .. } = message.clone();
-        Self { id: (*id).into(), topic, event, data, ack, timeout_ms, keep_ms }
+        let Message {
+            id,
+            topic,
+            event,
+            data,
+            ack,
+            timeout_ms,
+            keep_ms,
+            ..
+        } = message.clone();
+        Self {
+            id: (*id).into(),
+            topic,
+            event,
+            data,
+            ack,
+            timeout_ms,
+            keep_ms,
+        }
     }
 }
 
@@ -47,7 +91,13 @@ pub(crate) struct TailText {
 }
 
 impl From<TailText> for PushTail {
-    fn from(TailText { text, id_end, resolved }: TailText) -> Self {
+    fn from(
+        TailText {
+            text,
+            id_end,
+            resolved,
+        }: TailText,
+    ) -> Self {
         let fields: TailFields = serde_json::from_str(&format!("{{{text}")).unwrap_or_default();
         let mut tail = Self::from_parts(text, id_end, resolved, TailFields::default());
         tail.fields = fields.with_id(tail.id());
@@ -57,15 +107,29 @@ impl From<TailText> for PushTail {
 
 impl TailFields {
     fn with_id(self, id: &str) -> Self {
-        Self { is_keyed: id.starts_with(KEYED_PREFIX), link: Link::of_message_id(id), ..self }
+        Self {
+            is_keyed: id.starts_with(KEYED_PREFIX),
+            link: Link::of_message_id(id),
+            ..self
+        }
     }
 }
 
 impl PushTail {
     /// Encodes the shared part. `data` is `("data", JSON text)` or `("data_b64", JSON string)`, and
     /// is copied unchanged.
-    pub fn new(id: &str, topic: Option<&str>, event: Option<&str>, data: (&str, &str), ack: bool) -> Self {
-        let fields = TailFields { topic: topic.map(Into::into), event: event.map(Into::into), ..TailFields::default() };
+    pub fn new(
+        id: &str,
+        topic: Option<&str>,
+        event: Option<&str>,
+        data: (&str, &str),
+        ack: bool,
+    ) -> Self {
+        let fields = TailFields {
+            topic: topic.map(Into::into),
+            event: event.map(Into::into),
+            ..TailFields::default()
+        };
         Self::encode(id, fields.with_id(id), ack, &["\"", data.0, "\":", data.1])
     }
 }

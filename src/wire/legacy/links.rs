@@ -11,8 +11,9 @@ use switchboard_runtime::net::framed::Frame;
 use super::client_events::with_senders;
 use super::forms::{self, Deliver, DeliverFrame, Delivered, Pick, Reached, Targets, Whereabouts};
 use crate::delivery::{
-    Batch, BatchResults, BroadcastFilter, BroadcastTotals, Delivery, DeliveryBatch, DeliveryFailure, DeliveryResult,
-    DetachedRecipients, Message, PusherOrigin, Receipt, Recipients,
+    Batch, BatchResults, BroadcastFilter, BroadcastTotals, Delivery, DeliveryBatch,
+    DeliveryFailure, DeliveryResult, DetachedRecipients, Message, PusherOrigin, Receipt,
+    Recipients,
 };
 use crate::peer::FRAME_BYTES_MAX;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
@@ -52,7 +53,11 @@ pub enum LinkAnswer {
 impl LinkRequest {
     /// Deliveries of each frame on a link with this version.
     pub fn split(version: u8, deliveries: &[Delivery]) -> impl Iterator<Item = &[Delivery]> {
-        deliveries.chunks(if Self::are_ordered(version) { 1 } else { usize::MAX })
+        deliveries.chunks(if Self::are_ordered(version) {
+            1
+        } else {
+            usize::MAX
+        })
     }
 
     /// Whether a gateway with this version can take these deliveries. An earlier one would drop the
@@ -60,8 +65,9 @@ impl LinkRequest {
     /// Client events of the Pusher protocol pass: such a gateway has always had them, and their
     /// names mark them.
     pub fn fits(version: u8, deliveries: &[Delivery]) -> bool {
-        let needs_sender =
-            |of: &Message| of.sender_connection.is_some() && of.pusher_origin != Some(PusherOrigin::Client);
+        let needs_sender = |of: &Message| {
+            of.sender_connection.is_some() && of.pusher_origin != Some(PusherOrigin::Client)
+        };
         version >= TAGGED_FRAMES || !deliveries.iter().any(|of| needs_sender(&of.message))
     }
 
@@ -74,7 +80,10 @@ impl LinkRequest {
     pub fn new(version: u8, id: u64, deliveries: &[Delivery], trace: Option<&Arc<Trace>>) -> Self {
         let trace = trace.filter(|_| version >= TRACES).cloned();
         match deliveries {
-            [one] if version < TAGGED_FRAMES => Self::Positional(DeliverFrame { deliver: deliver(id, one), trace }),
+            [one] if version < TAGGED_FRAMES => Self::Positional(DeliverFrame {
+                deliver: deliver(id, one),
+                trace,
+            }),
             _ => Self::Tagged(DeliveryBatch {
                 id,
                 deliveries: deliveries.iter().cloned().collect(),
@@ -94,48 +103,100 @@ impl LinkRequest {
     }
 }
 
-fn deliver(id: u64, Delivery { message, to, resolved, .. }: &Delivery) -> Deliver {
+fn deliver(
+    id: u64,
+    Delivery {
+        message,
+        to,
+        resolved,
+        ..
+    }: &Delivery,
+) -> Deliver {
     let (link, mut message) = (message.link, forms::Message::from(&**message));
     let targets = match to.clone() {
         Recipients::Connections(connections) => Targets::Each(connections.into_vec()),
         Recipients::Broadcast(filter) => {
-            let BroadcastFilter { devices, except, rate_per_s, .. } = Arc::unwrap_or_clone(filter);
-            Targets::Many(Pick { devices: devices.to_vec(), except: except.to_vec(), rate_per_s })
+            let BroadcastFilter {
+                devices,
+                except,
+                rate_per_s,
+                ..
+            } = Arc::unwrap_or_clone(filter);
+            Targets::Many(Pick {
+                devices: devices.to_vec(),
+                except: except.to_vec(),
+                rate_per_s,
+            })
         }
         Recipients::Detached(detached) => {
             if !detached.may_wait {
                 let id = link.map_or_else(|| MISSED.into(), |link| link.message_id(MISSED).into());
-                message = forms::Message { id, ack: Ack::None, keep_ms: 0, ..message };
+                message = forms::Message {
+                    id,
+                    ack: Ack::None,
+                    keep_ms: 0,
+                    ..message
+                };
             }
             Targets::Away(detached.devices.to_vec(), detached.connections)
         }
     };
-    Deliver { id, message: Arc::new(message), targets, resolved: *resolved }
+    Deliver {
+        id,
+        message: Arc::new(message),
+        targets,
+        resolved: *resolved,
+    }
 }
 
 impl From<LinkRequest> for DeliveryBatch {
     fn from(request: LinkRequest) -> Self {
-        let DeliverFrame { deliver: Deliver { id, message, targets, resolved }, trace } = match request {
+        let DeliverFrame {
+            deliver:
+                Deliver {
+                    id,
+                    message,
+                    targets,
+                    resolved,
+                },
+            trace,
+        } = match request {
             LinkRequest::Tagged(batch) => return with_senders(batch),
             LinkRequest::Positional(frame) => frame,
         };
         let to = match targets {
             Targets::Each(connections) => Recipients::Connections(connections.into()),
-            Targets::Many(Pick { devices, except, rate_per_s }) => Recipients::Broadcast(Arc::new(BroadcastFilter {
+            Targets::Many(Pick {
+                devices,
+                except,
+                rate_per_s,
+            }) => Recipients::Broadcast(Arc::new(BroadcastFilter {
                 devices: devices.into(),
                 except: except.into(),
                 rate_per_s,
                 ..Default::default()
             })),
-            Targets::Away(devices, connections) => Recipients::Detached(Box::new(DetachedRecipients {
-                connections,
-                devices: devices.into(),
-                may_wait: message.keep_ms > 0,
-            })),
+            Targets::Away(devices, connections) => {
+                Recipients::Detached(Box::new(DetachedRecipients {
+                    connections,
+                    devices: devices.into(),
+                    may_wait: message.keep_ms > 0,
+                }))
+            }
         };
         let message = Arc::new(Message::from(&*message));
-        let deliveries = smallvec![Delivery { message, to, resolved, granted: 0 }];
-        with_senders(Self { id, deliveries, trace, stream: None })
+        let deliveries = smallvec![Delivery {
+            message,
+            to,
+            resolved,
+            granted: 0
+        }];
+        with_senders(Self {
+            id,
+            deliveries,
+            trace,
+            stream: None,
+        })
     }
 }
 
@@ -144,11 +205,23 @@ impl LinkAnswer {
     /// lacking: a sender that knows no errors of replies gets `Timeout` for these connections.
     pub fn new(version: u8, batch: &DeliveryBatch, mut results: Batch<DeliveryResult>) -> Self {
         let id = batch.id;
-        if let ([delivery], [result], true) = (&*batch.deliveries, &mut *results, version < TAGGED_FRAMES) {
-            fit(std::slice::from_mut(result), FRAME_BYTES_MAX, OVERHEAD.0, |cut| cut.status = TargetStatus::Timeout);
-            return Self::Positional(Delivered { id, delivery: delivered(version, &delivery.to, result) });
+        if let ([delivery], [result], true) =
+            (&*batch.deliveries, &mut *results, version < TAGGED_FRAMES)
+        {
+            fit(
+                std::slice::from_mut(result),
+                FRAME_BYTES_MAX,
+                OVERHEAD.0,
+                |cut| cut.status = TargetStatus::Timeout,
+            );
+            return Self::Positional(Delivered {
+                id,
+                delivery: delivered(version, &delivery.to, result),
+            });
         }
-        fit(&mut results, tagged::FRAME_BYTES_MAX, OVERHEAD.1, |cut| cut.reply = Some(Err(ReplyError::TooLarge)));
+        fit(&mut results, tagged::FRAME_BYTES_MAX, OVERHEAD.1, |cut| {
+            cut.reply = Some(Err(ReplyError::TooLarge))
+        });
         Self::Tagged(BatchResults { id, results })
     }
 
@@ -162,17 +235,26 @@ impl LinkAnswer {
     pub fn into_results(self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
         match self {
             Self::Tagged(answer) => answer.results,
-            Self::Positional(answer) => smallvec![result(answer.delivery, deliveries[0].connections())],
+            Self::Positional(answer) => {
+                smallvec![result(answer.delivery, deliveries[0].connections())]
+            }
         }
     }
 }
 
 /// Removes the replies that do not fit into `bytes_max`, and passes their receipts to `cut`.
-fn fit(results: &mut [DeliveryResult], bytes_max: usize, overhead: usize, cut: impl Fn(&mut Receipt)) {
+fn fit(
+    results: &mut [DeliveryResult],
+    bytes_max: usize,
+    overhead: usize,
+    cut: impl Fn(&mut Receipt),
+) {
     let entries: usize = results.iter().map(|result| 2 + result.receipts.len()).sum();
     let mut room = bytes_max.saturating_sub(entries * overhead);
     for receipt in results.iter_mut().flat_map(|result| &mut result.receipts) {
-        let Some(Ok(reply)) = &receipt.reply else { continue };
+        let Some(Ok(reply)) = &receipt.reply else {
+            continue;
+        };
         match room.checked_sub(reply.len()) {
             Some(rest) => room = rest,
             None => {
@@ -198,16 +280,42 @@ fn delivered(version: u8, to: &Recipients, result: &DeliveryResult) -> forms::De
         (Some(DeliveryFailure::Busy), ..) => forms::Delivery::Busy,
         // An empty list of statuses stands for a reused key.
         (Some(_), ..) => forms::Delivery::Each(Vec::new()),
-        (None, Some(&BroadcastTotals { delivered, failed, excepted, queued, .. }), _) => {
-            let results = receipts.map(|receipt| (receipt.id, status(receipt))).collect();
-            forms::Delivery::Many(Reached { delivered, failed, excepted, queued, results })
+        (
+            None,
+            Some(&BroadcastTotals {
+                delivered,
+                failed,
+                excepted,
+                queued,
+                ..
+            }),
+            _,
+        ) => {
+            let results = receipts
+                .map(|receipt| (receipt.id, status(receipt)))
+                .collect();
+            forms::Delivery::Many(Reached {
+                delivered,
+                failed,
+                excepted,
+                queued,
+                results,
+            })
         }
-        (None, None, Recipients::Detached(_)) => forms::Delivery::Away(receipts.map(whereabouts).collect()),
+        (None, None, Recipients::Detached(_)) => {
+            forms::Delivery::Away(receipts.map(whereabouts).collect())
+        }
         (None, None, _) => {
-            let reply = |(index, receipt): (u32, &Receipt)| Some((index, receipt.reply.clone()?.ok()?));
-            let (statuses, replies) = (receipts.clone().map(status).collect(), (0..).zip(receipts).filter_map(reply));
+            let reply =
+                |(index, receipt): (u32, &Receipt)| Some((index, receipt.reply.clone()?.ok()?));
+            let (statuses, replies) = (
+                receipts.clone().map(status).collect(),
+                (0..).zip(receipts).filter_map(reply),
+            );
             match replies.collect::<Vec<_>>() {
-                replies if replies.is_empty() || version < REPLIES => forms::Delivery::Each(statuses),
+                replies if replies.is_empty() || version < REPLIES => {
+                    forms::Delivery::Each(statuses)
+                }
                 replies => forms::Delivery::Replied { statuses, replies },
             }
         }
@@ -221,23 +329,47 @@ fn result(delivery: forms::Delivery, connections: &[ConnectionId]) -> DeliveryRe
         forms::Delivery::Each(statuses) if statuses.is_empty() => DeliveryFailure::KeyReused.into(),
         forms::Delivery::Each(statuses) => connections.iter().zip(statuses).map(receipt).collect(),
         forms::Delivery::Replied { statuses, replies } => {
-            let mut result: DeliveryResult = connections.iter().zip(statuses).map(receipt).collect();
+            let mut result: DeliveryResult =
+                connections.iter().zip(statuses).map(receipt).collect();
             for (index, reply) in replies {
-                result.receipts.get_mut(index as usize).into_iter().for_each(|of| of.reply = Some(Ok(reply.clone())));
+                result
+                    .receipts
+                    .get_mut(index as usize)
+                    .into_iter()
+                    .for_each(|of| of.reply = Some(Ok(reply.clone())));
             }
             result
         }
         forms::Delivery::Away(all) => {
             let detached = |(id, whereabouts): (&ConnectionId, Whereabouts)| match whereabouts {
                 Whereabouts::Away => Receipt::new(*id, TargetStatus::Queued),
-                Whereabouts::Moved(to) => Receipt { moved_to: Some(to), ..Receipt::new(*id, TargetStatus::Gone) },
+                Whereabouts::Moved(to) => Receipt {
+                    moved_to: Some(to),
+                    ..Receipt::new(*id, TargetStatus::Gone)
+                },
                 Whereabouts::Unknown => Receipt::new(*id, TargetStatus::Gone),
             };
             connections.iter().zip(all).map(detached).collect()
         }
-        forms::Delivery::Many(Reached { delivered, failed, excepted, queued, results }) => DeliveryResult {
-            receipts: results.into_iter().map(|(id, status)| Receipt::new(id, status)).collect(),
-            ..BroadcastTotals { delivered, failed, excepted, queued, ..BroadcastTotals::default() }.into()
+        forms::Delivery::Many(Reached {
+            delivered,
+            failed,
+            excepted,
+            queued,
+            results,
+        }) => DeliveryResult {
+            receipts: results
+                .into_iter()
+                .map(|(id, status)| Receipt::new(id, status))
+                .collect(),
+            ..BroadcastTotals {
+                delivered,
+                failed,
+                excepted,
+                queued,
+                ..BroadcastTotals::default()
+            }
+            .into()
         },
     }
 }

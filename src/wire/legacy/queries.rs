@@ -40,7 +40,10 @@ impl QueryRequest {
     pub fn new(version: u8, id: u64, ask: GatewayAsk) -> Self {
         let ask = match ask {
             ask if version >= TAGGED_FRAMES => return Self::Tagged(GatewayRequest { id, ask }),
-            GatewayAsk::LastEvent { topic, store } => GatewayAsk::Cache { topic, store: store.map(Into::into) },
+            GatewayAsk::LastEvent { topic, store } => GatewayAsk::Cache {
+                topic,
+                store: store.map(Into::into),
+            },
             ask => ask,
         };
         Self::Positional(GatewayRequest { id, ask })
@@ -52,9 +55,13 @@ impl From<QueryRequest> for GatewayRequest {
         (QueryRequest::Tagged(Self { id, ask }) | QueryRequest::Positional(Self { id, ask })): QueryRequest,
     ) -> Self {
         match ask {
-            GatewayAsk::Cache { topic, store } => {
-                Self { id, ask: GatewayAsk::LastEvent { topic, store: store.map(Into::into) } }
-            }
+            GatewayAsk::Cache { topic, store } => Self {
+                id,
+                ask: GatewayAsk::LastEvent {
+                    topic,
+                    store: store.map(Into::into),
+                },
+            },
             ask => Self { id, ask },
         }
     }
@@ -63,8 +70,15 @@ impl From<QueryRequest> for GatewayRequest {
 impl QueryAnswer {
     /// Creates the frame for a link with this version.
     pub fn new(version: u8, id: u64, answer: GatewayAnswer) -> Self {
-        let frame = if version >= TAGGED_FRAMES { Self::Tagged } else { Self::Positional };
-        frame(GatewayResponse { id, answer: answer.in_version(version) })
+        let frame = if version >= TAGGED_FRAMES {
+            Self::Tagged
+        } else {
+            Self::Positional
+        };
+        frame(GatewayResponse {
+            id,
+            answer: answer.in_version(version),
+        })
     }
 
     /// Number of the request.
@@ -82,18 +96,47 @@ impl GatewayAnswer {
             answer if version >= TAGGED_FRAMES => answer,
             Self::Offer(None) => Self::Resumable(None),
             // A topic with presence is named twice.
-            Self::Offer(Some(ResumeOffer { topics, with_presence, decisions })) => {
-                Self::ResumableWith([topics, with_presence].concat(), decisions)
-            }
+            Self::Offer(Some(ResumeOffer {
+                topics,
+                with_presence,
+                decisions,
+            })) => Self::ResumableWith([topics, with_presence].concat(), decisions),
             Self::HandOver(
-                Missed { complete, tails, since, known_at, before },
-                ClientState { has_missed, decisions, .. },
+                Missed {
+                    complete,
+                    tails,
+                    since,
+                    known_at,
+                    before,
+                },
+                ClientState {
+                    has_missed,
+                    decisions,
+                    ..
+                },
             ) => {
-                let missed = forms::Missed { complete, tails, since, known_at, before };
-                Self::ResumedWith(missed, forms::ClientState { has_missed, decisions })
+                let missed = forms::Missed {
+                    complete,
+                    tails,
+                    since,
+                    known_at,
+                    before,
+                };
+                Self::ResumedWith(
+                    missed,
+                    forms::ClientState {
+                        has_missed,
+                        decisions,
+                    },
+                )
             }
             Self::LastEvent(event) => Self::Cached(event.map(Into::into)),
-            Self::Subscribers { version, count, members, .. } => Self::Presence {
+            Self::Subscribers {
+                version,
+                count,
+                members,
+                ..
+            } => Self::Presence {
                 version,
                 count,
                 members: members.map(|all| all.into_iter().map(|of| of.member).collect()),
@@ -101,7 +144,9 @@ impl GatewayAnswer {
             answer => answer,
         };
         match answer {
-            Self::ResumableWith(topics, _) if version < CLIENT_STATES => Self::Resumable(Some(topics)),
+            Self::ResumableWith(topics, _) if version < CLIENT_STATES => {
+                Self::Resumable(Some(topics))
+            }
             Self::ResumedWith(missed, _) if version < CLIENT_STATES => Self::Resumed(missed),
             answer => answer,
         }
@@ -109,15 +154,29 @@ impl GatewayAnswer {
 }
 
 impl From<QueryAnswer> for GatewayAnswer {
-    fn from((QueryAnswer::Tagged(response) | QueryAnswer::Positional(response)): QueryAnswer) -> Self {
+    fn from(
+        (QueryAnswer::Tagged(response) | QueryAnswer::Positional(response)): QueryAnswer,
+    ) -> Self {
         match response.answer {
-            Self::Resumable(named) => Self::Offer(named.map(|named| offer(named, TopicDecisions::new()))),
+            Self::Resumable(named) => {
+                Self::Offer(named.map(|named| offer(named, TopicDecisions::new())))
+            }
             Self::ResumableWith(named, decisions) => Self::Offer(Some(offer(named, decisions))),
             // Such a gateway does not know whether a push is missing.
-            Self::Resumed(missed) => hand_over(missed, forms::ClientState { has_missed: true, ..Default::default() }),
+            Self::Resumed(missed) => hand_over(
+                missed,
+                forms::ClientState {
+                    has_missed: true,
+                    ..Default::default()
+                },
+            ),
             Self::ResumedWith(missed, state) => hand_over(missed, state),
             Self::Cached(event) => Self::LastEvent(event.map(Into::into)),
-            Self::Presence { version, count, members } => Self::Subscribers {
+            Self::Presence {
+                version,
+                count,
+                members,
+            } => Self::Subscribers {
                 version,
                 count,
                 members: members.map(|all| all.into_iter().map(Into::into).collect()),
@@ -131,24 +190,61 @@ impl From<QueryAnswer> for GatewayAnswer {
 
 fn offer(named: Vec<Arc<str>>, decisions: TopicDecisions) -> ResumeOffer {
     let mut met = HashSet::new();
-    let (topics, with_presence) = named.into_iter().partition(|topic| met.insert(Arc::clone(topic)));
-    ResumeOffer { topics, with_presence, decisions }
+    let (topics, with_presence) = named
+        .into_iter()
+        .partition(|topic| met.insert(Arc::clone(topic)));
+    ResumeOffer {
+        topics,
+        with_presence,
+        decisions,
+    }
 }
 
-fn hand_over(missed: forms::Missed, forms::ClientState { has_missed, decisions }: forms::ClientState) -> GatewayAnswer {
-    let forms::Missed { complete, tails, since, known_at, before } = missed;
-    let state = ClientState { has_missed, decisions, keyed: Vec::new() };
-    GatewayAnswer::HandOver(Missed { complete, tails, since, known_at, before }, state)
+fn hand_over(
+    missed: forms::Missed,
+    forms::ClientState {
+        has_missed,
+        decisions,
+    }: forms::ClientState,
+) -> GatewayAnswer {
+    let forms::Missed {
+        complete,
+        tails,
+        since,
+        known_at,
+        before,
+    } = missed;
+    let state = ClientState {
+        has_missed,
+        decisions,
+        keyed: Vec::new(),
+    };
+    GatewayAnswer::HandOver(
+        Missed {
+            complete,
+            tails,
+            since,
+            known_at,
+            before,
+        },
+        state,
+    )
 }
 
 impl From<forms::CachedEvent> for CachedEvent {
     fn from(event: forms::CachedEvent) -> Self {
-        Self { message: Arc::new((&*event.message).into()), at_ms: event.at_ms }
+        Self {
+            message: Arc::new((&*event.message).into()),
+            at_ms: event.at_ms,
+        }
     }
 }
 
 impl From<CachedEvent> for forms::CachedEvent {
     fn from(event: CachedEvent) -> Self {
-        Self { message: Arc::new((&*event.message).into()), at_ms: event.at_ms }
+        Self {
+            message: Arc::new((&*event.message).into()),
+            at_ms: event.at_ms,
+        }
     }
 }

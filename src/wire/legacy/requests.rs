@@ -1,13 +1,17 @@
 //! Requests as the releases 0.1.0 and 0.2.0 name them. Programs match on these enums, so they get
 //! no new variants. Each converts into the variant of [`DirectoryRequest`] with the same fields.
 
-#![expect(missing_docs, reason = "`DirectoryRequest` describes each variant and field")]
+#![expect(
+    missing_docs,
+    reason = "`DirectoryRequest` describes each variant and field"
+)]
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
 use switchboard_directory::{
-    ApiKey, App, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, OpenSession, Reason, Revision, Revocation, Webhook,
+    ApiKey, App, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, OpenSession, Reason, Revision,
+    Revocation, Webhook,
 };
 
 use crate::peer::{GroupChange, Who};
@@ -22,14 +26,28 @@ pub struct Request {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RequestBody {
     OpenSession(OpenSession),
-    EndSession { epoch: Epoch, reason: Reason, fenced: bool },
+    EndSession {
+        epoch: Epoch,
+        reason: Reason,
+        fenced: bool,
+    },
     Batch(Batch),
-    Renew { epoch: Epoch, handled: Revision },
+    Renew {
+        epoch: Epoch,
+        handled: Revision,
+    },
     Disconnect(Disconnect),
-    Ban { user: Arc<str>, ban: Ban },
-    Unban { user: Arc<str> },
+    Ban {
+        user: Arc<str>,
+        ban: Ban,
+    },
+    Unban {
+        user: Arc<str>,
+    },
     Drain(Drain),
-    Undrain { gateway: Arc<str> },
+    Undrain {
+        gateway: Arc<str>,
+    },
     PutWebhook(Webhook),
     RemoveWebhook(Revision),
     Leases,
@@ -37,15 +55,26 @@ pub enum RequestBody {
     Members,
     Change(GroupChange),
     Find(Vec<Who>),
-    LastSeen { users: Vec<Arc<str>>, revision: Revision },
+    LastSeen {
+        users: Vec<Arc<str>>,
+        revision: Revision,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LaterRequest {
-    RevokeTokens { user: Arc<str>, revocation: Revocation },
-    PutPatientWebhook { webhook: Webhook, offline_after_ms: u32 },
+    RevokeTokens {
+        user: Arc<str>,
+        revocation: Revocation,
+    },
+    PutPatientWebhook {
+        webhook: Webhook,
+        offline_after_ms: u32,
+    },
     PutKey(ApiKey),
-    RemoveKey { name: Arc<str> },
+    RemoveKey {
+        name: Arc<str>,
+    },
     RecordAudit(Vec<AuditRecord>),
     PutApp(Arc<App>),
     RemoveApp(Arc<str>),
@@ -83,7 +112,10 @@ pub struct NumberedRequest {
 
 impl From<Request> for NumberedRequest {
     fn from(Request { id, body }: Request) -> Self {
-        Self { id, request: body.into() }
+        Self {
+            id,
+            request: body.into(),
+        }
     }
 }
 
@@ -109,15 +141,24 @@ impl NumberedRequest {
 
 impl From<Request> for RequestFrame {
     fn from(Request { id, body }: Request) -> Self {
-        Self { id, request: body.into() }
+        Self {
+            id,
+            request: body.into(),
+        }
     }
 }
 
 impl From<NumberedRequest> for RequestFrame {
     fn from(NumberedRequest { id, request }: NumberedRequest) -> Self {
         match request {
-            AnyRequest::First(request) => Self { id, request: request.into() },
-            AnyRequest::Later(request) => Self { id, request: request.into() },
+            AnyRequest::First(request) => Self {
+                id,
+                request: request.into(),
+            },
+            AnyRequest::Later(request) => Self {
+                id,
+                request: request.into(),
+            },
         }
     }
 }
@@ -126,7 +167,15 @@ impl From<RequestBody> for DirectoryRequest {
     fn from(request: RequestBody) -> Self {
         match request {
             RequestBody::OpenSession(value) => Self::OpenSession(value),
-            RequestBody::EndSession { epoch, reason, fenced } => Self::EndSession { epoch, reason, fenced },
+            RequestBody::EndSession {
+                epoch,
+                reason,
+                fenced,
+            } => Self::EndSession {
+                epoch,
+                reason,
+                fenced,
+            },
             RequestBody::Batch(value) => Self::Batch(value),
             RequestBody::Renew { epoch, handled } => Self::Renew { epoch, handled },
             RequestBody::Disconnect(value) => Self::Disconnect(value),
@@ -149,10 +198,16 @@ impl From<RequestBody> for DirectoryRequest {
 impl From<LaterRequest> for DirectoryRequest {
     fn from(request: LaterRequest) -> Self {
         match request {
-            LaterRequest::RevokeTokens { user, revocation } => Self::RevokeTokens { user, revocation },
-            LaterRequest::PutPatientWebhook { webhook, offline_after_ms } => {
-                Self::PutDelayedWebhook { webhook, offline_after_ms }
+            LaterRequest::RevokeTokens { user, revocation } => {
+                Self::RevokeTokens { user, revocation }
             }
+            LaterRequest::PutPatientWebhook {
+                webhook,
+                offline_after_ms,
+            } => Self::PutDelayedWebhook {
+                webhook,
+                offline_after_ms,
+            },
             LaterRequest::PutKey(value) => Self::PutKey(value),
             LaterRequest::RemoveKey { name } => Self::RemoveKey { name },
             LaterRequest::RecordAudit(value) => Self::RecordAudit(value),

@@ -43,7 +43,12 @@ async fn the_streamed_answer_starts_as_printed_and_stays_whole_through_failures(
 async fn the_agents_start_as_printed_and_run_no_job_twice_through_a_crash_and_an_upgrade() {
     // The gateways restart at fixed ports, so they need an address that no other test has.
     let addresses = Cluster::found(0);
-    run_script("agents.js", &AGENTS, json!({ "host": addresses.gateway_ip("gw-1") })).await;
+    run_script(
+        "agents.js",
+        &AGENTS,
+        json!({ "host": addresses.gateway_ip("gw-1") }),
+    )
+    .await;
 }
 
 async fn follow_guide(script: &str, example: &Packages, mut settings: Value) {
@@ -54,7 +59,9 @@ async fn follow_guide(script: &str, example: &Packages, mut settings: Value) {
 
 async fn run_script(script: &str, example: &Packages, mut settings: Value) {
     // The installed copy of the example leaves its packages in the cache of npm.
-    let (Some(folder), Some(_)) = (SCRIPTS.folder().await, example.folder().await) else { return };
+    let (Some(folder), Some(_)) = (SCRIPTS.folder().await, example.folder().await) else {
+        return;
+    };
     let scratch = tempfile::tempdir().unwrap();
     settings["project"] = json!(project_file(""));
     settings["program"] = json!(PROGRAM);
@@ -64,13 +71,22 @@ async fn run_script(script: &str, example: &Packages, mut settings: Value) {
     let log = scratch.path().join("output");
     let output = File::create(&log).unwrap();
     let mut node = Command::new("node");
-    node.arg(script).current_dir(folder).env("SETTINGS", settings.to_string()).env("TMPDIR", scratch.path());
-    node.process_group(0).stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
+    node.arg(script)
+        .current_dir(folder)
+        .env("SETTINGS", settings.to_string())
+        .env("TMPDIR", scratch.path());
+    node.process_group(0)
+        .stdin(Stdio::null())
+        .stdout(output.try_clone().unwrap())
+        .stderr(output);
     let mut node = node.spawn().unwrap();
     let group = Pid::from_raw(node.id().unwrap().try_into().unwrap()).unwrap();
     let ended = timeout(scaled(SCRIPT_TIMEOUT * effort(1, 2)), node.wait()).await;
     // The group has the cluster and the back end, which the script leaves running.
     let _ = kill_process_group(group, Signal::KILL);
     let output = std::fs::read_to_string(log).unwrap();
-    assert!(matches!(ended, Ok(Ok(status)) if status.success()), "{script}: {ended:?}\n{output}");
+    assert!(
+        matches!(ended, Ok(Ok(status)) if status.success()),
+        "{script}: {ended:?}\n{output}"
+    );
 }

@@ -18,7 +18,11 @@ use crate::stored::redis::{read, texts};
 async fn ban(cluster: &Cluster, user: &str) {
     let (api, path) = (&cluster.apis()[0], format!("/v1/bans/{user}"));
     eventually("a ban is stored", async || {
-        let answer = cluster.http.send(Method::PUT, api, &path, &[], Some(&json!({}))).await.ok()?;
+        let answer = cluster
+            .http
+            .send(Method::PUT, api, &path, &[], Some(&json!({})))
+            .await
+            .ok()?;
         (answer.status < 300).then_some(())
     })
     .await;
@@ -40,7 +44,12 @@ async fn succeed(cluster: &Cluster, words: &str) -> CommandOutput {
 async fn inbox(cluster: &Cluster, since: &str) -> String {
     let (mut seen, mut since) = (Vec::new(), since.to_owned());
     loop {
-        let page = read(cluster, &cluster.gateway("gw-1").api(), &format!("limit=1&since={since}")).await;
+        let page = read(
+            cluster,
+            &cluster.gateway("gw-1").api(),
+            &format!("limit=1&since={since}"),
+        )
+        .await;
         seen.extend((page["recovered"] != true).then(|| String::from("gap")));
         seen.extend(texts(&page).into_iter().map(str::to_owned));
         if page["more"] != true {

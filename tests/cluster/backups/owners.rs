@@ -17,17 +17,29 @@ const SERVICE: u32 = 65534;
 fn assert_of_service(dir: &Path) {
     for path in contents(dir).keys().map(|path| &**path).chain([dir]) {
         let found = fs::metadata(path).unwrap();
-        assert_eq!((found.uid(), found.gid()), (SERVICE, SERVICE), "{}", path.display());
+        assert_eq!(
+            (found.uid(), found.gid()),
+            (SERVICE, SERVICE),
+            "{}",
+            path.display()
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn root_leaves_files_that_the_service_can_open_and_a_wrong_owner_is_named() {
-    let Some(setpriv) = installed("setpriv") else { return };
+    let Some(setpriv) = installed("setpriv") else {
+        return;
+    };
     let mut cluster = Cluster::start(1, 0).await;
-    let (home, data, api) = (cluster.file("service"), cluster.data_dir(1), cluster.node(1).api());
+    let (home, data, api) = (
+        cluster.file("service"),
+        cluster.data_dir(1),
+        cluster.node(1).api(),
+    );
     fs::create_dir(&home).unwrap();
-    if !rustix::process::geteuid().is_root() || chown(&home, Some(SERVICE), Some(SERVICE)).is_err() {
+    if !rustix::process::geteuid().is_root() || chown(&home, Some(SERVICE), Some(SERVICE)).is_err()
+    {
         return skip_unsupported("only root changes owners");
     }
     open_store(&cluster).await;
@@ -48,19 +60,32 @@ async fn root_leaves_files_that_the_service_can_open_and_a_wrong_owner_is_named(
     ] {
         succeed(&cluster, &words).await;
         let is_first = words.contains("missing");
-        assert_of_service(&if is_first { home.join("below") } else { home.clone() });
+        assert_of_service(&if is_first {
+            home.join("below")
+        } else {
+            home.clone()
+        });
     }
 
     // The service may be unable to reach the program in the folder of the build.
     let program = cluster.file("switchboard");
-    fs::hard_link(PROGRAM, &program).or_else(|_| fs::copy(PROGRAM, &program).map(drop)).unwrap();
+    fs::hard_link(PROGRAM, &program)
+        .or_else(|_| fs::copy(PROGRAM, &program).map(drop))
+        .unwrap();
     fs::set_permissions(cluster.data(), Permissions::from_mode(0o755)).unwrap();
     let node = cluster.nodes.get_mut(&1).unwrap();
-    let as_service = format!("{} --reuid={SERVICE} --regid={SERVICE} --clear-groups", setpriv.display());
-    (node.launch().prefix, node.launch().program) = (as_service.split(' ').map(str::to_owned).collect(), program);
+    let as_service = format!(
+        "{} --reuid={SERVICE} --regid={SERVICE} --clear-groups",
+        setpriv.display()
+    );
+    (node.launch().prefix, node.launch().program) =
+        (as_service.split(' ').map(str::to_owned).collect(), program);
     assert_eq!(node.run_again().await, 1);
     let log = node.log();
-    assert!(log.contains("lock belongs to root") && log.contains(&format!("chown -R nobody {old}")), "{log}");
+    assert!(
+        log.contains("lock belongs to root") && log.contains(&format!("chown -R nobody {old}")),
+        "{log}"
+    );
     fs::remove_dir_all(&data).unwrap();
     fs::rename(home.join("forced"), &data).unwrap();
     node.restart().await;

@@ -12,7 +12,14 @@ use crate::harness::{Cluster, Process, Socket, eventually, pause};
 const BEYOND_LEASE: Duration = Duration::from_millis(5500);
 
 /// Channels that overlap, and a stream for dead letters.
-const CHANNELS: [&str; 6] = ["--channel", "user:*", "--channel", "user:bob", "--dead-letters", "dead"];
+const CHANNELS: [&str; 6] = [
+    "--channel",
+    "user:*",
+    "--channel",
+    "user:bob",
+    "--dead-letters",
+    "dead",
+];
 
 /// Publisher of numbered messages: to ann in a stream, and to bob in a channel.
 #[derive(Default)]
@@ -29,7 +36,10 @@ impl Publisher {
             while !is_done.load(Ordering::Relaxed) {
                 let n = self.next.fetch_add(1, Ordering::Relaxed);
                 redis.append("orders", &["ann"], n..n + 1).await;
-                assert!(redis.publish("user:bob", "bob", n).await, "no bridge listens");
+                assert!(
+                    redis.publish("user:bob", "bob", n).await,
+                    "no bridge listens"
+                );
                 pause().await;
             }
         };
@@ -44,7 +54,10 @@ impl Publisher {
     /// Waits for this number of further messages.
     async fn more(&self, count: u64) {
         let end = self.next.load(Ordering::Relaxed) + count;
-        eventually("more is published", async || (self.next.load(Ordering::Relaxed) >= end).then_some(())).await;
+        eventually("more is published", async || {
+            (self.next.load(Ordering::Relaxed) >= end).then_some(())
+        })
+        .await;
     }
 
     /// Checks that the clients have got all messages from `first` on, once and in order.
@@ -63,17 +76,31 @@ impl Publisher {
 }
 
 async fn reads(cluster: &Cluster, bridge: &Process, sources: f64) {
-    let count = async || cluster.metric(&metrics(bridge), "switchboard_bridge_sources").await;
-    eventually("the bridge reads its share", async || (count().await >= sources).then_some(())).await;
+    let count = async || {
+        cluster
+            .metric(&metrics(bridge), "switchboard_bridge_sources")
+            .await
+    };
+    eventually("the bridge reads its share", async || {
+        (count().await >= sources).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_message_is_lost_while_bridges_are_added_stopped_killed_and_frozen() {
-    let Some(redis) = Redis::start().await else { return };
+    let Some(redis) = Redis::start().await else {
+        return;
+    };
     let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_gateway_with("gw-1", &["--ping", "120s"]).await;
+    cluster
+        .start_gateway_with("gw-1", &["--ping", "120s"])
+        .await;
     cluster.wait_ready().await;
-    let mut clients = [cluster.connect("gw-1", "ann").await, cluster.connect("gw-1", "bob").await];
+    let mut clients = [
+        cluster.connect("gw-1", "ann").await,
+        cluster.connect("gw-1", "bob").await,
+    ];
     let (flags, publisher) = ([&ORDERS[..], &CHANNELS].concat(), Publisher::default());
     let mut first = cluster.bridge(&redis, "first", &flags).await;
 
@@ -112,20 +139,35 @@ async fn no_message_is_lost_while_bridges_are_added_stopped_killed_and_frozen() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_have_an_outcome_while_redis_and_gateways_are_frozen_added_and_killed() {
-    let Some(mut redis) = Redis::start().await else { return };
+    let Some(mut redis) = Redis::start().await else {
+        return;
+    };
     let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_gateway_with("gw-2", &["--ping", "120s"]).await;
+    cluster
+        .start_gateway_with("gw-2", &["--ping", "120s"])
+        .await;
     cluster.wait_ready().await;
-    let mut clients = [cluster.connect("gw-2", "ann").await, cluster.connect("gw-2", "bob").await];
+    let mut clients = [
+        cluster.connect("gw-2", "ann").await,
+        cluster.connect("gw-2", "bob").await,
+    ];
     let (flags, publisher) = ([&ORDERS[..], &CHANNELS].concat(), Publisher::default());
     let bridge = cluster.bridge(&redis, "bridge", &flags).await;
     let stalled = async {
         redis.signal("-STOP").await;
-        let is_unready =
-            async || cluster.http.try_get(&metrics(&bridge), "/readyz").await.filter(|ready| ready.status == 503);
+        let is_unready = async || {
+            cluster
+                .http
+                .try_get(&metrics(&bridge), "/readyz")
+                .await
+                .filter(|ready| ready.status == 503)
+        };
         let began = Instant::now();
         eventually("the bridge is not ready", is_unready).await;
-        eventually("its lease is over", async || (began.elapsed() > BEYOND_LEASE).then_some(())).await;
+        eventually("its lease is over", async || {
+            (began.elapsed() > BEYOND_LEASE).then_some(())
+        })
+        .await;
         redis.signal("-CONT").await;
         cluster.http.wait_ready(&metrics(&bridge)).await;
     };
@@ -141,10 +183,20 @@ async fn messages_have_an_outcome_while_redis_and_gateways_are_frozen_added_and_
     publisher.during(&redis, frozen_and_added).await;
     let next = publisher.judge(next, &mut clients, "gateways").await;
 
-    eventually("all is confirmed", async || (redis.pending("orders").await == 0).then_some(())).await;
+    eventually("all is confirmed", async || {
+        (redis.pending("orders").await == 0).then_some(())
+    })
+    .await;
     redis.kill().await;
-    let breaks = async || cluster.metric(&metrics(&bridge), "switchboard_bridge_interruptions_total").await;
-    eventually("both channels report it", async || (breaks().await >= 2.0).then_some(())).await;
+    let breaks = async || {
+        cluster
+            .metric(&metrics(&bridge), "switchboard_bridge_interruptions_total")
+            .await
+    };
+    eventually("both channels report it", async || {
+        (breaks().await >= 2.0).then_some(())
+    })
+    .await;
     redis.restart().await;
     cluster.http.wait_ready(&metrics(&bridge)).await;
     publisher.during(&redis, publisher.more(10)).await;
@@ -153,21 +205,35 @@ async fn messages_have_an_outcome_while_redis_and_gateways_are_frozen_added_and_
     let killed = async {
         publisher.more(10).await;
         cluster.gateways.get_mut("gw-2").unwrap().kill();
-        eventually("the users are offline", async || (cluster.outcomes(&bridge, "offline").await > 0.0).then_some(()))
-            .await;
+        eventually("the users are offline", async || {
+            (cluster.outcomes(&bridge, "offline").await > 0.0).then_some(())
+        })
+        .await;
     };
     publisher.during(&redis, killed).await;
     let published = f64::from(u32::try_from(2 * publisher.next.load(Ordering::Relaxed)).unwrap());
-    let outcomes = async || cluster.metric(&metrics(&bridge), "switchboard_bridge_messages_total").await;
-    eventually("each message has one outcome", async || (outcomes().await == published).then_some(())).await;
+    let outcomes = async || {
+        cluster
+            .metric(&metrics(&bridge), "switchboard_bridge_messages_total")
+            .await
+    };
+    eventually("each message has one outcome", async || {
+        (outcomes().await == published).then_some(())
+    })
+    .await;
     assert_eq!(cluster.outcomes(&bridge, "dropped").await, 0.0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_repeats_nothing_when_it_takes_over_from_a_released_one() {
-    let (Some(redis), Some(released)) = (Redis::start().await, released_program("15d2877")) else { return };
+    let (Some(redis), Some(released)) = (Redis::start().await, released_program("15d2877")) else {
+        return;
+    };
     let mut cluster = Cluster::start(1, 1).await;
-    let mut clients = [cluster.connect("gw-1", "ann").await, cluster.connect("gw-1", "bob").await];
+    let mut clients = [
+        cluster.connect("gw-1", "ann").await,
+        cluster.connect("gw-1", "bob").await,
+    ];
     let (flags, publisher) = ([&ORDERS[..], &CHANNELS[..2]].concat(), Publisher::default());
     let program = std::mem::replace(&mut cluster.program, released);
     let mut old = cluster.bridge(&redis, "old", &flags).await;
@@ -186,9 +252,13 @@ async fn a_bridge_repeats_nothing_when_it_takes_over_from_a_released_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_last_bridge_says_how_many_messages_of_a_channel_it_leaves() {
-    let Some(redis) = Redis::start().await else { return };
+    let Some(redis) = Redis::start().await else {
+        return;
+    };
     let cluster = Cluster::start(1, 0).await;
-    let mut bridge = cluster.bridge(&redis, "bridge", &[&ORDERS[..], &CHANNELS].concat()).await;
+    let mut bridge = cluster
+        .bridge(&redis, "bridge", &[&ORDERS[..], &CHANNELS].concat())
+        .await;
     cluster.node(1).freeze();
     for n in 0..3 {
         assert!(redis.publish("user:bob", "bob", n).await);
@@ -196,5 +266,9 @@ async fn the_last_bridge_says_how_many_messages_of_a_channel_it_leaves() {
     bridge.terminate();
     assert_eq!(bridge.ended().await, 0);
     let log = bridge.log();
-    assert!(log.lines().any(|line| line.contains("no other bridge runs") && line.contains("count=3")), "{log}");
+    assert!(
+        log.lines()
+            .any(|line| line.contains("no other bridge runs") && line.contains("count=3")),
+        "{log}"
+    );
 }

@@ -19,14 +19,41 @@ async fn expect_all_in_order(cluster: &Cluster, redis: &Redis) {
     let mut clients = join_all(users.iter().map(|user| cluster.connect("gw-1", user))).await;
     redis.append("orders", &users, 0..MESSAGES / 2).await;
     let mut invalid = cmd("XADD");
-    invalid.arg("orders").arg("*").arg("event").arg("x".repeat(200));
-    redis.run::<Reply>(invalid.arg("payload").arg(json!({ "userId": "u7" }).to_string())).await;
+    invalid
+        .arg("orders")
+        .arg("*")
+        .arg("event")
+        .arg("x".repeat(200));
+    redis
+        .run::<Reply>(
+            invalid
+                .arg("payload")
+                .arg(json!({ "userId": "u7" }).to_string()),
+        )
+        .await;
     redis.append("orders", &users, MESSAGES / 2..MESSAGES).await;
     redis.append("orders", &["zoe"], 0..1).await;
-    let mut bridge = cluster.bridge(redis, "bridge", &[&ORDERS[..], &["--dead-letters", "dead"]].concat()).await;
-    join_all(clients.iter_mut().map(|client| expect_orders(client, 0..MESSAGES))).await;
-    eventually("everything is confirmed", async || (redis.pending("orders").await == 0).then_some(())).await;
-    let outcomes = join_all(["delivered", "offline", "dead"].map(|outcome| cluster.outcomes(&bridge, outcome))).await;
+    let mut bridge = cluster
+        .bridge(
+            redis,
+            "bridge",
+            &[&ORDERS[..], &["--dead-letters", "dead"]].concat(),
+        )
+        .await;
+    join_all(
+        clients
+            .iter_mut()
+            .map(|client| expect_orders(client, 0..MESSAGES)),
+    )
+    .await;
+    eventually("everything is confirmed", async || {
+        (redis.pending("orders").await == 0).then_some(())
+    })
+    .await;
+    let outcomes = join_all(
+        ["delivered", "offline", "dead"].map(|outcome| cluster.outcomes(&bridge, outcome)),
+    )
+    .await;
     assert_eq!(outcomes, [USERS as f64 * MESSAGES as f64, 1.0, 1.0]);
     let dead = redis.entries("dead").await;
     assert!(dead[0]["dead:reason"].contains("event"), "{dead:?}");
@@ -36,12 +63,19 @@ async fn expect_all_in_order(cluster: &Cluster, redis: &Redis) {
     redis.words("XGROUP SETID orders switchboard 0").await;
     redis.append("orders", &users, MESSAGES..MESSAGES + 1).await;
     bridge.restart().await;
-    join_all(clients.iter_mut().map(|client| expect_orders(client, MESSAGES..MESSAGES + 1))).await;
+    join_all(
+        clients
+            .iter_mut()
+            .map(|client| expect_orders(client, MESSAGES..MESSAGES + 1)),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_to_many_users_share_requests_and_keep_the_order_of_each() {
-    let Some(redis) = Redis::start().await else { return };
+    let Some(redis) = Redis::start().await else {
+        return;
+    };
     let cluster = Cluster::start(1, 1).await;
     expect_all_in_order(&cluster, &redis).await;
     assert!(cluster.batches(&cluster.gateway("gw-1").api(), 200).await > 0);
@@ -49,8 +83,12 @@ async fn pushes_to_many_users_share_requests_and_keep_the_order_of_each() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_bridge_pushes_singly_to_0_3_0() {
-    let Some(released) = released_program(RELEASES[2]) else { return };
-    let Some(redis) = Redis::start().await else { return };
+    let Some(released) = released_program(RELEASES[2]) else {
+        return;
+    };
+    let Some(redis) = Redis::start().await else {
+        return;
+    };
     let mut cluster = Cluster::found(1);
     let today = std::mem::replace(&mut cluster.program, released);
     cluster.start_all(&[], 1).await;

@@ -9,12 +9,19 @@ use crate::service_libraries::inbox::Inbox;
 
 /// Opens a session with a connection of carl. Returns its path, and the result of the registration.
 async fn register(cluster: &Cluster, inbox: &Inbox) -> (String, Value) {
-    let (api, session) =
-        (cluster.node(1).api(), json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": inbox.url }));
+    let (api, session) = (
+        cluster.node(1).api(),
+        json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": inbox.url }),
+    );
     let session = cluster.http.post(&api, "/v1/sessions", session).await.body["session"].take();
     let path = format!("/v1/sessions/{}", session.as_str().unwrap());
     let ops = json!({ "ops": [{ "op": "register", "serial": 1, "user": "carl" }] });
-    let result = cluster.http.post(&api, &format!("{path}/batch"), ops).await.body["results"][0].take();
+    let result = cluster
+        .http
+        .post(&api, &format!("{path}/batch"), ops)
+        .await
+        .body["results"][0]
+        .take();
     (path, result)
 }
 
@@ -28,7 +35,11 @@ async fn only_a_clear_answer_of_a_custom_gateway_means_not_sent() {
         (200, status("busy"), "429 no too_many_calls"),
         (200, status("timeout"), "504 unknown timeout"),
         (200, status("disconnected"), "504 unknown disconnected"),
-        (200, status("of_a_later_release"), "504 unknown gateway_lost"),
+        (
+            200,
+            status("of_a_later_release"),
+            "504 unknown gateway_lost",
+        ),
         (200, r#"{"results":[]}"#.to_owned(), "409 no no_calls"),
         (204, String::new(), "409 no no_calls"),
         (400, "no".to_owned(), "409 no no_calls"),
@@ -37,7 +48,10 @@ async fn only_a_clear_answer_of_a_custom_gateway_means_not_sent() {
         (502, String::new(), "504 unknown gateway_lost"),
     ] {
         let call = cluster.call_at_node("users/carl", json!({ "wait_ms": LONG_MS }));
-        inbox.next().await.answer((StatusCode::from_u16(code).unwrap(), body.clone()));
+        inbox
+            .next()
+            .await
+            .answer((StatusCode::from_u16(code).unwrap(), body.clone()));
         assert_eq!(call.verdict().await, verdict, "{code} {body}");
     }
 
@@ -46,7 +60,10 @@ async fn only_a_clear_answer_of_a_custom_gateway_means_not_sent() {
     let request = inbox.next().await;
     let mut as_push = request.json();
     let sent = as_push.as_object_mut().unwrap().remove("call").unwrap();
-    assert_eq!(as_push, json!({ "id": sent["id"], "connections": [], "data": null }));
+    assert_eq!(
+        as_push,
+        json!({ "id": sent["id"], "connections": [], "data": null })
+    );
     request.answer(json!({ "call": { "status": "answered", "reply": { "ok": 1 } } }).to_string());
     let response = call.answered().await;
     let (connection, granted) = (&carl["connection"], &carl["granted"]);
@@ -64,11 +81,18 @@ async fn a_call_ends_with_the_connection_or_the_session_of_a_silent_custom_gatew
     let call = cluster.call_at_node("users/carl", json!({}));
     let _first = inbox.next().await;
     let ops = json!([{ "op": "unregister", "serial": 1 }, { "op": "register", "serial": 2, "user": "carl" }]);
-    cluster.http.post(&api, &format!("{session}/batch"), json!({ "ops": ops })).await;
+    cluster
+        .http
+        .post(&api, &format!("{session}/batch"), json!({ "ops": ops }))
+        .await;
     assert_eq!(call.verdict().await, "504 unknown disconnected");
 
     let call = cluster.call_at_node("users/carl", json!({}));
     let _second = inbox.next().await;
-    cluster.http.send(axum::http::Method::DELETE, &api, &session, &[], None).await.unwrap();
+    cluster
+        .http
+        .send(axum::http::Method::DELETE, &api, &session, &[], None)
+        .await
+        .unwrap();
     assert_eq!(call.verdict().await, "504 unknown gateway_lost");
 }

@@ -9,7 +9,12 @@ use crate::harness::{Cluster, Socket};
 async fn call_everywhere(cluster: &Cluster, apis: &[String], agent: &mut Socket) -> Vec<OpenCall> {
     let mut calls = Vec::new();
     for api in apis {
-        calls.push(OpenCall::begin(&cluster.http, api, "users/alice", json!({ "wait_ms": LONG_MS })));
+        calls.push(OpenCall::begin(
+            &cluster.http,
+            api,
+            "users/alice",
+            json!({ "wait_ms": LONG_MS }),
+        ));
         agent.frame("call").await;
     }
     calls
@@ -31,8 +36,13 @@ async fn a_lost_socket_ends_its_calls_and_a_resume_repeats_none() {
         let seq = if gateway == "gw-1" { 0 } else { 1 };
         drop(agent);
         expect_all(calls, "504 unknown disconnected").await;
-        agent = cluster.agent(gateway, &format!("alice&resume={token}&seq={seq}")).await;
-        assert_eq!((&agent.greeting["resumed"], &agent.greeting["missed"]), (&json!(true), &json!(false)));
+        agent = cluster
+            .agent(gateway, &format!("alice&resume={token}&seq={seq}"))
+            .await;
+        assert_eq!(
+            (&agent.greeting["resumed"], &agent.greeting["missed"]),
+            (&json!(true), &json!(false))
+        );
         expect_nothing_else(&cluster, &mut agent).await;
     }
 }
@@ -42,7 +52,8 @@ async fn a_takeover_ends_the_calls_of_the_former_connection() {
     let cluster = start(&["--policy", "newest_wins"]).await;
     let mut former = cluster.agent("gw-1", "alice").await;
     let calls = call_everywhere(&cluster, &cluster.apis(), &mut former).await;
-    let (mut successor, _) = tokio::join!(cluster.agent("gw-2", "alice"), former.expect_close_frame());
+    let (mut successor, _) =
+        tokio::join!(cluster.agent("gw-2", "alice"), former.expect_close_frame());
     expect_all(calls, "504 unknown disconnected").await;
     expect_nothing_else(&cluster, &mut successor).await;
 }
@@ -51,8 +62,10 @@ async fn a_takeover_ends_the_calls_of_the_former_connection() {
 async fn a_killed_or_frozen_gateway_ends_its_calls() {
     for is_killed in [true, false] {
         let mut cluster = start(&[]).await;
-        let (mut agent, apis) =
-            (cluster.agent("gw-1", "alice").await, [cluster.node(1).api(), cluster.gateway("gw-2").api()]);
+        let (mut agent, apis) = (
+            cluster.agent("gw-1", "alice").await,
+            [cluster.node(1).api(), cluster.gateway("gw-2").api()],
+        );
         let calls = call_everywhere(&cluster, &apis, &mut agent).await;
         let gateway = cluster.gateways.get_mut("gw-1").unwrap();
         if is_killed {
@@ -75,14 +88,24 @@ async fn the_client_is_told_when_its_caller_gives_up_or_dies() {
         drop(call);
         assert_eq!(agent.frame("cancel").await, cancel(&frame));
 
-        let waiting = OpenCall::begin(&cluster.http, &api, "users/bob", json!({ "wait_ms": LONG_MS }));
+        let waiting = OpenCall::begin(
+            &cluster.http,
+            &api,
+            "users/bob",
+            json!({ "wait_ms": LONG_MS }),
+        );
         cluster.expect_open_calls(&api, 1).await;
         drop(waiting);
         cluster.expect_open_calls(&api, 0).await;
     }
     expect_nothing_else(&cluster, &mut cluster.agent("gw-1", "bob").await).await;
 
-    let _call = OpenCall::begin(&cluster.http, &cluster.gateway("gw-2").api(), "users/alice", json!({}));
+    let _call = OpenCall::begin(
+        &cluster.http,
+        &cluster.gateway("gw-2").api(),
+        "users/alice",
+        json!({}),
+    );
     let frame = agent.frame("call").await;
     cluster.gateways.get_mut("gw-2").unwrap().kill();
     assert_eq!(agent.frame("cancel").await, cancel(&frame));
@@ -91,8 +114,16 @@ async fn the_client_is_told_when_its_caller_gives_up_or_dies() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_stops_refuses_waiting_calls_and_finishes_sent_ones() {
     let mut cluster = start(&[]).await;
-    let (mut agent, api) = (cluster.agent("gw-1", "alice").await, cluster.gateway("gw-2").api());
-    let waiting = OpenCall::begin(&cluster.http, &api, "users/bob", json!({ "wait_ms": LONG_MS }));
+    let (mut agent, api) = (
+        cluster.agent("gw-1", "alice").await,
+        cluster.gateway("gw-2").api(),
+    );
+    let waiting = OpenCall::begin(
+        &cluster.http,
+        &api,
+        "users/bob",
+        json!({ "wait_ms": LONG_MS }),
+    );
     let sent = OpenCall::begin(&cluster.http, &api, "users/alice", json!({ "data": 1 }));
     cluster.expect_open_calls(&api, 2).await;
     let frame = agent.frame("call").await;

@@ -24,13 +24,21 @@ impl OpenCall {
         let fields = body.as_object_mut().unwrap();
         fields.entry("event").or_insert(json!("run"));
         fields.entry("timeout_ms").or_insert(json!(LONG_MS));
-        let (http, api, path, mut task) = (http.clone(), api.to_owned(), format!("/v1/{to}/call"), JoinSet::new());
+        let (http, api, path, mut task) = (
+            http.clone(),
+            api.to_owned(),
+            format!("/v1/{to}/call"),
+            JoinSet::new(),
+        );
         task.spawn(async move { http.post(&api, &path, body).await });
         Self(task)
     }
 
     async fn response(mut self) -> Answer {
-        in_time("the end of a call", self.0.join_next()).await.unwrap().unwrap()
+        in_time("the end of a call", self.0.join_next())
+            .await
+            .unwrap()
+            .unwrap()
     }
 
     /// Body of a response with the status 200.
@@ -44,7 +52,11 @@ impl OpenCall {
     async fn verdict(self) -> String {
         let Answer { status, body, .. } = self.response().await;
         let word = |field: &Value| field.as_str().unwrap_or("-").to_owned();
-        format!("{status} {} {}", word(&body["error"]["applied"]), word(&body["reason"]))
+        format!(
+            "{status} {} {}",
+            word(&body["error"]["applied"]),
+            word(&body["reason"])
+        )
     }
 }
 
@@ -56,13 +68,19 @@ impl Cluster {
 
     /// Connects a client that takes calls. `user` may be followed by further parameters.
     async fn agent(&self, gateway: &str, user: &str) -> Socket {
-        let mut socket = Socket::open(self.gateway(gateway), &format!("/ws?user={user}&calls=true")).await;
+        let mut socket = Socket::open(
+            self.gateway(gateway),
+            &format!("/ws?user={user}&calls=true"),
+        )
+        .await;
         socket.welcome().await;
         socket
     }
 
     async fn expect_open_calls(&self, api: &str, count: u32) {
-        let is_reached = async || (self.metric(api, "switchboard_calls_open").await == f64::from(count)).then_some(());
+        let is_reached = async || {
+            (self.metric(api, "switchboard_calls_open").await == f64::from(count)).then_some(())
+        };
         eventually(&format!("{count} calls are open"), is_reached).await;
     }
 }
@@ -78,7 +96,9 @@ async fn start(flags: &[&str]) -> Cluster {
 }
 
 async fn answer(socket: &mut Socket, call: &Value, data: Value) {
-    socket.send(json!({ "type": "answer", "re": call["id"], "data": data })).await;
+    socket
+        .send(json!({ "type": "answer", "re": call["id"], "data": data }))
+        .await;
 }
 
 /// Answers the next frame, which must be a call, with its own data. Returns that frame.
@@ -91,6 +111,13 @@ async fn echo(socket: &mut Socket) -> Value {
 /// Checks that a client has got nothing further: a new push is its next frame.
 async fn expect_nothing_else(cluster: &Cluster, socket: &mut Socket) {
     let path = format!("/v1/connections/{}/push", socket.id);
-    assert_eq!(cluster.http.post(&cluster.node(1).api(), &path, json!({ "data": "last" })).await.status, 200);
+    assert_eq!(
+        cluster
+            .http
+            .post(&cluster.node(1).api(), &path, json!({ "data": "last" }))
+            .await
+            .status,
+        200
+    );
     assert_eq!(socket.expect_push().await, "last");
 }

@@ -59,20 +59,32 @@ impl Client {
         let (gateway, user, topic) = (cluster.gateway(case.gateway), case.name, case.topic());
         match case.protocol {
             Protocol::Native => {
-                let path = format!("/ws?user={user}&device=web&app={}&topics={topic}", case.app().id);
+                let path = format!(
+                    "/ws?user={user}&device=web&app={}&topics={topic}",
+                    case.app().id
+                );
                 let mut socket = Socket::open(gateway, &path).await;
                 let first = socket.next().await.unwrap();
-                if first["type"] == "welcome" { Ok(Self::Native(socket)) } else { Err(first.to_string()) }
+                if first["type"] == "welcome" {
+                    Ok(Self::Native(socket))
+                } else {
+                    Err(first.to_string())
+                }
             }
             Protocol::SseOneWay | Protocol::SseTwoWay => {
                 let (app, posts) = (case.app().id, case.protocol == Protocol::SseTwoWay);
                 let query = format!("user={user}&device=web&app={app}&topics={topic}&post={posts}");
                 let mut events = Box::new(Events::open(gateway, &query).await);
                 let first = events.next().await.unwrap();
-                if first["type"] == "welcome" { Ok(Self::Sse(events)) } else { Err(first.to_string()) }
+                if first["type"] == "welcome" {
+                    Ok(Self::Sse(events))
+                } else {
+                    Err(first.to_string())
+                }
             }
             Protocol::Pusher | Protocol::AnonymousPusher => {
-                let mut socket = PusherSocket::connect(gateway.address("clients"), case.app()).await?;
+                let mut socket =
+                    PusherSocket::connect(gateway.address("clients"), case.app()).await?;
                 socket.subscribe(&topic, None).await?;
                 if case.protocol == Protocol::Pusher {
                     socket.sign_in(user).await?;
@@ -81,11 +93,20 @@ impl Client {
             }
             Protocol::GoimTcp | Protocol::GoimWeb => {
                 let is_web = case.protocol == Protocol::GoimWeb;
-                let mut client =
-                    if is_web { GoimClient::web(gateway, "").await } else { GoimClient::tcp(gateway).await };
+                let mut client = if is_web {
+                    GoimClient::web(gateway, "").await
+                } else {
+                    GoimClient::tcp(gateway).await
+                };
                 let body = json!({ "mid": user.parse::<u64>().unwrap(), "room_id": topic });
-                client.send(&goim_frame(7, 1, body.to_string().as_bytes())).await;
-                client.next().await.map(|_| Self::Goim(client)).ok_or_else(|| String::from("closed"))
+                client
+                    .send(&goim_frame(7, 1, body.to_string().as_bytes()))
+                    .await;
+                client
+                    .next()
+                    .await
+                    .map(|_| Self::Goim(client))
+                    .ok_or_else(|| String::from("closed"))
             }
         }
     }
@@ -93,13 +114,18 @@ impl Client {
     /// Next frame as text; `None` at the end of the connection. Answers pings.
     pub async fn next(&mut self) -> Option<String> {
         match self {
-            Self::Native(socket) => in_time("a frame", socket.next_or_end()).await.map(|frame| frame.to_string()),
+            Self::Native(socket) => in_time("a frame", socket.next_or_end())
+                .await
+                .map(|frame| frame.to_string()),
             Self::Sse(events) => events.next().await.map(|frame| frame.to_string()),
             Self::Pusher(socket) => match in_time("an event", socket.event()).await {
                 SocketEvent::Frame(frame) => Some(frame.to_string()),
                 SocketEvent::Closed(_) => None,
             },
-            Self::Goim(client) => client.next().await.map(|frame| String::from_utf8_lossy(&frame).into_owned()),
+            Self::Goim(client) => client
+                .next()
+                .await
+                .map(|frame| String::from_utf8_lossy(&frame).into_owned()),
         }
     }
 }

@@ -26,19 +26,45 @@ impl Browser {
         // The browser gives up first, and its error shows the page.
         let limit = (patience() * 3 / 4).as_millis().to_string();
         let mut command = Command::new("node");
-        command.arg("tests/browser.js").arg(path).arg(limit).current_dir(folder);
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        command
+            .arg("tests/browser.js")
+            .arg(path)
+            .arg(limit)
+            .current_dir(folder);
+        command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
         let mut child = command.spawn().unwrap();
-        let (commands, answers) = (child.stdin.take().unwrap(), BufReader::new(child.stdout.take().unwrap()).lines());
-        Some(Self { _child: child, commands, answers })
+        let (commands, answers) = (
+            child.stdin.take().unwrap(),
+            BufReader::new(child.stdout.take().unwrap()).lines(),
+        );
+        Some(Self {
+            _child: child,
+            commands,
+            answers,
+        })
     }
 
     /// Runs a command of `src/web/console/tests/browser.js`, and returns its value.
     pub async fn run(&mut self, command: Value) -> Value {
-        self.commands.write_all(format!("{command}\n").as_bytes()).await.unwrap();
-        let line = in_time(&format!("the browser has done {command}"), self.answers.next_line()).await.unwrap();
+        self.commands
+            .write_all(format!("{command}\n").as_bytes())
+            .await
+            .unwrap();
+        let line = in_time(
+            &format!("the browser has done {command}"),
+            self.answers.next_line(),
+        )
+        .await
+        .unwrap();
         let mut answer: Value = serde_json::from_str(&line.expect("the browser runs")).unwrap();
-        assert!(answer.get("error").is_none(), "{command}: {}", answer["error"].as_str().unwrap());
+        assert!(
+            answer.get("error").is_none(),
+            "{command}: {}",
+            answer["error"].as_str().unwrap()
+        );
         answer["value"].take()
     }
 
@@ -62,14 +88,20 @@ impl Browser {
     pub async fn sees_verdict(&mut self, verdict: &str) {
         self.sees(&[verdict]).await;
         eventually(&format!("the verdict is {verdict:?}"), async || {
-            self.run(json!(["texts", ".verdict"])).await[0].as_str()?.ends_with(verdict).then_some(())
+            self.run(json!(["texts", ".verdict"])).await[0]
+                .as_str()?
+                .ends_with(verdict)
+                .then_some(())
         })
         .await;
     }
 
     /// Height of the first element that a selector finds, in pixels.
     pub async fn height(&mut self, selector: &str) -> f64 {
-        self.run(json!(["height", selector])).await.as_f64().unwrap()
+        self.run(json!(["height", selector]))
+            .await
+            .as_f64()
+            .unwrap()
     }
 
     /// `x`, `y`, `width` and `height` of the last element that a selector finds, in pixels.
@@ -93,5 +125,9 @@ impl Browser {
 }
 
 fn url(api: &str) -> String {
-    if api.contains("://") { api.to_owned() } else { format!("http://{api}") }
+    if api.contains("://") {
+        api.to_owned()
+    } else {
+        format!("http://{api}")
+    }
 }

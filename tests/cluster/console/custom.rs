@@ -15,7 +15,13 @@ pub const LONG_LEASE: Duration = Duration::from_secs(60);
 
 /// Opens a session with the users `NAME-1` to `NAME-N`. Its lease is renewed until the result is
 /// dropped.
-pub async fn gateway(cluster: &Cluster, name: &str, users: u64, url: Option<&str>, lease: Duration) -> JoinSet<()> {
+pub async fn gateway(
+    cluster: &Cluster,
+    name: &str,
+    users: u64,
+    url: Option<&str>,
+    lease: Duration,
+) -> JoinSet<()> {
     let (http, api) = (cluster.http.clone(), cluster.node(1).api());
     let session = json!({ "gateway": name, "deliver_url": url, "lease_ms": lease.min(LONG_LEASE).as_millis() });
     let opened = http.post(&api, "/v1/sessions", session).await;
@@ -27,12 +33,22 @@ pub async fn gateway(cluster: &Cluster, name: &str, users: u64, url: Option<&str
         loop {
             ticks.tick().await;
             // The next renewal makes up for one that fails.
-            http.send(Method::PUT, &api, &renew, &[], Some(&json!({}))).await.ok();
+            http.send(Method::PUT, &api, &renew, &[], Some(&json!({})))
+                .await
+                .ok();
         }
     });
-    let register = |serial| json!({ "op": "register", "serial": serial, "user": format!("{name}-{serial}") });
+    let register =
+        |serial| json!({ "op": "register", "serial": serial, "user": format!("{name}-{serial}") });
     for ops in (1..=users).map(register).collect::<Vec<_>>().chunks(500) {
-        let done = cluster.http.post(&cluster.node(1).api(), &format!("{path}/batch"), json!({ "ops": ops })).await;
+        let done = cluster
+            .http
+            .post(
+                &cluster.node(1).api(),
+                &format!("{path}/batch"),
+                json!({ "ops": ops }),
+            )
+            .await;
         assert_eq!(done.status, 200, "{}", done.body);
     }
     renewals
@@ -56,7 +72,9 @@ impl ClosedPort {
     pub fn open(self) -> JoinSet<()> {
         let routes = Router::new().fallback(async |Json(body): Json<Value>| {
             let connections = body["connections"].as_array().into_iter().flatten();
-            let results: Vec<_> = connections.map(|id| json!({ "connection": id, "status": "written" })).collect();
+            let results: Vec<_> = connections
+                .map(|id| json!({ "connection": id, "status": "written" }))
+                .collect();
             Json(json!({ "results": results }))
         });
         let (listener, mut server) = (self.0.listen(16).unwrap(), JoinSet::new());

@@ -8,7 +8,9 @@ use crate::stored::redis::{open_store, try_store};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rules_are_set_and_stored_messages_are_shown_as_text_and_deleted() {
-    let Some(mut browser) = Browser::start().await else { return };
+    let Some(mut browser) = Browser::start().await else {
+        return;
+    };
     let cluster = Cluster::start(1, 1).await;
     let (http, api) = (&cluster.http, &cluster.node(1).api());
     browser.open(&format!("{api}/#/rules"), "dark", PHONE).await;
@@ -17,35 +19,64 @@ async fn rules_are_set_and_stored_messages_are_shown_as_text_and_deleted() {
     browser.fill("Users", "*").await;
     browser.fill("Topics", "room:*\nthe hall\n").await;
     browser.press("Create").await;
-    browser.sees(&["The message store is on directory node 1."]).await;
+    browser
+        .sees(&["The message store is on directory node 1."])
+        .await;
     browser.press("Change chat").await;
     browser.fill("Messages", "4321").await;
     browser.press("Save").await;
     browser.sees(&["4,321"]).await;
-    assert_eq!(http.get(api, "/v1/message-rules").await.body["rules"][0]["topics"], json!(["room:*", "the hall"]));
+    assert_eq!(
+        http.get(api, "/v1/message-rules").await.body["rules"][0]["topics"],
+        json!(["room:*", "the hall"])
+    );
     assert_usable(&mut browser).await;
     let inbox = "/v1/users/alice/messages";
-    eventually("the store answers", async || (http.get(api, inbox).await.status == 200).then_some(())).await;
+    eventually("the store answers", async || {
+        (http.get(api, inbox).await.status == 200).then_some(())
+    })
+    .await;
 
     browser.go("#/push?user=alice").await;
-    browser.run(json!(["select", "Store the message", "yes"])).await;
+    browser
+        .run(json!(["select", "Store the message", "yes"]))
+        .await;
     browser.press("Push").await;
-    browser.sees(&["Stored at position", "Nobody is connected."]).await;
-    let odd = [json!(HOSTILE[0]), json!(HOSTILE[1]), json!(u64::MAX), json!("x".repeat(5000))];
-    let items =
-        (0..16).map(|n| json!(n)).chain(odd).map(|data| json!({ "user": "alice", "data": data, "store": true }));
-    http.post(api, "/v1/push:batch", json!({ "items": items.collect::<Vec<_>>() })).await;
+    browser
+        .sees(&["Stored at position", "Nobody is connected."])
+        .await;
+    let odd = [
+        json!(HOSTILE[0]),
+        json!(HOSTILE[1]),
+        json!(u64::MAX),
+        json!("x".repeat(5000)),
+    ];
+    let items = (0..16)
+        .map(|n| json!(n))
+        .chain(odd)
+        .map(|data| json!({ "user": "alice", "data": data, "store": true }));
+    http.post(
+        api,
+        "/v1/push:batch",
+        json!({ "items": items.collect::<Vec<_>>() }),
+    )
+    .await;
     browser.go("#/users/alice").await;
-    browser.sees(&[HOSTILE[0], "evil[U+202E]gpj.exe", "18446744073709551615"]).await;
+    browser
+        .sees(&[HOSTILE[0], "evil[U+202E]gpj.exe", "18446744073709551615"])
+        .await;
     browser.run(json!(["misses", "hello"])).await;
     browser.press("Show older").await;
     browser.sees(&[r#"{"text":"hello"}"#]).await;
     assert_usable(&mut browser).await;
     browser.press("Delete the messages …").await;
     browser.press("Delete all messages").await;
-    browser.sees(&["21 messages deleted.", "No message is stored."]).await;
+    browser
+        .sees(&["21 messages deleted.", "No message is stored."])
+        .await;
 
-    http.post(api, "/v1/topics/room:7/push", json!({ "data_b64": "AP8=" })).await;
+    http.post(api, "/v1/topics/room:7/push", json!({ "data_b64": "AP8=" }))
+        .await;
     browser.go("#/topics/room:7").await;
     browser.sees(&["base64: AP8="]).await;
     browser.go("#/rules").await;
@@ -57,41 +88,78 @@ async fn rules_are_set_and_stored_messages_are_shown_as_text_and_deleted() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_page_names_a_store_that_fails_and_none_blames_the_directory() {
-    let Some(mut browser) = Browser::start().await else { return };
+    let Some(mut browser) = Browser::start().await else {
+        return;
+    };
     let mut cluster = Cluster::start(3, 0).await;
     cluster.start_steady_gateways(1).await;
     open_store(&cluster).await;
     let (http, gateway) = (cluster.http.clone(), cluster.gateway("gw-1").api());
-    let node = http.get(&gateway, "/v1/message-store").await.body["node"].as_u64().unwrap();
+    let node = http.get(&gateway, "/v1/message-store").await.body["node"]
+        .as_u64()
+        .unwrap();
     let place = format!("The message store is on directory node {node}.");
-    browser.open(&cluster.node(node % 3 + 1).api(), "light", PHONE).await;
+    browser
+        .open(&cluster.node(node % 3 + 1).api(), "light", PHONE)
+        .await;
     browser.sees(&[FINE, &place, "of 1,024 MiB used"]).await;
     browser.run(json!(["record", ".findings"])).await;
 
     let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     cluster
-        .start_gateway_with("gw-2", &["--message-store", &format!("redis://{}", unused.local_addr().unwrap())])
+        .start_gateway_with(
+            "gw-2",
+            &[
+                "--message-store",
+                &format!("redis://{}", unused.local_addr().unwrap()),
+            ],
+        )
         .await;
     cluster.wait_ready().await;
-    assert_eq!(try_store(&http, &cluster.gateway("gw-2").api(), "ann", "a").await, None);
-    browser.sees(&["The message store did not take pushes at gateway gw-2", "--message-store embedded"]).await;
+    assert_eq!(
+        try_store(&http, &cluster.gateway("gw-2").api(), "ann", "a").await,
+        None
+    );
+    browser
+        .sees(&[
+            "The message store did not take pushes at gateway gw-2",
+            "--message-store embedded",
+        ])
+        .await;
     browser.sees_verdict("Stored pushes fail").await;
 
     cluster.nodes.get_mut(&node).unwrap().kill();
     assert_eq!(try_store(&http, &gateway, "ann", "b").await, None);
-    let (down, remedy) = (format!("The message store on node {node} is unavailable"), format!("start node {node}"));
+    let (down, remedy) = (
+        format!("The message store on node {node} is unavailable"),
+        format!("start node {node}"),
+    );
     let both = format!("Stored messages are down: node {node} has the store, and does not answer");
-    browser.sees(&[&both, &remedy, "If one more node fails"]).await;
+    browser
+        .sees(&[&both, &remedy, "If one more node fails"])
+        .await;
     browser.sees_verdict("Stored pushes fail").await;
     eventually("the dead node has one card", async || {
-        (browser.run(json!(["texts", ".findings li"])).await.as_array()?.len() == 1).then_some(())
+        (browser
+            .run(json!(["texts", ".findings li"]))
+            .await
+            .as_array()?
+            .len()
+            == 1)
+            .then_some(())
     })
     .await;
     let shown = browser.run(json!(["recorded"])).await.to_string();
-    assert!(!shown.contains("no answer in the directory") && !shown.contains("not affected"), "{shown}");
+    assert!(
+        !shown.contains("no answer in the directory") && !shown.contains("not affected"),
+        "{shown}"
+    );
     assert_usable(&mut browser).await;
 
-    for (page, own, title) in [("#/nodes", "leads in term", &both), ("#/rules", "Create a rule", &down)] {
+    for (page, own, title) in [
+        ("#/nodes", "leads in term", &both),
+        ("#/rules", "Create a rule", &down),
+    ] {
         browser.go(page).await;
         browser.sees(&[own, title, &remedy, &place]).await;
         assert_no_errno(&mut browser).await;
@@ -101,7 +169,9 @@ async fn every_page_names_a_store_that_fails_and_none_blames_the_directory() {
     browser.go("#/users/ann").await;
     browser.sees(&["offline", &refusal]).await;
     browser.go("#/push?user=ann").await;
-    browser.run(json!(["select", "Store the message", "yes"])).await;
+    browser
+        .run(json!(["select", "Store the message", "yes"]))
+        .await;
     browser.press("Push").await;
     browser.sees(&[&refusal]).await;
     assert_no_errno(&mut browser).await;
@@ -115,5 +185,9 @@ async fn assert_no_errno(browser: &mut Browser) {
 
 async fn assert_usable(browser: &mut Browser) {
     assert_eq!(browser.run(json!(["violations"])).await, json!([]));
-    assert_eq!(browser.run(json!(["excess"])).await, json!(0), "the page fits a phone");
+    assert_eq!(
+        browser.run(json!(["excess"])).await,
+        json!(0),
+        "the page fits a phone"
+    );
 }

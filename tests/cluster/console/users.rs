@@ -8,7 +8,9 @@ use crate::harness::Cluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn users_are_found_by_their_start_and_odd_names_have_pages() {
-    let Some(mut browser) = Browser::start().await else { return };
+    let Some(mut browser) = Browser::start().await else {
+        return;
+    };
     let cluster = Cluster::start(1, 1).await;
     let mut clients = Vec::new();
     for user in ["alice", " alice", "Alice.Smith@example.com", "bob"] {
@@ -20,11 +22,22 @@ async fn users_are_found_by_their_start_and_odd_names_have_pages() {
     browser.go("#/users").await;
     browser.fill("User id begins with", "ALI").await;
     browser.press("Search").await;
-    browser.sees(&["Page of the user ALI", "Alice.Smith@example.com"]).await;
+    browser
+        .sees(&["Page of the user ALI", "Alice.Smith@example.com"])
+        .await;
     let found = browser.run(json!(["texts", "tbody td:first-child"])).await;
-    assert_eq!(found, json!(["alice", "[U+0020]alice", "Alice.Smith@example.com"]));
+    assert_eq!(
+        found,
+        json!(["alice", "[U+0020]alice", "Alice.Smith@example.com"])
+    );
     browser.go("#/users/alice.smith").await;
-    browser.sees(&["offline", "Online users whose ids begin like this", "Alice.Smith@example.com"]).await;
+    browser
+        .sees(&[
+            "offline",
+            "Online users whose ids begin like this",
+            "Alice.Smith@example.com",
+        ])
+        .await;
 
     browser.go("#/users/..").await;
     browser.sees(&["online with 1 connection", "room:7"]).await;
@@ -47,24 +60,44 @@ async fn the_topics_of_a_user_come_from_all_gateways_and_stay_within_the_key() {
     let _chat = custom::gateway(&cluster, "chat", 1, None, LONG_LEASE).await;
     let key = json!({ "name": "rooms", "roles": ["read"], "topics": ["room:*"] });
     let api = cluster.node(1).api();
-    let limited = cluster.http.with_key(cluster.http.post(&api, "/v1/keys", key).await.body["key"].as_str().unwrap());
-    let (room, staff) = (json!({ "topic": "room:7", "connections": 2 }), json!({ "topic": "staff", "connections": 1 }));
-    for (http, topics) in [(&cluster.http, json!([room, staff])), (&limited, json!([room]))] {
+    let limited = cluster.http.with_key(
+        cluster.http.post(&api, "/v1/keys", key).await.body["key"]
+            .as_str()
+            .unwrap(),
+    );
+    let (room, staff) = (
+        json!({ "topic": "room:7", "connections": 2 }),
+        json!({ "topic": "staff", "connections": 1 }),
+    );
+    for (http, topics) in [
+        (&cluster.http, json!([room, staff])),
+        (&limited, json!([room])),
+    ] {
         let found = http.get(&api, "/v1/users/chat-1/topics").await.body;
-        assert_eq!((&found["topics"], &found["unknown"]), (&topics, &json!(["chat"])));
+        assert_eq!(
+            (&found["topics"], &found["unknown"]),
+            (&topics, &json!(["chat"]))
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_and_long_names_stay_short_on_a_phone() {
-    let Some(mut browser) = Browser::start().await else { return };
+    let Some(mut browser) = Browser::start().await else {
+        return;
+    };
     let cluster = Cluster::start(1, 1).await;
     let long = "x".repeat(255);
     let _long = cluster.connect("gw-1", &long).await;
     let _chat = custom::gateway(&cluster, "chat", 60, None, LONG_LEASE).await;
-    browser.open(&format!("{}/#/users", cluster.node(1).api()), "dark", PHONE).await;
+    browser
+        .open(&format!("{}/#/users", cluster.node(1).api()), "dark", PHONE)
+        .await;
     browser.sees(&[&long, "chat-9"]).await;
-    assert!(browser.height("tbody tr").await < 70.0, "a connection has two lines, also with a long name");
+    assert!(
+        browser.height("tbody tr").await < 70.0,
+        "a connection has two lines, also with a long name"
+    );
     assert!(browser.height("body").await < 2400.0);
 
     browser.go(&format!("#/users/{long}")).await;
@@ -75,6 +108,10 @@ async fn lists_and_long_names_stay_short_on_a_phone() {
 
     browser.go("#/gateways/chat").await;
     browser.sees(&["Address for clients"]).await;
-    assert_eq!(browser.run(json!(["uncovered", ".details"])).await, json!(0), "no tile is empty, in percent");
+    assert_eq!(
+        browser.run(json!(["uncovered", ".details"])).await,
+        json!(0),
+        "no tile is empty, in percent"
+    );
     browser.expect_no_problems().await;
 }

@@ -21,31 +21,58 @@ struct CustomGateway {
 
 impl CustomGateway {
     async fn start(cluster: &Cluster) -> Self {
-        let (requests, is_running) = (Arc::<Mutex<Vec<Value>>>::default(), watch::Sender::new(true));
+        let (requests, is_running) = (
+            Arc::<Mutex<Vec<Value>>>::default(),
+            watch::Sender::new(true),
+        );
         let (noted, running) = (Arc::clone(&requests), is_running.subscribe());
         let routes = Router::new().fallback(async move |Json(body): Json<Value>| {
-            running.clone().wait_for(|is_running| *is_running).await.map(drop).unwrap();
+            running
+                .clone()
+                .wait_for(|is_running| *is_running)
+                .await
+                .map(drop)
+                .unwrap();
             noted.lock().unwrap().push(body.clone());
             let acked = u64::from(body["data"] == "acked");
             let result = |id: &Value| json!({ "connection": id, "status": "written" });
-            let results: Vec<_> = body["connections"].as_array().into_iter().flatten().map(result).collect();
+            let results: Vec<_> = body["connections"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(result)
+                .collect();
             Json(json!({ "results": results, "delivered": 1, "acked": acked }))
         });
-        let (listener, mut server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), JoinSet::new());
+        let (listener, mut server) = (
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            JoinSet::new(),
+        );
         let url = format!("http://{}/", listener.local_addr().unwrap());
         server.spawn(async move { axum::serve(listener, routes).await.unwrap() });
         let session = json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": url });
         let session = post(cluster, "/v1/sessions", session).await.1["session"].take();
         let ops = json!([{ "op": "register", "serial": 1, "user": "carl" }, { "op": "join", "topics": ["room"] }]);
         let path = format!("/v1/sessions/{}/batch", session.as_str().unwrap());
-        let connection = post(cluster, &path, json!({ "ops": ops })).await.1["results"][0]["connection"].take();
-        Self { connection, requests, is_running, _server: server }
+        let connection =
+            post(cluster, &path, json!({ "ops": ops })).await.1["results"][0]["connection"].take();
+        Self {
+            connection,
+            requests,
+            is_running,
+            _server: server,
+        }
     }
 
     /// Names in one field of all notices so far.
     fn missed(&self, field: &str) -> Vec<Value> {
         let requests = self.requests.lock().unwrap();
-        requests.iter().filter_map(|request| request["missed"][field].as_array()).flatten().cloned().collect()
+        requests
+            .iter()
+            .filter_map(|request| request["missed"][field].as_array())
+            .flatten()
+            .cloned()
+            .collect()
     }
 }
 
@@ -64,9 +91,18 @@ async fn a_written_message_is_no_acknowledged_one_and_a_subscription_is_refused_
         let (_, answer) = post(&cluster, &format!("/v1/{target}/push"), body).await;
         assert_eq!(answer["outcome"], outcome, "{target} with {ack}: {answer}");
         let request = gateway.requests.lock().unwrap().pop().unwrap();
-        assert_eq!(request["ack"] == "client" && request["timeout_ms"] == 29_900, ack == "client", "{request}");
+        assert_eq!(
+            request["ack"] == "client" && request["timeout_ms"] == 29_900,
+            ack == "client",
+            "{request}"
+        );
     }
-    let (status, answer) = post(&cluster, "/v1/users/carl/subscribe", json!({ "topics": ["hall"] })).await;
+    let (status, answer) = post(
+        &cluster,
+        "/v1/users/carl/subscribe",
+        json!({ "topics": ["hall"] }),
+    )
+    .await;
     let refused = &answer["refused"][0];
     assert_eq!(
         (status, &refused["code"], &refused["temporary"]),
@@ -83,17 +119,46 @@ async fn a_stalled_gateway_is_waited_for_once_and_learns_what_it_missed() {
     gateway.is_running.send_replace(false);
     // Waits of a minute each would outlast the patience of the test.
     for (n, timeout_ms) in [1000].into_iter().chain([60_000; 20]).enumerate() {
-        let (_, answer) = post(&cluster, "/v1/topics/room/push", json!({ "data": n, "timeout_ms": timeout_ms })).await;
-        assert!(answer["unanswered"].as_array().is_none_or(|all| all.contains(&json!("custom"))), "{answer}");
+        let (_, answer) = post(
+            &cluster,
+            "/v1/topics/room/push",
+            json!({ "data": n, "timeout_ms": timeout_ms }),
+        )
+        .await;
+        assert!(
+            answer["unanswered"]
+                .as_array()
+                .is_none_or(|all| all.contains(&json!("custom"))),
+            "{answer}"
+        );
         assert_eq!(alice.expect_push().await, n);
     }
-    let (_, answer) = post(&cluster, "/v1/users/carl/push", json!({ "data": 1, "timeout_ms": 60_000 })).await;
+    let (_, answer) = post(
+        &cluster,
+        "/v1/users/carl/push",
+        json!({ "data": 1, "timeout_ms": 60_000 }),
+    )
+    .await;
     assert_eq!(answer["results"][0]["status"], "unreachable", "{answer}");
     gateway.is_running.send_replace(true);
     let is_told = || {
-        gateway.missed("topics").contains(&json!("room")) && gateway.missed("connections").contains(&gateway.connection)
+        gateway.missed("topics").contains(&json!("room"))
+            && gateway.missed("connections").contains(&gateway.connection)
     };
     eventually("the gateway is told", async || is_told().then_some(())).await;
-    assert_eq!(post(&cluster, "/v1/users/carl/push", json!({ "data": 2 })).await.1["outcome"], "delivered");
-    assert!(cluster.metric(&cluster.node(1).api(), "switchboard_custom_gateway_misses_total").await >= 22.0);
+    assert_eq!(
+        post(&cluster, "/v1/users/carl/push", json!({ "data": 2 }))
+            .await
+            .1["outcome"],
+        "delivered"
+    );
+    assert!(
+        cluster
+            .metric(
+                &cluster.node(1).api(),
+                "switchboard_custom_gateway_misses_total"
+            )
+            .await
+            >= 22.0
+    );
 }

@@ -28,19 +28,38 @@ type Connect = unsafe extern "C" fn(c_int, *const SocketAddress, c_uint) -> c_in
 
 fn record(address: &SocketAddress) {
     static FILE: OnceLock<Option<File>> = OnceLock::new();
-    let open = || OpenOptions::new().create(true).append(true).open(std::env::var_os("CONNECTS_FILE")?).ok();
-    let Some(mut file) = FILE.get_or_init(open).as_ref() else { return };
-    let line = format!("{} {}:{}\n", std::process::id(), Ipv4Addr::from(address.ip), u16::from_be_bytes(address.port));
+    let open = || {
+        OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(std::env::var_os("CONNECTS_FILE")?)
+            .ok()
+    };
+    let Some(mut file) = FILE.get_or_init(open).as_ref() else {
+        return;
+    };
+    let line = format!(
+        "{} {}:{}\n",
+        std::process::id(),
+        Ipv4Addr::from(address.ip),
+        u16::from_be_bytes(address.port)
+    );
     // One write, so that lines of different processes do not mix.
     let _ = file.write_all(line.as_bytes());
 }
 
 #[unsafe(no_mangle)]
-pub unsafe extern "C" fn connect(socket: c_int, address: *const SocketAddress, length: c_uint) -> c_int {
+pub unsafe extern "C" fn connect(
+    socket: c_int,
+    address: *const SocketAddress,
+    length: c_uint,
+) -> c_int {
     unsafe {
         if length as usize >= size_of::<SocketAddress>() && (*address).family == AF_INET {
             record(&*address);
         }
-        std::mem::transmute::<*mut c_void, Connect>(dlsym(RTLD_NEXT, c"connect".as_ptr()))(socket, address, length)
+        std::mem::transmute::<*mut c_void, Connect>(dlsym(RTLD_NEXT, c"connect".as_ptr()))(
+            socket, address, length,
+        )
     }
 }

@@ -86,14 +86,23 @@ impl Rule {
             "torn" => Fault::Torn,
             "delay" => {
                 let milliseconds = words.next()?.parse().ok()?;
-                Fault::Delay { milliseconds, chance: words.next().map_or(Some(1.0), |chance| chance.parse().ok())? }
+                Fault::Delay {
+                    milliseconds,
+                    chance: words
+                        .next()
+                        .map_or(Some(1.0), |chance| chance.parse().ok())?,
+                }
             }
             bytes if call == "space" => Fault::Space(bytes.parse().ok()?),
             seconds if call == "clock" => Fault::Clock(seconds.parse().ok()?),
             times if call == "drift" => Fault::Drift(times.parse().ok()?),
             _ => return None,
         };
-        Some(Rule { call, fault, within: within.trim().to_owned() })
+        Some(Rule {
+            call,
+            fault,
+            within: within.trim().to_owned(),
+        })
     }
 }
 
@@ -117,8 +126,15 @@ struct Control {
 fn control() -> Option<&'static Control> {
     static CONTROL: OnceLock<Option<Control>> = OnceLock::new();
     let control = CONTROL.get_or_init(|| {
-        let (file, below) = (std::env::var_os("FAULTS_FILE")?, std::env::var_os("FAULTS_BELOW")?);
-        Some(Control { file: file.into(), below: below.into(), rules: Mutex::default() })
+        let (file, below) = (
+            std::env::var_os("FAULTS_FILE")?,
+            std::env::var_os("FAULTS_BELOW")?,
+        );
+        Some(Control {
+            file: file.into(),
+            below: below.into(),
+            rules: Mutex::default(),
+        })
     });
     control.as_ref()
 }
@@ -127,17 +143,26 @@ impl Control {
     /// Fault of a call on a file, if a rule matches.
     fn fault(&self, call: &str, path: impl FnOnce() -> Option<PathBuf>) -> Option<Fault> {
         let mut known = self.rules.lock().ok()?;
-        let found = std::fs::metadata(&self.file).ok().map(|meta| version(&meta));
+        let found = std::fs::metadata(&self.file)
+            .ok()
+            .map(|meta| version(&meta));
         if known.version != found {
             let text = std::fs::read_to_string(&self.file).unwrap_or_default();
-            *known = Rules { version: found, rules: text.lines().filter_map(Rule::parse).collect() };
+            *known = Rules {
+                version: found,
+                rules: text.lines().filter_map(Rule::parse).collect(),
+            };
         }
         if !known.rules.iter().any(|rule| rule.call == call) {
             return None;
         }
         let path = path().filter(|path| path.starts_with(&self.below))?;
         let path = path.to_string_lossy();
-        known.rules.iter().find(|rule| rule.call == call && path.contains(&rule.within)).map(|rule| rule.fault)
+        known
+            .rules
+            .iter()
+            .find(|rule| rule.call == call && path.contains(&rule.within))
+            .map(|rule| rule.fault)
     }
 }
 
@@ -147,8 +172,13 @@ fn path_of(fd: c_int) -> Option<PathBuf> {
 
 /// Records a failed call.
 fn note(call: &str, fd: c_int) {
-    let (Some(control), Some(path)) = (control(), path_of(fd)) else { return };
-    let notes = OpenOptions::new().create(true).append(true).open(control.file.with_extension("failed"));
+    let (Some(control), Some(path)) = (control(), path_of(fd)) else {
+        return;
+    };
+    let notes = OpenOptions::new()
+        .create(true)
+        .append(true)
+        .open(control.file.with_extension("failed"));
     if let Ok(mut notes) = notes {
         let _ = notes.write_all(format!("{call} {}\n", path.display()).as_bytes());
     }
@@ -157,7 +187,8 @@ fn note(call: &str, fd: c_int) {
 /// Random number from 0 to 1.
 fn chance() -> f64 {
     static STATE: AtomicU64 = AtomicU64::new(0);
-    let mut x = STATE.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed) ^ u64::from(std::process::id()) << 32;
+    let mut x = STATE.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed)
+        ^ u64::from(std::process::id()) << 32;
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     ((x ^ (x >> 31)) >> 11) as f64 / (1u64 << 53) as f64
@@ -183,7 +214,10 @@ fn allowed(call: &str, fd: c_int) -> Result<bool, ()> {
             failed(errno);
             Err(())
         }
-        Some(Fault::Delay { milliseconds, chance: part }) => {
+        Some(Fault::Delay {
+            milliseconds,
+            chance: part,
+        }) => {
             if chance() < part {
                 // SAFETY: the function takes a number.
                 unsafe { usleep((milliseconds * 1000) as c_uint) };
@@ -233,7 +267,10 @@ unsafe fn half_of_bytes(data: *const c_void, length: usize) -> (*const c_void, u
 ///
 /// # Safety
 /// `vectors` must point to `count` elements.
-unsafe fn half_of_vectors(vectors: *const IoVec, count: c_int) -> (*const IoVec, c_int, Vec<IoVec>) {
+unsafe fn half_of_vectors(
+    vectors: *const IoVec,
+    count: c_int,
+) -> (*const IoVec, c_int, Vec<IoVec>) {
     // SAFETY: the caller guarantees it.
     let all = unsafe { std::slice::from_raw_parts(vectors, usize::try_from(count).unwrap_or(0)) };
     let mut left = all.iter().map(|vector| vector.length).sum::<usize>() / 2;
@@ -241,7 +278,10 @@ unsafe fn half_of_vectors(vectors: *const IoVec, count: c_int) -> (*const IoVec,
     for vector in all {
         let length = vector.length.min(left);
         left -= length;
-        half.push(IoVec { base: vector.base, length });
+        half.push(IoVec {
+            base: vector.base,
+            length,
+        });
     }
     (half.as_ptr(), count, half)
 }
@@ -351,15 +391,36 @@ struct Drift {
 /// Time on the drifting clock at the real time `now`.
 fn drifted(now: i64) -> i64 {
     static DRIFT: Mutex<Option<Drift>> = Mutex::new(None);
-    let (Some(control), Ok(mut drift)) = (control(), DRIFT.lock()) else { return now };
-    let drift = drift.get_or_insert(Drift { real: now, told: now, times: 1.0, looked: now - LOOK_NS });
+    let (Some(control), Ok(mut drift)) = (control(), DRIFT.lock()) else {
+        return now;
+    };
+    let drift = drift.get_or_insert(Drift {
+        real: now,
+        told: now,
+        times: 1.0,
+        looked: now - LOOK_NS,
+    });
     // Another thread may have read the clock later and entered this function earlier.
     let gone = (now - drift.real).max(0);
-    let told = drift.told + if drift.times == 1.0 { gone } else { (gone as f64 * drift.times) as i64 };
+    let told = drift.told
+        + if drift.times == 1.0 {
+            gone
+        } else {
+            (gone as f64 * drift.times) as i64
+        };
     if now - drift.looked >= LOOK_NS {
         let rule = control.fault("drift", || Some(control.below.clone()));
-        let times = if let Some(Fault::Drift(times)) = rule { times } else { 1.0 };
-        *drift = Drift { real: drift.real.max(now), told, times, looked: now };
+        let times = if let Some(Fault::Drift(times)) = rule {
+            times
+        } else {
+            1.0
+        };
+        *drift = Drift {
+            real: drift.real.max(now),
+            told,
+            times,
+            looked: now,
+        };
     }
     told
 }
@@ -371,7 +432,8 @@ pub unsafe extern "C" fn clock_gettime(clock: c_int, told: *mut TimeSpec) -> c_i
     static REAL: OnceLock<usize> = OnceLock::new();
     // SAFETY: the symbol is the function of this name, and the caller's pointer is passed on.
     let result = unsafe {
-        let real: extern "C" fn(c_int, *mut TimeSpec) -> c_int = std::mem::transmute(real(&REAL, c"clock_gettime"));
+        let real: extern "C" fn(c_int, *mut TimeSpec) -> c_int =
+            std::mem::transmute(real(&REAL, c"clock_gettime"));
         real(clock, told)
     };
     if clock == CLOCK_REALTIME

@@ -25,9 +25,22 @@ impl WorkerProcess {
     /// the name.
     async fn start(cluster: &Cluster, worker: &str, name: &str) -> Self {
         let mut program = Command::new(std::env::current_exe().unwrap());
-        program.args(["global_names::failures::worker_of_another_test", "--exact", "--ignored", "--nocapture"]);
-        program.env("WORKER_API", cluster.apis().join(",")).env("WORKER_NAME", worker).env("OWNED_NAME", name);
-        let mut child = program.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        program.args([
+            "global_names::failures::worker_of_another_test",
+            "--exact",
+            "--ignored",
+            "--nocapture",
+        ]);
+        program
+            .env("WORKER_API", cluster.apis().join(","))
+            .env("WORKER_NAME", worker)
+            .env("OWNED_NAME", name);
+        let mut child = program
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let mut process = Self { child, lines };
         process.says("owns").await;
@@ -38,7 +51,12 @@ impl WorkerProcess {
     async fn says(&mut self, word: &str) -> String {
         in_time(word, async {
             loop {
-                let line = self.lines.next_line().await.unwrap().expect("the process runs");
+                let line = self
+                    .lines
+                    .next_line()
+                    .await
+                    .unwrap()
+                    .expect("the process runs");
                 if line.contains(word) {
                     return line;
                 }
@@ -56,9 +74,17 @@ impl WorkerProcess {
 #[tokio::test]
 #[ignore = "a process of the other tests, which give it its environment"]
 async fn worker_of_another_test() {
-    let Ok(api) = std::env::var("WORKER_API") else { return };
+    let Ok(api) = std::env::var("WORKER_API") else {
+        return;
+    };
     let [worker, name] = ["WORKER_NAME", "OWNED_NAME"].map(|name| std::env::var(name).unwrap());
-    let worker = Client::new(&api).unwrap().worker(worker).lease(scaled(LEASE)).start().await.unwrap();
+    let worker = Client::new(&api)
+        .unwrap()
+        .worker(worker)
+        .lease(scaled(LEASE))
+        .start()
+        .await
+        .unwrap();
     let mut name = worker.claim(name).await.unwrap();
     println!("owns {}", name.granted());
     // The other test kills this process, unless it ends in an unusual way.
@@ -81,18 +107,32 @@ async fn names_move_after(signal: Signal, reason: &[&str]) -> (Cluster, WorkerPr
     let mut watch = client.watch().only(kinds).after(owned.granted);
     let heir = cluster.worker("worker-2").await;
     process.signal(signal);
-    let cart = in_time("another worker gets the name", heir.claim_when_free("cart-7")).await.unwrap();
-    assert!(cart.granted() > owned.granted, "a later owner has a higher fencing token");
+    let cart = in_time(
+        "another worker gets the name",
+        heir.claim_when_free("cart-7"),
+    )
+    .await
+    .unwrap();
+    assert!(
+        cart.granted() > owned.granted,
+        "a later owner has a higher fencing token"
+    );
     let mut seen = Vec::new();
     while seen.len() < 2 {
-        if let WatchItem::Change(change) = in_time("the end of the worker", watch.next()).await.unwrap() {
+        if let WatchItem::Change(change) = in_time("the end of the worker", watch.next())
+            .await
+            .unwrap()
+        {
             assert_eq!(change.gateway.as_deref(), Some("worker-1"));
             let why = change.reason.unwrap();
             assert!(reason.contains(&&*why), "{why}");
             seen.push(change.kind);
         }
     }
-    assert_eq!(seen, [ChangeKind::GatewayDown, ChangeKind::ConnectionClosed]);
+    assert_eq!(
+        seen,
+        [ChangeKind::GatewayDown, ChangeKind::ConnectionClosed]
+    );
     let served = tokio::spawn(async move { serve(cart, heir.name()).await });
     let call = Push::json(&1).unwrap().wait_for_reply();
     let answer = client.push(To::User("cart-7"), &call).await.unwrap();
@@ -123,7 +163,9 @@ async fn a_worker_keeps_its_names_while_the_leader_changes() {
     let leader = cluster.leader().await;
     cluster.nodes.get_mut(&leader).unwrap().kill();
     let client = cluster.client_of(&[cluster.gateway("gw-1").api()]);
-    let another = in_time("another name", worker.claim_when_free("cart-8")).await.unwrap();
+    let another = in_time("another name", worker.claim_when_free("cart-8"))
+        .await
+        .unwrap();
     assert!(another.granted() > granted);
     let served = tokio::spawn(serve(cart, "worker-1"));
     // Longer than the lease, so that renewals reach the new leader.
@@ -135,7 +177,10 @@ async fn a_worker_keeps_its_names_while_the_leader_changes() {
         (tokio::time::Instant::now() > end).then_some(())
     })
     .await;
-    assert_eq!(client.user("cart-7").await.unwrap().connections[0].granted, granted);
+    assert_eq!(
+        client.user("cart-7").await.unwrap().connections[0].granted,
+        granted
+    );
     served.abort();
 }
 
@@ -145,13 +190,28 @@ async fn a_worker_that_lost_its_session_begins_another_one() {
     let (client, worker) = (cluster.client(), cluster.worker("worker-1").await);
     let cart = worker.claim("cart-7").await.unwrap();
     let epoch = client.user("cart-7").await.unwrap().connections[0].epoch;
-    client.request("DELETE", &format!("/v1/sessions/s-{epoch}"), &serde_json::json!({})).await.unwrap();
-    assert_eq!(in_time("the name is lost", cart.lost()).await, Loss::LeaseOver);
+    client
+        .request(
+            "DELETE",
+            &format!("/v1/sessions/s-{epoch}"),
+            &serde_json::json!({}),
+        )
+        .await
+        .unwrap();
+    assert_eq!(
+        in_time("the name is lost", cart.lost()).await,
+        Loss::LeaseOver
+    );
     assert!(!cart.may_serve());
-    let again = in_time("the name again", worker.claim_when_free("cart-7")).await.unwrap();
+    let again = in_time("the name again", worker.claim_when_free("cart-7"))
+        .await
+        .unwrap();
     assert!(again.granted() > cart.granted() && again.may_serve());
     drop(cart);
-    assert!(again.may_serve(), "the old owner does not disturb the new one");
+    assert!(
+        again.may_serve(),
+        "the old owner does not disturb the new one"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -167,9 +227,16 @@ async fn a_repeated_message_takes_effect_once() {
             message.reply(&sum).unwrap();
         }
     });
-    let add = Push::json(&5).unwrap().wait_for_reply().idempotency_key("order-7");
+    let add = Push::json(&5)
+        .unwrap()
+        .wait_for_reply()
+        .idempotency_key("order-7");
     for api in cluster.apis() {
-        let answer = cluster.client_of(&[api]).push(To::User("counter"), &add).await.unwrap();
+        let answer = cluster
+            .client_of(&[api])
+            .push(To::User("counter"), &add)
+            .await
+            .unwrap();
         assert_eq!(answer.replies::<u32>().unwrap(), [0]);
     }
     assert_eq!(count.load(Ordering::SeqCst), 5);
@@ -179,12 +246,24 @@ async fn a_repeated_message_takes_effect_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_goes_on_at_another_process_without_a_gap() {
     let mut cluster = Cluster::start(1, 2).await;
-    let worker = cluster.client_of(&[cluster.node(1).api()]).worker("w").lease(scaled(LEASE)).start().await.unwrap();
+    let worker = cluster
+        .client_of(&[cluster.node(1).api()])
+        .worker("w")
+        .lease(scaled(LEASE))
+        .start()
+        .await
+        .unwrap();
     let client = cluster.client_of(&[cluster.gateway("gw-1").api(), cluster.gateway("gw-2").api()]);
-    let mut watch = client.watch().prefix("name-").only([ChangeKind::UserOnline]);
+    let mut watch = client
+        .watch()
+        .prefix("name-")
+        .only([ChangeKind::UserOnline]);
     let mut names = vec![worker.claim("name-0").await.unwrap()];
     // The first call decides where the watch begins.
-    while !matches!(in_time("progress", watch.next()).await.unwrap(), WatchItem::Progress { .. }) {}
+    while !matches!(
+        in_time("progress", watch.next()).await.unwrap(),
+        WatchItem::Progress { .. }
+    ) {}
     for n in 1..=20 {
         names.push(worker.claim(format!("name-{n}")).await.unwrap());
         if n == 10 {
@@ -197,12 +276,21 @@ async fn a_watch_goes_on_at_another_process_without_a_gap() {
             seen.push(change.user.unwrap());
         }
     }
-    assert_eq!(seen, (1..=20).map(|n| format!("name-{n}")).collect::<Vec<_>>());
+    assert_eq!(
+        seen,
+        (1..=20).map(|n| format!("name-{n}")).collect::<Vec<_>>()
+    );
 
     // A mark that this cluster has never reached belongs to another one.
     let mut foreign = pin!(client.watch().after(u64::MAX / 2).into_stream());
     let item = in_time("an answer", foreign.next()).await.unwrap().unwrap();
     assert!(matches!(item, WatchItem::Compacted { .. }), "{item:?}");
-    let item = in_time("the next item", foreign.next()).await.unwrap().unwrap();
-    assert!(matches!(item, WatchItem::Change(_) | WatchItem::Progress { .. }), "{item:?}");
+    let item = in_time("the next item", foreign.next())
+        .await
+        .unwrap()
+        .unwrap();
+    assert!(
+        matches!(item, WatchItem::Change(_) | WatchItem::Progress { .. }),
+        "{item:?}"
+    );
 }

@@ -17,7 +17,10 @@ async fn expect_at(cluster: &Cluster, gateway: &str, client: &mut GoimClient) {
     eventually("the key is found", async || {
         let body = message("1000", "aGk=");
         let api = cluster.gateway(gateway).api();
-        let answer = cluster.http.post(&api, "/v1/users/goim-key:phone/push", body).await;
+        let answer = cluster
+            .http
+            .post(&api, "/v1/users/goim-key:phone/push", body)
+            .await;
         (answer.status == 200 && answer.body["outcome"] == "delivered").then_some(())
     })
     .await;
@@ -38,7 +41,10 @@ async fn the_newest_connection_keeps_its_key_while_gateways_freeze_die_and_drain
     expect_at(&cluster, "gw-3", &mut third).await;
     cluster.gateway("gw-1").thaw();
     second.expect_end().await;
-    cluster.http.wait_ready(&cluster.gateway("gw-1").api()).await;
+    cluster
+        .http
+        .wait_ready(&cluster.gateway("gw-1").api())
+        .await;
     expect_at(&cluster, "gw-1", &mut third).await;
 
     // The former gateway is killed.
@@ -66,7 +72,10 @@ async fn a_heartbeat_has_the_number_of_clients_in_the_whole_cluster() {
     let room = json!({ "room_id": "live://1" });
     let mut here = cluster.enter_goim("gw-1", room.clone()).await;
     assert_eq!(here.online().await, 1);
-    let mut others = vec![cluster.enter_goim("gw-2", room.clone()).await, cluster.enter_goim("gw-2", room).await];
+    let mut others = vec![
+        cluster.enter_goim("gw-2", room.clone()).await,
+        cluster.enter_goim("gw-2", room).await,
+    ];
     let counts = async |client: &mut GoimClient, expected: u32| {
         // Numbers of other gateways may be a second old.
         within(Duration::from_secs(10), "the number is right", async || {
@@ -98,14 +107,33 @@ async fn only_heartbeats_keep_a_client_and_a_service_can_end_it() {
     .await;
     while busy.next().await.is_some() {}
 
-    cluster.http.post(&api, "/v1/users/1/disconnect", json!({})).await;
+    cluster
+        .http
+        .post(&api, "/v1/users/1/disconnect", json!({}))
+        .await;
     alive.expect_end().await;
-    let ban = cluster.http.send(axum::http::Method::PUT, &api, "/v1/bans/1", &[], Some(&json!({}))).await.unwrap();
+    let ban = cluster
+        .http
+        .send(
+            axum::http::Method::PUT,
+            &api,
+            "/v1/bans/1",
+            &[],
+            Some(&json!({})),
+        )
+        .await
+        .unwrap();
     assert_eq!(ban.status, 200, "{}", ban.body);
     let mut banned = GoimClient::tcp(cluster.gateway("gw-1")).await;
-    banned.send(&goim_frame(7, 1, br#"{"mid":1,"key":"phone"}"#)).await;
+    banned
+        .send(&goim_frame(7, 1, br#"{"mid":1,"key":"phone"}"#))
+        .await;
     banned.expect_end().await;
-    assert_eq!(cluster.user(&api, "goim-key:phone").await["online"], false, "a refused client takes no key");
+    assert_eq!(
+        cluster.user(&api, "goim-key:phone").await["online"],
+        false,
+        "a refused client takes no key"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -114,10 +142,17 @@ async fn a_user_has_any_number_of_connections() {
     let mut clients = Vec::new();
     // More than other clients may have by default.
     for _ in 0..20 {
-        clients.push(cluster.enter_goim("gw-1", json!({ "mid": 5, "accepts": [1000] })).await);
+        clients.push(
+            cluster
+                .enter_goim("gw-1", json!({ "mid": 5, "accepts": [1000] }))
+                .await,
+        );
     }
     let api = cluster.gateway("gw-1").api();
-    let answer = cluster.http.post(&api, "/v1/users/5/push", message("1000", "aGk=")).await;
+    let answer = cluster
+        .http
+        .post(&api, "/v1/users/5/push", message("1000", "aGk="))
+        .await;
     assert_eq!(answer.body["delivered"], 20, "{answer:?}");
     for client in &mut clients {
         client.expect(1000, b"hi").await;

@@ -38,16 +38,26 @@ impl Library {
     fn start(folder: &Path, kind: &str, address: &str) -> Self {
         let (host, port) = address.rsplit_once(':').unwrap();
         let mut command = Command::new("node");
-        command.args(["goim.js", kind, host, port]).current_dir(folder).stdout(Stdio::piped()).kill_on_drop(true);
+        command
+            .args(["goim.js", kind, host, port])
+            .current_dir(folder)
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
         let mut child = command.spawn().unwrap();
         let events = BufReader::new(child.stdout.take().unwrap()).lines();
-        Self { _child: child, events }
+        Self {
+            _child: child,
+            events,
+        }
     }
 
     /// Expects these events, in this order.
     async fn expect(&mut self, events: &[Value]) {
         for expected in events {
-            let line = in_time("an event", self.events.next_line()).await.unwrap().expect("another event");
+            let line = in_time("an event", self.events.next_line())
+                .await
+                .unwrap()
+                .expect("another event");
             assert_eq!(serde_json::from_str::<Value>(&line).unwrap(), *expected);
         }
     }
@@ -55,24 +65,52 @@ impl Library {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_library_of_goim_works_unchanged() {
-    let Some(folder) = NODE_LIBRARIES.folder().await else { return };
+    let Some(folder) = NODE_LIBRARIES.folder().await else {
+        return;
+    };
     let cluster = Cluster::start_with_goim(1, 1, &[]).await;
     std::fs::write(folder.join("goim.js"), PROGRAM).unwrap();
     let gateway = cluster.gateway("gw-1");
     let bytes = |hex: &str| json!({ "bytes": hex.replace(' ', "") });
     for (kind, listener, push) in [
-        ("ws", "clients", "00000025 0010 0001 00000009 00000000 00000015 0010 0001 000003e8 00000000 68656c6c6f"),
-        ("tcp", "goim", "00000015 0010 0001 000003e8 00000000 68656c6c6f"),
+        (
+            "ws",
+            "clients",
+            "00000025 0010 0001 00000009 00000000 00000015 0010 0001 000003e8 00000000 68656c6c6f",
+        ),
+        (
+            "tcp",
+            "goim",
+            "00000015 0010 0001 000003e8 00000000 68656c6c6f",
+        ),
     ] {
         let mut library = Library::start(&folder, kind, gateway.address(listener));
         let accepted = bytes("00000010 0010 0001 00000008 00000001");
         let heartbeat = bytes("00000014 0010 0001 00000003 00000001 00000001");
-        library.expect(&[accepted, json!({ "live": true }), heartbeat, json!({ "online": 1 })]).await;
-        cluster.push_to("gw-1", "users/77", message("1000", "aGVsbG8=")).await;
+        library
+            .expect(&[
+                accepted,
+                json!({ "live": true }),
+                heartbeat,
+                json!({ "online": 1 }),
+            ])
+            .await;
+        cluster
+            .push_to("gw-1", "users/77", message("1000", "aGVsbG8="))
+            .await;
         library.expect(&[bytes(push)]).await;
-        cluster.push_to("gw-1", "topics/live%3A%2F%2Fjs", message("1000", "aGVsbG8=")).await;
+        cluster
+            .push_to(
+                "gw-1",
+                "topics/live%3A%2F%2Fjs",
+                message("1000", "aGVsbG8="),
+            )
+            .await;
         library.expect(&[bytes(push)]).await;
-        cluster.http.post(&gateway.api(), "/v1/users/77/disconnect", json!({})).await;
+        cluster
+            .http
+            .post(&gateway.api(), "/v1/users/77/disconnect", json!({}))
+            .await;
         library.expect(&[json!({ "closed": true })]).await;
     }
 }

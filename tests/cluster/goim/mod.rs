@@ -24,15 +24,23 @@ impl Cluster {
     async fn start_goim_gateways(&mut self, count: u64, flags: &[&str]) {
         for id in (1..=count).map(|i| format!("gw-{i}")) {
             let listen = format!("{}:0", self.gateway_ip(&id));
-            self.start_gateway_with(&id, &[&["--listen-goim", &listen], flags].concat()).await;
+            self.start_gateway_with(&id, &[&["--listen-goim", &listen], flags].concat())
+                .await;
         }
         self.wait_ready().await;
     }
 
     /// Pushes a message through our own API, and returns the answer.
     async fn push_to(&self, gateway: &str, target: &str, body: Value) -> Value {
-        let path = if target == "broadcast" { String::from("/v1/broadcast") } else { format!("/v1/{target}/push") };
-        let answer = self.http.post(&self.gateway(gateway).api(), &path, body).await;
+        let path = if target == "broadcast" {
+            String::from("/v1/broadcast")
+        } else {
+            format!("/v1/{target}/push")
+        };
+        let answer = self
+            .http
+            .post(&self.gateway(gateway).api(), &path, body)
+            .await;
         assert_eq!(answer.status, 200, "{target}: {}", answer.body);
         answer.body
     }

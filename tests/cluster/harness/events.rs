@@ -49,18 +49,49 @@ impl Events {
     /// Opens a stream with `curl -N`; `None` if that program is missing.
     pub async fn curl(arguments: &[&str]) -> Option<Self> {
         let mut command = Command::new(switchboard_test_kit::installed("curl")?);
-        command.args(["-N", "--silent", "--show-error", "--noproxy", "*", "--include"]).args(arguments);
-        let mut curl = command.stdin(Stdio::null()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        command
+            .args([
+                "-N",
+                "--silent",
+                "--show-error",
+                "--noproxy",
+                "*",
+                "--include",
+            ])
+            .args(arguments);
+        let mut curl = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
         Some(Self::read_head(Box::new(curl.stdout.take().unwrap()), "", Some(curl)).await)
     }
 
-    async fn read_head(stream: Box<dyn AsyncRead + Send + Sync + Unpin>, clients: &str, curl: Option<Child>) -> Self {
+    async fn read_head(
+        stream: Box<dyn AsyncRead + Send + Sync + Unpin>,
+        clients: &str,
+        curl: Option<Child>,
+    ) -> Self {
         let (mut lines, mut head) = (BufReader::new(stream).lines(), String::new());
-        while let Some(line) = in_time("a header", lines.next_line()).await.unwrap().filter(|line| !line.is_empty()) {
+        while let Some(line) = in_time("a header", lines.next_line())
+            .await
+            .unwrap()
+            .filter(|line| !line.is_empty())
+        {
             head = head + &line + "\n";
         }
         let (last_id, secret, incomplete) = Default::default();
-        Self { lines, head, last_id, retry_ms: 0, secret, incomplete, clients: clients.to_owned(), _curl: curl }
+        Self {
+            lines,
+            head,
+            last_id,
+            retry_ms: 0,
+            secret,
+            incomplete,
+            clients: clients.to_owned(),
+            _curl: curl,
+        }
     }
 
     pub fn status(&self) -> u16 {
@@ -71,7 +102,10 @@ impl Events {
     async fn event(&mut self) -> Option<Value> {
         loop {
             let line = self.lines.next_line().await.ok()??;
-            assert!(!line.contains('\r'), "a browser would end the line early: {line:?}");
+            assert!(
+                !line.contains('\r'),
+                "a browser would end the line early: {line:?}"
+            );
             match line.split_once(": ") {
                 Some(("data", data)) => self.incomplete.0.push(data.to_owned()),
                 Some(("id", id)) => self.incomplete.1 = Some(id.to_owned()),
@@ -93,7 +127,10 @@ impl Events {
         loop {
             let event = in_time("an event", self.event()).await?;
             match event["type"].as_str().unwrap() {
-                "opened" => event["secret"].as_str().unwrap().clone_into(&mut self.secret),
+                "opened" => event["secret"]
+                    .as_str()
+                    .unwrap()
+                    .clone_into(&mut self.secret),
                 "probe" => drop(self.post_to(&self.clients, json!({})).await),
                 "ping" => {}
                 "closed" => {
@@ -109,7 +146,9 @@ impl Events {
     pub async fn ignore_pings_until(&mut self, is_last: impl Fn(&Value, usize) -> bool) {
         let mut pings = 0;
         loop {
-            let event = in_time("an event", self.event()).await.expect("the stream stays open");
+            let event = in_time("an event", self.event())
+                .await
+                .expect("the stream stays open");
             assert_ne!(event["type"], "goodbye", "{event}");
             pings += usize::from(event["type"] == "ping");
             if is_last(&event, pings) {
@@ -120,7 +159,10 @@ impl Events {
 
     /// Next frame other than a ping, which must have this type.
     pub async fn frame(&mut self, kind: &str) -> Value {
-        let frame = self.next().await.unwrap_or_else(|| panic!("the end instead of a {kind}: {}", self.head));
+        let frame = self
+            .next()
+            .await
+            .unwrap_or_else(|| panic!("the end instead of a {kind}: {}", self.head));
         assert_eq!(frame["type"], kind, "{frame}");
         frame
     }
@@ -128,6 +170,8 @@ impl Events {
     /// Posts a body, with the secret of this stream, to a clients listener.
     pub async fn post_to(&self, address: &str, mut body: Value) -> Answer {
         body["secret"] = json!(self.secret);
-        Http::default().post(&format!("http://{address}"), "/sse", body).await
+        Http::default()
+            .post(&format!("http://{address}"), "/sse", body)
+            .await
     }
 }

@@ -15,7 +15,10 @@ impl Disk {
     /// Creates the control for files below `below`. The process reads its rules from the file
     /// `rules`.
     pub fn new(below: &Path, rules: &Path) -> Self {
-        Self { rules: rules.to_owned(), below: below.to_owned() }
+        Self {
+            rules: rules.to_owned(),
+            below: below.to_owned(),
+        }
     }
 
     /// Environment variables that load and configure the library.
@@ -55,11 +58,31 @@ fn shim() -> &'static Path {
     static SHIM: OnceLock<PathBuf> = OnceLock::new();
     SHIM.get_or_init(|| {
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/faults/shim.rs");
-        let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("faults-{}.so", std::process::id()));
+        let library = Path::new(env!("CARGO_TARGET_TMPDIR"))
+            .join(format!("faults-{}.so", std::process::id()));
         let compiler = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-        let arguments = ["--edition", "2024", "--crate-type", "cdylib", "-C", "opt-level=1", "-D", "warnings", "-o"];
-        let made = Command::new(compiler).args(arguments).arg(&library).arg(source).output().unwrap();
-        assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+        let arguments = [
+            "--edition",
+            "2024",
+            "--crate-type",
+            "cdylib",
+            "-C",
+            "opt-level=1",
+            "-D",
+            "warnings",
+            "-o",
+        ];
+        let made = Command::new(compiler)
+            .args(arguments)
+            .arg(&library)
+            .arg(source)
+            .output()
+            .unwrap();
+        assert!(
+            made.status.success(),
+            "{}",
+            String::from_utf8_lossy(&made.stderr)
+        );
         library
     })
 }

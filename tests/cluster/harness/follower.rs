@@ -49,7 +49,10 @@ impl Follower {
     }
 
     pub async fn welcomed(&self) {
-        eventually("a client is welcomed", async || self.seen(|seen| seen.welcomes > 0).then_some(())).await;
+        eventually("a client is welcomed", async || {
+            self.seen(|seen| seen.welcomes > 0).then_some(())
+        })
+        .await;
     }
 }
 
@@ -63,12 +66,16 @@ async fn follow(user: String, addresses: Vec<String>, seen: Arc<Mutex<FollowerEv
     let mut socket = connect(&user, &addresses, None, &seen).await;
     loop {
         let Some(goodbye) = read(&mut socket, false, &seen).await else {
-            seen.lock().unwrap().losses.push(format!("{} ended without a goodbye", socket.id));
+            seen.lock()
+                .unwrap()
+                .losses
+                .push(format!("{} ended without a goodbye", socket.id));
             socket = connect(&user, &addresses, None, &seen).await;
             continue;
         };
         seen.lock().unwrap().goodbyes.push(goodbye.clone());
-        let come_back = Instant::now() + Duration::from_millis(goodbye["after_ms"].as_u64().unwrap());
+        let come_back =
+            Instant::now() + Duration::from_millis(goodbye["after_ms"].as_u64().unwrap());
         // The old gateway must serve the client until the reconnect.
         let until = async {
             tokio::time::sleep_until(come_back).await;
@@ -104,12 +111,26 @@ async fn read(socket: &mut Socket, was_said: bool, seen: &Mutex<FollowerEvents>)
     }
 }
 
-async fn connect(user: &str, addresses: &[String], redirect: Option<&str>, seen: &Mutex<FollowerEvents>) -> Socket {
-    let redirect = redirect.map(|url| url.trim_start_matches("ws://").trim_end_matches("/ws").to_owned());
+async fn connect(
+    user: &str,
+    addresses: &[String],
+    redirect: Option<&str>,
+    seen: &Mutex<FollowerEvents>,
+) -> Socket {
+    let redirect = redirect.map(|url| {
+        url.trim_start_matches("ws://")
+            .trim_end_matches("/ws")
+            .to_owned()
+    });
     // Generated requests can put any text into a goodbye.
-    let redirect = redirect.filter(|address| address.parse::<SocketAddr>().is_ok_and(|to| to.ip().is_loopback()));
+    let redirect = redirect.filter(|address| {
+        address
+            .parse::<SocketAddr>()
+            .is_ok_and(|to| to.ip().is_loopback())
+    });
     for address in redirect.iter().chain(addresses.iter().cycle()) {
-        if let Ok(mut socket) = Socket::try_open_at(address, &format!("/ws?user={user}&device=web")).await
+        if let Ok(mut socket) =
+            Socket::try_open_at(address, &format!("/ws?user={user}&device=web")).await
             && socket.try_welcome().await
         {
             seen.lock().unwrap().welcomes += 1;

@@ -14,7 +14,14 @@ const PING: u8 = 0x09;
 /// Builds a frame: version 1, and this operation and sequence.
 pub fn frame(operation: u32, sequence: u32, body: &[u8]) -> Vec<u8> {
     let length = u32::try_from(16 + body.len()).unwrap();
-    [&length.to_be_bytes()[..], &[0, 16, 0, 1], &operation.to_be_bytes(), &sequence.to_be_bytes(), body].concat()
+    [
+        &length.to_be_bytes()[..],
+        &[0, 16, 0, 1],
+        &operation.to_be_bytes(),
+        &sequence.to_be_bytes(),
+        body,
+    ]
+    .concat()
 }
 
 /// Client of goim.
@@ -33,14 +40,24 @@ impl GoimClient {
 
     /// Connects by WebSocket, with additional headers.
     pub async fn web(gateway: &Process, headers: &str) -> Self {
-        Self::upgrade(TcpStream::connect(gateway.address("clients")).await.unwrap(), headers).await
+        Self::upgrade(
+            TcpStream::connect(gateway.address("clients"))
+                .await
+                .unwrap(),
+            headers,
+        )
+        .await
     }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> GoimClient<S> {
     /// Speaks on an open stream.
     pub fn on(stream: S) -> Self {
-        Self { stream, is_web: false, head: String::new() }
+        Self {
+            stream,
+            is_web: false,
+            head: String::new(),
+        }
     }
 
     /// Opens a WebSocket on an open stream.
@@ -54,7 +71,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GoimClient<S> {
         while !head.ends_with(b"\r\n\r\n") {
             head.push(in_time("an upgrade", stream.read_u8()).await.unwrap());
         }
-        Self { stream, is_web: true, head: String::from_utf8(head).unwrap() }
+        Self {
+            stream,
+            is_web: true,
+            head: String::from_utf8(head).unwrap(),
+        }
     }
 
     /// Sends bytes as they are.
@@ -77,13 +98,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GoimClient<S> {
             short @ 0..=125 => vec![0x80 | short as u8],
             long => [&[0xfe][..], &u16::try_from(long).unwrap().to_be_bytes()].concat(),
         };
-        self.write(&[&[first], &length[..], &[0; 4], bytes].concat()).await;
+        self.write(&[&[first], &length[..], &[0; 4], bytes].concat())
+            .await;
     }
 
     /// Sends a request, and expects the answer with these bytes.
     pub async fn ask(&mut self, operation: u32, body: &[u8], answer: u32, expected: &[u8]) {
         self.send(&frame(operation, 77, body)).await;
-        assert_eq!(self.next().await, Some(frame(answer, 77, expected)), "the answer to {operation}");
+        assert_eq!(
+            self.next().await,
+            Some(frame(answer, 77, expected)),
+            "the answer to {operation}"
+        );
     }
 
     /// Authenticates with this body.
@@ -94,7 +120,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GoimClient<S> {
     /// Expects a push with this operation and body, and nothing before it.
     pub async fn expect(&mut self, operation: u32, body: &[u8]) {
         let push = frame(operation, 0, body);
-        let expected = if self.is_web { frame(9, 0, &push) } else { push };
+        let expected = if self.is_web {
+            frame(9, 0, &push)
+        } else {
+            push
+        };
         assert_eq!(self.next().await, Some(expected), "a push");
     }
 
@@ -102,7 +132,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GoimClient<S> {
     pub async fn online(&mut self) -> u32 {
         self.send(&frame(2, 5, b"ignored")).await;
         let answer = self.next().await.unwrap();
-        assert_eq!((&answer[..16], answer.len()), (&b"\0\0\0\x14\0\x10\0\x01\0\0\0\x03\0\0\0\x05"[..], 20));
+        assert_eq!(
+            (&answer[..16], answer.len()),
+            (&b"\0\0\0\x14\0\x10\0\x01\0\0\0\x03\0\0\0\x05"[..], 20)
+        );
         u32::from_be_bytes(answer[16..].try_into().unwrap())
     }
 
@@ -139,7 +172,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> GoimClient<S> {
     pub async fn ping(&mut self) {
         self.send_as(0x89, b"now").await;
         let mut pong = [0; 5];
-        in_time("a pong", self.stream.read_exact(&mut pong)).await.unwrap();
+        in_time("a pong", self.stream.read_exact(&mut pong))
+            .await
+            .unwrap();
         assert_eq!(pong, *b"\x8a\x03now");
     }
 

@@ -30,17 +30,26 @@ pub struct Http {
 impl Http {
     /// Creates a client with this trust for `https` URLs.
     pub fn trusting(tls: &TlsClient) -> Self {
-        Self { client: Client::trusting(tls), ..Self::default() }
+        Self {
+            client: Client::trusting(tls),
+            ..Self::default()
+        }
     }
 
     /// The same client with this key.
     pub fn with_key(&self, key: &str) -> Self {
-        Self { key: Some(key.to_owned()), ..self.clone() }
+        Self {
+            key: Some(key.to_owned()),
+            ..self.clone()
+        }
     }
 
     /// The same client without a key.
     pub fn without_key(&self) -> Self {
-        Self { key: None, ..self.clone() }
+        Self {
+            key: None,
+            ..self.clone()
+        }
     }
 
     /// Key in the requests.
@@ -54,7 +63,9 @@ impl Http {
     }
 
     pub async fn get(&self, api: &str, path: &str) -> Answer {
-        self.try_get(api, path).await.unwrap_or_else(|| panic!("no answer to GET {api}{path}"))
+        self.try_get(api, path)
+            .await
+            .unwrap_or_else(|| panic!("no answer to GET {api}{path}"))
     }
 
     pub async fn try_get(&self, api: &str, path: &str) -> Option<Answer> {
@@ -62,11 +73,15 @@ impl Http {
     }
 
     pub async fn post(&self, api: &str, path: &str, body: Value) -> Answer {
-        self.try_post(api, path, &body).await.unwrap_or_else(|| panic!("no answer to POST {api}{path} {body}"))
+        self.try_post(api, path, &body)
+            .await
+            .unwrap_or_else(|| panic!("no answer to POST {api}{path} {body}"))
     }
 
     pub async fn try_post(&self, api: &str, path: &str, body: &Value) -> Option<Answer> {
-        self.send(Method::POST, api, path, &[], Some(body)).await.ok()
+        self.send(Method::POST, api, path, &[], Some(body))
+            .await
+            .ok()
     }
 
     /// Sends a request with headers.
@@ -79,15 +94,24 @@ impl Http {
         body: Option<&Value>,
     ) -> Result<Answer, String> {
         let authorization = self.authorization();
-        let own = authorization.as_deref().map(|value| ("authorization", value));
+        let own = authorization
+            .as_deref()
+            .map(|value| ("authorization", value));
         let headers: Vec<_> = own.into_iter().chain(headers.iter().copied()).collect();
-        let answer = self.client.json(method, &format!("{api}{path}"), &headers, body, limit()).await;
+        let answer = self
+            .client
+            .json(method, &format!("{api}{path}"), &headers, body, limit())
+            .await;
         answer.map_err(|error| error.to_string())
     }
 
     /// Reads an answer that is not JSON.
     pub async fn text(&self, api: &str, path: &str) -> String {
-        let answer = self.client.get(&format!("{api}{path}"), limit()).await.unwrap();
+        let answer = self
+            .client
+            .get(&format!("{api}{path}"), limit())
+            .await
+            .unwrap();
         String::from_utf8(answer.body.to_vec()).unwrap()
     }
 
@@ -98,7 +122,10 @@ impl Http {
 
     /// Waits until a process is ready.
     pub async fn wait_ready(&self, api: &str) {
-        self.client.wait_ready(api, patience()).await.unwrap_or_else(|why| panic!("{why}"));
+        self.client
+            .wait_ready(api, patience())
+            .await
+            .unwrap_or_else(|why| panic!("{why}"));
     }
 
     /// Opens a stream of lines.
@@ -115,8 +142,15 @@ impl Http {
         if let Some(value) = self.authorization() {
             headers.insert("authorization", HeaderValue::try_from(value).unwrap());
         }
-        let answer = self.streams.stream(&format!("{api}{path}"), headers, limit(), limit()).await;
+        let answer = self
+            .streams
+            .stream(&format!("{api}{path}"), headers, limit(), limit())
+            .await;
         let answer = answer.map_err(|error| error.to_string())?;
-        if answer.status.is_success() { Ok(answer) } else { Err(answer.status.to_string()) }
+        if answer.status.is_success() {
+            Ok(answer)
+        } else {
+            Err(answer.status.to_string())
+        }
     }
 }

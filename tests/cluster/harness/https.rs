@@ -26,7 +26,10 @@ impl Https {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
         let mut tasks = JoinSet::new();
-        let encrypted = TlsListener { listener, acceptor: signer.issue(&["127.0.0.1"]).acceptor() };
+        let encrypted = TlsListener {
+            listener,
+            acceptor: signer.issue(&["127.0.0.1"]).acceptor(),
+        };
         tasks.spawn(async move { axum::serve(encrypted, router).await.unwrap() });
         Self { url, _tasks: tasks }
     }

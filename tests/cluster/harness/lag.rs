@@ -34,7 +34,11 @@ impl LaggingLink {
                 }
             }
         });
-        Self { address, cut_off, _tasks: tasks }
+        Self {
+            address,
+            cut_off,
+            _tasks: tasks,
+        }
     }
 
     /// Keeps the bytes of the connections that name this process at their start, as TCP does during
@@ -49,20 +53,31 @@ impl LaggingLink {
     }
 }
 
-async fn pass_on(mut client: TcpStream, mut server: TcpStream, lag: Duration, holding: watch::Receiver<Option<&str>>) {
+async fn pass_on(
+    mut client: TcpStream,
+    mut server: TcpStream,
+    lag: Duration,
+    holding: watch::Receiver<Option<&str>>,
+) {
     let start = Mutex::new(String::new());
     let is_released = async || {
-        let is_free = |name: &Option<&str>| name.is_none_or(|name| !start.lock().unwrap().contains(name));
+        let is_free =
+            |name: &Option<&str>| name.is_none_or(|name| !start.lock().unwrap().contains(name));
         holding.clone().wait_for(is_free).await.is_ok()
     };
 
-    [&client, &server].into_iter().for_each(|stream| stream.set_nodelay(true).unwrap());
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) = (client.split(), server.split());
+    [&client, &server]
+        .into_iter()
+        .for_each(|stream| stream.set_nodelay(true).unwrap());
+    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
+        (client.split(), server.split());
     let (on_the_way, mut arrivals) = mpsc::unbounded_channel();
     let receive = async {
         let mut piece = vec![0; 16 << 10];
         while let Ok(read @ 1..) = from_server.read(&mut piece).await {
-            on_the_way.send((Instant::now() + lag, piece[..read].to_vec())).unwrap();
+            on_the_way
+                .send((Instant::now() + lag, piece[..read].to_vec()))
+                .unwrap();
         }
     };
     let send = async {
@@ -77,7 +92,10 @@ async fn pass_on(mut client: TcpStream, mut server: TcpStream, lag: Duration, ho
         let mut piece = vec![0; 16 << 10];
         while let Ok(read @ 1..) = from_client.read(&mut piece).await {
             if start.lock().unwrap().len() < START_BYTES {
-                start.lock().unwrap().push_str(&String::from_utf8_lossy(&piece[..read]));
+                start
+                    .lock()
+                    .unwrap()
+                    .push_str(&String::from_utf8_lossy(&piece[..read]));
             }
             if !is_released().await || to_server.write_all(&piece[..read]).await.is_err() {
                 return;

@@ -50,9 +50,17 @@ impl Load {
     }
 
     fn start_round(http: &Http, apis: &[String], writers: usize, round: usize) -> Self {
-        let mut load = Self { writers: JoinSet::new(), progress: Arc::default() };
+        let mut load = Self {
+            writers: JoinSet::new(),
+            progress: Arc::default(),
+        };
         for writer in round * writers..(round + 1) * writers {
-            load.writers.spawn(write(http.clone(), writer, apis.to_vec(), Arc::clone(&load.progress)));
+            load.writers.spawn(write(
+                http.clone(),
+                writer,
+                apis.to_vec(),
+                Arc::clone(&load.progress),
+            ));
         }
         load
     }
@@ -69,7 +77,8 @@ impl Load {
         self.progress.awaited.fetch_max(enough, Ordering::Relaxed);
         while now < enough {
             now = eventually("registrations go on", async || {
-                Some(self.progress.acknowledged.load(Ordering::Relaxed)).filter(|later| *later > now)
+                Some(self.progress.acknowledged.load(Ordering::Relaxed))
+                    .filter(|later| *later > now)
             })
             .await;
         }
@@ -92,9 +101,17 @@ const RENEW_EVERY: Duration = Duration::from_secs(20);
 
 /// Registers users in numbered batches. Each batch is repeated at one API after the other until it
 /// is answered.
-async fn write(http: Http, writer: usize, apis: Vec<String>, progress: Arc<Progress>) -> Vec<String> {
+async fn write(
+    http: Http,
+    writer: usize,
+    apis: Vec<String>,
+    progress: Arc<Progress>,
+) -> Vec<String> {
     let open = json!({ "gateway": format!("writer-{writer}"), "nonce": "n", "lease_ms": 60_000 });
-    let session = answered(&http, &apis, "/v1/sessions", &open, 201).await["session"].as_str().unwrap().to_owned();
+    let session = answered(&http, &apis, "/v1/sessions", &open, 201).await["session"]
+        .as_str()
+        .unwrap()
+        .to_owned();
     let path = format!("/v1/sessions/{session}/batch");
     tokio::spawn(renew(http.clone(), session, apis.clone()));
     let mut users = Vec::new();
@@ -127,7 +144,9 @@ async fn renew(http: Http, session: String, apis: Vec<String>) {
     loop {
         ticks.tick().await;
         for api in &apis {
-            let renewed = http.send(Method::PUT, api, &path, &[], Some(&json!({}))).await;
+            let renewed = http
+                .send(Method::PUT, api, &path, &[], Some(&json!({})))
+                .await;
             if renewed.is_ok_and(|answer| answer.status == 200) {
                 break;
             }
@@ -139,11 +158,19 @@ async fn renew(http: Http, session: String, apis: Vec<String>) {
 async fn answered(http: &Http, apis: &[String], path: &str, body: &Value, status: u16) -> Value {
     let give_up = Instant::now() + patience();
     for api in apis.iter().cycle() {
-        assert!(Instant::now() < give_up, "in vain waited {:?} for an answer to {path}", patience());
+        assert!(
+            Instant::now() < give_up,
+            "in vain waited {:?} for an answer to {path}",
+            patience()
+        );
         match http.try_post(api, path, body).await {
             Some(answer) if answer.status == status => return answer.body,
             Some(answer) => {
-                assert_eq!(answer.body["error"]["temporary"], true, "{path} {body}: {} {}", answer.status, answer.body);
+                assert_eq!(
+                    answer.body["error"]["temporary"], true,
+                    "{path} {body}: {} {}",
+                    answer.status, answer.body
+                );
             }
             None => {}
         }

@@ -106,12 +106,18 @@ impl Cluster {
 
     /// Changes the cluster to default timeouts, for tests of these timeouts.
     pub fn with_defaults(self) -> Self {
-        Self { defaults: true, ..self }
+        Self {
+            defaults: true,
+            ..self
+        }
     }
 
     /// Creates a cluster whose disks can be made to fail, without starting any process.
     pub fn on_failing_disks(nodes: u64) -> Self {
-        Self { faults: true, ..Self::found(nodes) }
+        Self {
+            faults: true,
+            ..Self::found(nodes)
+        }
     }
 
     /// Starts the founding nodes with additional flags, and gateways, and waits until all are
@@ -137,7 +143,8 @@ impl Cluster {
 
     /// Starts a node with these founders in its `--peers`, and with additional flags.
     pub async fn start_node_of(&mut self, id: u64, founders: RangeInclusive<u64>, flags: &[&str]) {
-        self.launch_node(id, self.arguments_of(id, founders), flags).await;
+        self.launch_node(id, self.arguments_of(id, founders), flags)
+            .await;
     }
 
     /// Starts the only node behind a link. The node gives the address of that link as its own, so
@@ -145,14 +152,16 @@ impl Cluster {
     pub async fn start_node_behind_link(&mut self) -> LaggingLink {
         let link = LaggingLink::to(self.peer(1), Duration::ZERO).await;
         let founders = [(1, link.address.clone())];
-        let arguments = arguments::directory_node(1, &self.network.ip(1), &self.data_dir(1), &founders);
+        let arguments =
+            arguments::directory_node(1, &self.network.ip(1), &self.data_dir(1), &founders);
         self.launch_node(1, arguments, &[]).await;
         link
     }
 
     /// Starts a node without an id, with these `--nodes`. The test refers to it as `place`.
     pub async fn start_listed_node(&mut self, place: u64, nodes: &[String], flags: &[&str]) {
-        let arguments = arguments::listed_node(&self.network.ip(place), &self.data_dir(place), nodes);
+        let arguments =
+            arguments::listed_node(&self.network.ip(place), &self.data_dir(place), nodes);
         self.launch_node(place, arguments, flags).await;
     }
 
@@ -164,10 +173,14 @@ impl Cluster {
             environment.extend(self.disk(id).environment());
         }
         if !self.defaults {
-            environment.push(("SWITCHBOARD_ELECTION".to_owned(), ELECTION.map(setting).join("-")));
+            environment.push((
+                "SWITCHBOARD_ELECTION".to_owned(),
+                ELECTION.map(setting).join("-"),
+            ));
             environment.push(("SWITCHBOARD_HEARTBEAT".to_owned(), setting(ELECTION[0] / 3)));
         }
-        let process = Process::start_program(self.program.clone(), &arguments, &log, &environment).await;
+        let process =
+            Process::start_program(self.program.clone(), &arguments, &log, &environment).await;
         self.nodes.insert(id, process);
     }
 
@@ -188,7 +201,11 @@ impl Cluster {
 
     /// IP address of a gateway, also of one that has not started.
     pub fn gateway_ip(&self, place: &str) -> String {
-        let nth: u64 = place.rsplit('-').next().and_then(|n| n.parse().ok()).unwrap();
+        let nth: u64 = place
+            .rsplit('-')
+            .next()
+            .and_then(|n| n.parse().ok())
+            .unwrap();
         self.network.ip(100 + nth)
     }
 
@@ -196,18 +213,36 @@ impl Cluster {
     pub async fn join(&mut self, id: u64, role: &str) {
         self.start_node(id).await;
         let body = serde_json::json!({ "id": id, "peer": self.peer(id), "role": role });
-        self.change(&format!("node {id} becomes a {role}"), Method::POST, "/v1/cluster/members", &body).await;
+        self.change(
+            &format!("node {id} becomes a {role}"),
+            Method::POST,
+            "/v1/cluster/members",
+            &body,
+        )
+        .await;
     }
 
     /// Removes a node from the membership.
     pub async fn remove(&self, id: u64) {
         let path = format!("/v1/cluster/members/{id}");
-        self.change(&format!("node {id} is removed"), Method::DELETE, &path, &Value::Null).await;
+        self.change(
+            &format!("node {id} is removed"),
+            Method::DELETE,
+            &path,
+            &Value::Null,
+        )
+        .await;
     }
 
     pub async fn transfer_leader(&self, to: u64) {
         let path = "/v1/cluster/transfer-leader";
-        self.change(&format!("node {to} leads"), Method::POST, path, &serde_json::json!({ "to": to })).await;
+        self.change(
+            &format!("node {to} leads"),
+            Method::POST,
+            path,
+            &serde_json::json!({ "to": to }),
+        )
+        .await;
     }
 
     /// Requests a membership change from one API after the other until it is done. Only temporary
@@ -217,12 +252,29 @@ impl Cluster {
         let mut turn = 0;
         eventually(what, async || {
             turn += 1;
-            let asked = self.http.send(method.clone(), &apis[turn % apis.len()], path, &[], Some(body)).await.ok()?;
+            let asked = self
+                .http
+                .send(
+                    method.clone(),
+                    &apis[turn % apis.len()],
+                    path,
+                    &[],
+                    Some(body),
+                )
+                .await
+                .ok()?;
             let error = &asked.body["error"];
             // On a busy machine, a node that has just started may be late to answer the leader.
-            let is_late = error["message"].as_str().is_some_and(|message| message.contains("(timed out)"));
+            let is_late = error["message"]
+                .as_str()
+                .is_some_and(|message| message.contains("(timed out)"));
             let passes = error["temporary"] == true || error["code"] == "unavailable" || is_late;
-            assert!(asked.status < 300 || passes, "{what}: {} {}", asked.status, asked.body);
+            assert!(
+                asked.status < 300 || passes,
+                "{what}: {} {}",
+                asked.status,
+                asked.body
+            );
             (asked.status == 200).then_some(())
         })
         .await;
@@ -233,10 +285,20 @@ impl Cluster {
     pub async fn run(&self, arguments: &[&str]) -> (i32, String, String) {
         let api = self.apis().join(",");
         let mut command = tokio::process::Command::new(PROGRAM);
-        command.args(arguments).env("SWITCHBOARD_API", api).env_remove("SWITCHBOARD_CONFIG").kill_on_drop(true);
-        let output = in_time(&format!("{arguments:?}"), command.output()).await.unwrap();
+        command
+            .args(arguments)
+            .env("SWITCHBOARD_API", api)
+            .env_remove("SWITCHBOARD_CONFIG")
+            .kill_on_drop(true);
+        let output = in_time(&format!("{arguments:?}"), command.output())
+            .await
+            .unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        (output.status.code().unwrap_or(-1), text(output.stdout), text(output.stderr))
+        (
+            output.status.code().unwrap_or(-1),
+            text(output.stdout),
+            text(output.stderr),
+        )
     }
 
     pub async fn start_gateway(&mut self, id: &str) {
@@ -253,7 +315,8 @@ impl Cluster {
     /// must not disturb.
     pub async fn start_steady_gateways(&mut self, count: u64) {
         for i in 1..=count {
-            self.start_gateway_with(&format!("gw-{i}"), &["--lease", &setting(LEASE * 2)]).await;
+            self.start_gateway_with(&format!("gw-{i}"), &["--lease", &setting(LEASE * 2)])
+                .await;
         }
         self.wait_ready().await;
     }
@@ -269,18 +332,28 @@ impl Cluster {
     pub async fn start_twins(&mut self, places: [&str; 2], id: &str) {
         let [one, two] = places.map(|place| self.gateway_process(place, id, &[]));
         let (one, two) = tokio::join!(one, two);
-        self.gateways.extend([(places[0].to_owned(), one), (places[1].to_owned(), two)]);
+        self.gateways
+            .extend([(places[0].to_owned(), one), (places[1].to_owned(), two)]);
     }
 
     /// Starts a process with the addresses of `place` and the name `id`. `--directory` as the first
     /// flag replaces the addresses of the nodes.
-    fn gateway_process(&self, place: &str, id: &str, flags: &[&str]) -> impl Future<Output = Process> + use<> {
+    fn gateway_process(
+        &self,
+        place: &str,
+        id: &str,
+        flags: &[&str],
+    ) -> impl Future<Output = Process> + use<> {
         let directory: Vec<String> = match flags {
             ["--directory", own, ..] => vec![(*own).to_owned()],
             _ => (1..=self.founders).map(|id| self.peer(id)).collect(),
         };
         let mut arguments = arguments::gateway(id, &self.gateway_ip(place), &directory);
-        let flags = if flags.first() == Some(&"--directory") { &flags[2..] } else { flags };
+        let flags = if flags.first() == Some(&"--directory") {
+            &flags[2..]
+        } else {
+            flags
+        };
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let log = self.data.path().join(format!("{place}.log"));
         // The clients of these tests read only when they expect a frame, so they would answer pings
@@ -316,28 +389,45 @@ impl Cluster {
 
     /// Runs the verb `check` on the cluster, which must find no problem, and returns its output.
     pub async fn check(&self) -> Value {
-        let done = self.verb(&["check", "-o", "json", "--api", &self.apis().join(",")]).await;
+        let done = self
+            .verb(&["check", "-o", "json", "--api", &self.apis().join(",")])
+            .await;
         assert_eq!(done.code, 0, "{done:?}");
         let found = done.json();
-        assert_eq!((&found["ok"], &found["problems"]), (&Value::Bool(true), &serde_json::json!([])));
+        assert_eq!(
+            (&found["ok"], &found["problems"]),
+            (&Value::Bool(true), &serde_json::json!([]))
+        );
         found
     }
 
     /// Control of a node's disk.
     pub fn disk(&self, id: u64) -> Disk {
-        Disk::new(&self.data_dir(id), &self.data.path().join(format!("disk-{id}")))
+        Disk::new(
+            &self.data_dir(id),
+            &self.data.path().join(format!("disk-{id}")),
+        )
     }
 
     /// Waits until every running process is ready.
     pub async fn wait_ready(&self) {
-        for process in self.nodes.values().chain(self.gateways.values()).filter(|process| process.is_running()) {
+        for process in self
+            .nodes
+            .values()
+            .chain(self.gateways.values())
+            .filter(|process| process.is_running())
+        {
             self.http.wait_ready(&process.api()).await;
         }
     }
 
     /// Base URLs of the APIs of all running processes, nodes first.
     pub fn apis(&self) -> Vec<String> {
-        let running = self.nodes.values().chain(self.gateways.values()).filter(|process| process.is_running());
+        let running = self
+            .nodes
+            .values()
+            .chain(self.gateways.values())
+            .filter(|process| process.is_running());
         running.map(Process::api).collect()
     }
 
@@ -351,11 +441,18 @@ impl Cluster {
 
     /// Waits until all running nodes agree on a running leader.
     pub async fn leader(&self) -> u64 {
-        let running: Vec<_> = self.nodes.iter().filter(|(_, process)| process.is_running()).collect();
+        let running: Vec<_> = self
+            .nodes
+            .iter()
+            .filter(|(_, process)| process.is_running())
+            .collect();
         eventually("the nodes agree on a leader", async || {
             let mut leaders = Vec::new();
             for (_, process) in &running {
-                leaders.push(self.http.try_get(&process.api(), "/v1/cluster").await?.body["leader"].as_u64()?);
+                leaders.push(
+                    self.http.try_get(&process.api(), "/v1/cluster").await?.body["leader"]
+                        .as_u64()?,
+                );
             }
             leaders.dedup();
             let runs = running.iter().any(|(id, _)| **id == leaders[0]);
@@ -367,7 +464,10 @@ impl Cluster {
     /// A running node that does not lead.
     pub async fn follower(&self) -> u64 {
         let leader = self.leader().await;
-        let mut running = self.nodes.iter().filter(|(_, process)| process.is_running());
+        let mut running = self
+            .nodes
+            .iter()
+            .filter(|(_, process)| process.is_running());
         *running.find(|(id, _)| **id != leader).unwrap().0
     }
 
@@ -380,14 +480,20 @@ impl Cluster {
     pub async fn renewals(&self) -> f64 {
         let mut all = 0.0;
         for node in self.nodes.values().filter(|node| node.is_running()) {
-            all += self.metric(&node.api(), "switchboard_lease_renewals_total").await;
+            all += self
+                .metric(&node.api(), "switchboard_lease_renewals_total")
+                .await;
         }
         all
     }
 
     /// Connects a client and waits for its welcome.
     pub async fn connect(&self, gateway: &str, user: &str) -> Socket {
-        let mut socket = Socket::open(self.gateway(gateway), &format!("/ws?user={user}&device=web")).await;
+        let mut socket = Socket::open(
+            self.gateway(gateway),
+            &format!("/ws?user={user}&device=web"),
+        )
+        .await;
         socket.welcome().await;
         socket
     }
@@ -396,9 +502,20 @@ impl Cluster {
     pub async fn assert_all_online(&self, users: &[String]) {
         for api in self.apis() {
             for chunk in users.chunks(5000) {
-                let found = self.http.post(&api, "/v1/users:lookup", serde_json::json!({ "users": chunk })).await.body;
+                let found = self
+                    .http
+                    .post(
+                        &api,
+                        "/v1/users:lookup",
+                        serde_json::json!({ "users": chunk }),
+                    )
+                    .await
+                    .body;
                 for user in chunk {
-                    assert_eq!(found["users"][user]["online"], true, "{user} was acknowledged; {api} does not know it");
+                    assert_eq!(
+                        found["users"][user]["online"], true,
+                        "{user} was acknowledged; {api} does not know it"
+                    );
                 }
             }
         }
@@ -430,7 +547,10 @@ async fn found<T>(limit: Duration, what: &str, mut look: impl AsyncFnMut() -> Op
         if let Some(found) = look().await {
             return found;
         }
-        assert!(began.elapsed() < limit, "in vain waited {limit:?} until: {what}");
+        assert!(
+            began.elapsed() < limit,
+            "in vain waited {limit:?} until: {what}"
+        );
         for _ in 0..=(began.elapsed().as_millis() / 250).min(6) {
             pause().await;
         }
@@ -440,5 +560,7 @@ async fn found<T>(limit: Duration, what: &str, mut look: impl AsyncFnMut() -> Op
 /// Waits for a future, and fails the test after the usual time limit.
 pub async fn in_time<T>(what: &str, done: impl Future<Output = T>) -> T {
     let limit = patience();
-    tokio::time::timeout(limit, done).await.unwrap_or_else(|_| panic!("in vain waited {limit:?} for {what}"))
+    tokio::time::timeout(limit, done)
+        .await
+        .unwrap_or_else(|_| panic!("in vain waited {limit:?} for {what}"))
 }

@@ -15,7 +15,12 @@ use super::scaled;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Names of the same browser on different systems.
-const BROWSERS: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
+const BROWSERS: [&str; 4] = [
+    "chromium",
+    "chromium-browser",
+    "google-chrome",
+    "google-chrome-stable",
+];
 
 /// Libraries of other projects for Node.
 pub static NODE_LIBRARIES: Packages = Packages::of("tests/cluster/libraries/node");
@@ -31,7 +36,10 @@ pub struct Packages {
 
 impl Packages {
     pub const fn of(source: &'static str) -> Self {
-        Self { source, installed: OnceCell::const_new() }
+        Self {
+            source,
+            installed: OnceCell::const_new(),
+        }
     }
 
     /// Copy of the folder, with its packages. If they can't be installed, the test is left out
@@ -40,11 +48,19 @@ impl Packages {
         let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
         let install = async || {
             let mut script = Command::new(project_file(".ci/packages"));
-            run_program(script.arg(self.source).env("CARGO_TARGET_TMPDIR", scratch), COMMAND_TIMEOUT).await
+            run_program(
+                script.arg(self.source).env("CARGO_TARGET_TMPDIR", scratch),
+                COMMAND_TIMEOUT,
+            )
+            .await
         };
         if let Err(output) = self.installed.get_or_init(install).await {
             let start: Vec<&str> = output.lines().take(3).collect();
-            skip(&format!("`.ci/packages {}` fails: {}", self.source, start.join("; ")));
+            skip(&format!(
+                "`.ci/packages {}` fails: {}",
+                self.source,
+                start.join("; ")
+            ));
             return None;
         }
         Some(scratch.join("packages").join(self.source))
@@ -53,7 +69,9 @@ impl Packages {
 
 /// Python interpreter that has [`PYTHON_LIBRARIES`].
 pub async fn python() -> Option<Command> {
-    Some(Command::new(PYTHON_LIBRARIES.folder().await?.join(".venv/bin/python")))
+    Some(Command::new(
+        PYTHON_LIBRARIES.folder().await?.join(".venv/bin/python"),
+    ))
 }
 
 /// Absolute path of a file of the project.
@@ -65,16 +83,24 @@ pub fn project_file(path: &str) -> PathBuf {
 pub async fn run(command: &str, folder: &Path) {
     let mut shell = Command::new("sh");
     shell.args(["-c", command]).current_dir(folder);
-    run_program(&mut shell, COMMAND_TIMEOUT).await.unwrap_or_else(|why| panic!("{command}: {why}"));
+    run_program(&mut shell, COMMAND_TIMEOUT)
+        .await
+        .unwrap_or_else(|why| panic!("{command}: {why}"));
 }
 
 /// Runs a program within a time that is [`scaled`]. The error contains its output.
 pub async fn run_program(program: &mut Command, limit: Duration) -> Result<(), String> {
     let output = program.stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = timeout(scaled(limit), output).await.map_err(|_| String::from("it took too long"))?;
+    let output = timeout(scaled(limit), output)
+        .await
+        .map_err(|_| String::from("it took too long"))?;
     let output = output.map_err(|error| error.to_string())?;
     let text = [output.stdout, output.stderr].concat();
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&text).into_owned()) }
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(String::from_utf8_lossy(&text).into_owned())
+    }
 }
 
 /// Path of Chromium. Without it, the test is left out with [`skip`].

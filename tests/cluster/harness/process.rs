@@ -32,7 +32,11 @@ impl Process {
     }
 
     /// Starts the program like [`Self::start`], with additional environment variables.
-    pub async fn start_in(arguments: &[String], log: &Path, environment: &[(String, String)]) -> Self {
+    pub async fn start_in(
+        arguments: &[String],
+        log: &Path,
+        environment: &[(String, String)],
+    ) -> Self {
         Self::start_program(PROGRAM.into(), arguments, log, environment).await
     }
 
@@ -50,8 +54,12 @@ impl Process {
             environment: environment.to_vec(),
             log: log.to_owned(),
         });
-        let mut process =
-            Self { program, ready: Value::Null, has_certificate: false, allows_undecodable_frames: false };
+        let mut process = Self {
+            program,
+            ready: Value::Null,
+            has_certificate: false,
+            allows_undecodable_frames: false,
+        };
         process.restart().await;
         process
     }
@@ -68,8 +76,14 @@ impl Process {
     pub async fn restart(&mut self) {
         assert!(!self.is_running(), "it is still running");
         let environment = &self.program.launch().environment;
-        self.has_certificate = environment.iter().any(|(name, _)| name == "SWITCHBOARD_TLS_CERT_FILE");
-        self.ready = self.program.start(patience()).await.unwrap_or_else(|error| panic!("{error}"));
+        self.has_certificate = environment
+            .iter()
+            .any(|(name, _)| name == "SWITCHBOARD_TLS_CERT_FILE");
+        self.ready = self
+            .program
+            .start(patience())
+            .await
+            .unwrap_or_else(|error| panic!("{error}"));
     }
 
     /// Announces that the test sends invalid frames to this process.
@@ -99,7 +113,11 @@ impl Process {
     /// Base URL of the API: `http://host:port`, or `https://host:port` if the process has a
     /// certificate.
     pub fn api(&self) -> String {
-        let scheme = if self.has_certificate { "https" } else { "http" };
+        let scheme = if self.has_certificate {
+            "https"
+        } else {
+            "http"
+        };
         format!("{scheme}://{}", self.address("api"))
     }
 
@@ -151,7 +169,9 @@ impl Process {
 
     /// Number of open files, including sockets.
     pub fn open_files(&self) -> u64 {
-        std::fs::read_dir(format!("/proc/{}/fd", self.pid())).unwrap().count() as u64
+        std::fs::read_dir(format!("/proc/{}/fd", self.pid()))
+            .unwrap()
+            .count() as u64
     }
 
     /// Limits the number of open files, and returns the previous limit.
@@ -159,7 +179,14 @@ impl Process {
         // The process inherited its hard limit from this one.
         let maximum = getrlimit(Resource::Nofile).maximum;
         let pid = Pid::from_raw(i32::try_from(self.pid()).unwrap());
-        let before = prlimit(pid, Resource::Nofile, Rlimit { current: Some(most), maximum });
+        let before = prlimit(
+            pid,
+            Resource::Nofile,
+            Rlimit {
+                current: Some(most),
+                maximum,
+            },
+        );
         before.unwrap().current.unwrap()
     }
 
@@ -171,7 +198,10 @@ impl Process {
     /// Waits until the process ends by itself, and returns its exit code.
     pub async fn ended(&mut self) -> i32 {
         let status = self.program.ended(patience()).await;
-        status.expect("the process ends in time").code().unwrap_or(-1)
+        status
+            .expect("the process ends in time")
+            .code()
+            .unwrap_or(-1)
     }
 
     /// Content of the log.
@@ -206,13 +236,21 @@ pub async fn verb(words: &[&str], environment: &[(&str, &str)]) -> CommandOutput
     let environment: Vec<(String, String)> = environment.iter().map(own).collect();
     let run = move || {
         let mut command = Command::new(PROGRAM);
-        command.args(words).env_remove("SWITCHBOARD_CONFIG").env_remove("SWITCHBOARD_API").stdin(Stdio::null());
+        command
+            .args(words)
+            .env_remove("SWITCHBOARD_CONFIG")
+            .env_remove("SWITCHBOARD_API")
+            .stdin(Stdio::null());
         command.envs(environment);
         command.output().unwrap()
     };
     let output = tokio::task::spawn_blocking(run).await.unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    CommandOutput { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
+    CommandOutput {
+        code: output.status.code().unwrap_or(-1),
+        out: text(output.stdout),
+        err: text(output.stderr),
+    }
 }
 
 impl Drop for Process {
@@ -222,7 +260,10 @@ impl Drop for Process {
         if std::thread::panicking() {
             let (log, name) = (self.log(), self.program.launch().log.display().to_string());
             let lines: Vec<&str> = log.lines().collect();
-            eprintln!("--- {name} ---\n{}", lines[lines.len().saturating_sub(40)..].join("\n"));
+            eprintln!(
+                "--- {name} ---\n{}",
+                lines[lines.len().saturating_sub(40)..].join("\n")
+            );
         } else if !self.allows_undecodable_frames
             && let Some(line) = self.log().lines().find(|line| line.contains(UNDECODABLE))
         {

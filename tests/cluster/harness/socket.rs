@@ -46,27 +46,64 @@ impl Socket {
     }
 
     /// Opens a WebSocket like [`Self::try_open`], with additional headers.
-    pub async fn try_open_with(gateway: &Process, path: &str, headers: &[(&str, &str)]) -> Result<Self, Error> {
+    pub async fn try_open_with(
+        gateway: &Process,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Self, Error> {
         Self::try_open_asking(gateway.address("clients"), path, headers).await
     }
 
     /// Opens a WebSocket like [`Self::try_open`], from another address of this machine.
-    pub async fn try_open_from(from: [u8; 4], gateway: &Process, path: &str) -> Result<Self, Error> {
+    pub async fn try_open_from(
+        from: [u8; 4],
+        gateway: &Process,
+        path: &str,
+    ) -> Result<Self, Error> {
         Self::try_open_between(from, gateway.address("clients"), path).await
     }
 
     /// Opens a WebSocket like [`Self::try_open_at`], from another address of this machine.
     pub async fn try_open_between(from: [u8; 4], address: &str, path: &str) -> Result<Self, Error> {
-        Self::open_on(connect_from(from, address).await.map_err(Error::Io)?, address, path, &[]).await
+        Self::open_on(
+            connect_from(from, address).await.map_err(Error::Io)?,
+            address,
+            path,
+            &[],
+        )
+        .await
     }
 
-    async fn try_open_asking(address: &str, path: &str, headers: &[(&str, &str)]) -> Result<Self, Error> {
-        Self::open_on(TcpStream::connect(address).await.map_err(Error::Io)?, address, path, headers).await
+    async fn try_open_asking(
+        address: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Self, Error> {
+        Self::open_on(
+            TcpStream::connect(address).await.map_err(Error::Io)?,
+            address,
+            path,
+            headers,
+        )
+        .await
     }
 
-    async fn open_on(tcp: TcpStream, address: &str, path: &str, headers: &[(&str, &str)]) -> Result<Self, Error> {
-        let socket = in_time("an upgrade", WebSocket::open_on(tcp, address, path, headers)).await?;
-        Ok(Self { socket, id: String::new(), greeting: Value::Null })
+    async fn open_on(
+        tcp: TcpStream,
+        address: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Self, Error> {
+        let socket = in_time(
+            "an upgrade",
+            WebSocket::open_on(tcp, address, path, headers),
+        )
+        .await?;
+        Ok(Self {
+            socket,
+            id: String::new(),
+            greeting: Value::Null,
+        })
     }
 
     /// Waits for the welcome.
@@ -79,7 +116,13 @@ impl Socket {
 
     /// Waits for the next frame, and returns whether it is a welcome.
     pub async fn try_welcome(&mut self) -> bool {
-        let Some(welcome) = self.next_or_end().await.filter(|frame| frame["type"] == "welcome") else { return false };
+        let Some(welcome) = self
+            .next_or_end()
+            .await
+            .filter(|frame| frame["type"] == "welcome")
+        else {
+            return false;
+        };
         self.id = welcome["connection"].as_str().unwrap().to_owned();
         self.greeting = welcome;
         true
@@ -93,14 +136,20 @@ impl Socket {
 
     /// Closes with this code, like a library after an error, and waits for the gateway.
     pub async fn close_with(mut self, code: u16) {
-        let frame = CloseFrame { code: code.into(), reason: "".into() };
+        let frame = CloseFrame {
+            code: code.into(),
+            reason: "".into(),
+        };
         self.socket.stream().close(Some(frame)).await.unwrap();
         while let Some(Ok(_)) = in_time("the close", self.socket.stream().next()).await {}
     }
 
     /// Next frame other than a ping, which must have this type.
     pub async fn frame(&mut self, kind: &str) -> Value {
-        let frame = self.next().await.unwrap_or_else(|close| panic!("closed ({close:?}) instead of a {kind}"));
+        let frame = self
+            .next()
+            .await
+            .unwrap_or_else(|close| panic!("closed ({close:?}) instead of a {kind}"));
         assert_eq!(frame["type"], kind, "{frame}");
         frame
     }
@@ -179,7 +228,11 @@ impl Socket {
 
 /// Executes `work` while these clients stay connected and answer pings.
 pub async fn while_they_stay<T>(clients: &mut [Socket], work: impl Future<Output = T>) -> T {
-    let stay = join_all(clients.iter_mut().map(async |client| while client.next_or_end().await.is_some() {}));
+    let stay = join_all(
+        clients
+            .iter_mut()
+            .map(async |client| while client.next_or_end().await.is_some() {}),
+    );
     tokio::select! {
         done = work => done,
         _ = stay => panic!("all of them have left"),

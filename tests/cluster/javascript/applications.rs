@@ -20,7 +20,15 @@ async fn start() -> Cluster {
     cluster.start_node(1).await;
     for gateway in ["gw-1", "gw-2"] {
         cluster
-            .start_gateway_with(gateway, &["--client-token-hmac-secret-file", &secret, "--drain-grace", "20s"])
+            .start_gateway_with(
+                gateway,
+                &[
+                    "--client-token-hmac-secret-file",
+                    &secret,
+                    "--drain-grace",
+                    "20s",
+                ],
+            )
             .await;
     }
     cluster.wait_ready().await;
@@ -32,7 +40,13 @@ async fn run_with_cluster(folder: &Path, script: &str, browser: Option<PathBuf>)
     run_script(folder, script, &cluster, &urls(&cluster), browser).await;
 }
 
-async fn run_script(folder: &Path, script: &str, cluster: &Cluster, urls: &[String], browser: Option<PathBuf>) {
+async fn run_script(
+    folder: &Path,
+    script: &str,
+    cluster: &Cluster,
+    urls: &[String],
+    browser: Option<PathBuf>,
+) {
     let description = json!({
         "api": cluster.node(1).api(),
         "urls": urls,
@@ -41,8 +55,12 @@ async fn run_script(folder: &Path, script: &str, cluster: &Cluster, urls: &[Stri
         "patienceMs": patience().as_millis(),
     });
     let mut node = Command::new("node");
-    node.arg(script).current_dir(folder).env("CLUSTER", description.to_string());
-    run_program(&mut node, Duration::from_secs(120)).await.unwrap_or_else(|output| panic!("{script}: {output}"));
+    node.arg(script)
+        .current_dir(folder)
+        .env("CLUSTER", description.to_string());
+    run_program(&mut node, Duration::from_secs(120))
+        .await
+        .unwrap_or_else(|output| panic!("{script}: {output}"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -71,7 +89,9 @@ async fn handlers_answer_calls_over_both_transports() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_hooks_work_in_the_strict_mode_of_react() {
-    let (Some(folder), Some(browser)) = (built().await, chromium()) else { return };
+    let (Some(folder), Some(browser)) = (built().await, chromium()) else {
+        return;
+    };
     run_with_cluster(&folder, "target/react.cluster.js", Some(browser)).await;
 }
 
@@ -84,12 +104,25 @@ async fn stored_messages_come_once_and_in_order_over_both_transports() {
 /// nginx strips the upgrade, and HAProxy refuses it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pages_use_event_streams_through_proxies_that_block_websockets() {
-    let (Some(folder), Some(browser)) = (built().await, chromium()) else { return };
+    let (Some(folder), Some(browser)) = (built().await, chromium()) else {
+        return;
+    };
     let cluster = start().await;
     let deny = "bind :80\n    http-request deny if { req.hdr(upgrade) -m found }\n";
-    let nginx = NGINX.start(&cluster, &[("Upgrade $http_upgrade", "Upgrade \"\"")]).await;
+    let nginx = NGINX
+        .start(&cluster, &[("Upgrade $http_upgrade", "Upgrade \"\"")])
+        .await;
     let haproxy = HAPROXY.start(&cluster, &[("bind :80\n", deny)]).await;
-    let (Some(nginx), Some(haproxy)) = (nginx, haproxy) else { return };
+    let (Some(nginx), Some(haproxy)) = (nginx, haproxy) else {
+        return;
+    };
     let urls = [&nginx, &haproxy].map(|proxy| format!("ws://{}/ws", proxy.clients));
-    run_script(&folder, "target/proxies.cluster.js", &cluster, &urls, Some(browser)).await;
+    run_script(
+        &folder,
+        "target/proxies.cluster.js",
+        &cluster,
+        &urls,
+        Some(browser),
+    )
+    .await;
 }

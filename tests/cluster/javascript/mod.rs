@@ -25,7 +25,11 @@ use program::{Client, built};
 const PAUSES: usize = 6;
 
 /// Pushes numbers to a user until `progress` is closed. Returns those that the cluster accepted.
-async fn push_steadily(apis: Vec<String>, user: &'static str, progress: watch::Sender<u64>) -> Vec<u64> {
+async fn push_steadily(
+    apis: Vec<String>,
+    user: &'static str,
+    progress: watch::Sender<u64>,
+) -> Vec<u64> {
     let http = Http::default();
     let mut accepted = Vec::new();
     for (number, api) in (1..).zip(apis.iter().cycle()) {
@@ -33,9 +37,12 @@ async fn push_steadily(apis: Vec<String>, user: &'static str, progress: watch::S
             break;
         }
         let body = json!({ "data": number, "ttl_ms": 30_000 });
-        let answer = http.try_post(api, &format!("/v1/users/{user}/push"), &body).await;
+        let answer = http
+            .try_post(api, &format!("/v1/users/{user}/push"), &body)
+            .await;
         // Other pushes are in doubt: they may arrive or not.
-        let is_accepted = |answer: &Value| matches!(answer["outcome"].as_str(), Some("delivered" | "accepted"));
+        let is_accepted =
+            |answer: &Value| matches!(answer["outcome"].as_str(), Some("delivered" | "accepted"));
         if answer.is_some_and(|answer| is_accepted(&answer.body)) {
             accepted.push(number);
         }
@@ -66,7 +73,12 @@ impl Load {
     /// Waits until this many more numbers were pushed.
     async fn pass(&mut self, count: u64) {
         let end = *self.progress.borrow() + count;
-        in_time("more pushes", self.progress.wait_for(|number| *number >= end)).await.unwrap();
+        in_time(
+            "more pushes",
+            self.progress.wait_for(|number| *number >= end),
+        )
+        .await
+        .unwrap();
     }
 
     /// Stops pushing, waits for the last number, and checks all that arrived.
@@ -76,14 +88,21 @@ impl Load {
         drop(self.progress);
         let accepted = self.pusher.join_all().await.remove(0);
         let last = accepted.last().unwrap();
-        client.until("the last number", |events| numbers(events).any(|number| number == *last)).await;
+        client
+            .until("the last number", |events| {
+                numbers(events).any(|number| number == *last)
+            })
+            .await;
         client.seen(|events| assert_promises(events, &accepted));
     }
 }
 
 /// Pushed numbers among the events.
 fn numbers(events: &[Value]) -> impl Iterator<Item = u64> {
-    events.iter().filter(|event| event["event"] == "push").filter_map(|event| event["value"]["data"].as_u64())
+    events
+        .iter()
+        .filter(|event| event["event"] == "push")
+        .filter_map(|event| event["value"]["data"].as_u64())
 }
 
 /// Whether the client has connected, and knows that pushes may be missing.
@@ -103,7 +122,12 @@ fn assert_promises(events: &[Value], accepted: &[u64]) {
     let (mut expected, mut has_gap) = (accepted.iter().peekable(), false);
     for event in events {
         has_gap |= starts_over(event);
-        let Some(number) = event["value"]["data"].as_u64().filter(|number| accepted.contains(number)) else { continue };
+        let Some(number) = event["value"]["data"]
+            .as_u64()
+            .filter(|number| accepted.contains(number))
+        else {
+            continue;
+        };
         while let Some(missing) = expected.next_if(|next| **next < number) {
             assert!(has_gap, "{missing} is missing or late, at {number}");
         }
@@ -116,7 +140,14 @@ fn assert_promises(events: &[Value], accepted: &[u64]) {
 async fn start(gateways: u64, heartbeat: &str) -> Cluster {
     let mut cluster = Cluster::found(1);
     cluster.start_node(1).await;
-    let flags = ["--ping", heartbeat, "--pong-timeout", "4s", "--drain-grace", "20s"];
+    let flags = [
+        "--ping",
+        heartbeat,
+        "--pong-timeout",
+        "4s",
+        "--drain-grace",
+        "20s",
+    ];
     for n in 1..=gateways {
         cluster.start_gateway_with(&format!("gw-{n}"), &flags).await;
     }
@@ -126,13 +157,21 @@ async fn start(gateways: u64, heartbeat: &str) -> Cluster {
 
 /// WebSocket URLs of all gateways.
 fn urls(cluster: &Cluster) -> Vec<String> {
-    cluster.gateways.values().map(|gateway| format!("ws://{}/ws", gateway.address("clients"))).collect()
+    cluster
+        .gateways
+        .values()
+        .map(|gateway| format!("ws://{}/ws", gateway.address("clients")))
+        .collect()
 }
 
 async fn drain(cluster: &Cluster, gateway: &str, method: Method) {
     let path = format!("/v1/gateways/{gateway}/drain");
     let plan = (method == Method::POST).then(|| json!({ "jitter_ms": 200, "deadline_ms": 60_000 }));
-    let drained = cluster.http.send(method, &cluster.node(1).api(), &path, &[], plan.as_ref()).await.unwrap();
+    let drained = cluster
+        .http
+        .send(method, &cluster.node(1).api(), &path, &[], plan.as_ref())
+        .await
+        .unwrap();
     assert!(drained.status < 300, "{}", drained.body);
 }
 
@@ -147,10 +186,15 @@ async fn the_javascript_client_passes_its_own_tests() {
 async fn a_client_in_node_survives_its_gateways() {
     let Some(folder) = built().await else { return };
     let mut cluster = start(3, "2s").await;
-    let settings = json!({ "urls": urls(&cluster), "options": { "user": "nora" }, "room": "lobby" });
+    let settings =
+        json!({ "urls": urls(&cluster), "options": { "user": "nora" }, "room": "lobby" });
     let client = Client::start(&folder, "node", &settings);
     let mut gateway = client.gateway_after(0).await;
-    client.until("its own presence", |events| events.iter().any(|event| event["value"] == json!(["nora"]))).await;
+    client
+        .until("its own presence", |events| {
+            events.iter().any(|event| event["value"] == json!(["nora"]))
+        })
+        .await;
     let load = Load::start(&cluster, "nora");
 
     // A drained gateway names another one, also to a newcomer that it refuses.
@@ -159,11 +203,17 @@ async fn a_client_in_node_survives_its_gateways() {
     let next = client.gateway_after(since).await;
     assert_ne!(next, gateway);
     client.seen(|events| {
-        let is_move = events[since..].iter().all(|event| event["event"] != "connecting" && !starts_over(event));
+        let is_move = events[since..]
+            .iter()
+            .all(|event| event["event"] != "connecting" && !starts_over(event));
         assert!(is_move, "{:?}", &events[since..]);
     });
     let refused = format!("ws://{}/ws", cluster.gateway(&gateway).address("clients"));
-    let newcomer = Client::start(&folder, "node", &json!({ "urls": [refused], "options": { "user": "nils" } }));
+    let newcomer = Client::start(
+        &folder,
+        "node",
+        &json!({ "urls": [refused], "options": { "user": "nils" } }),
+    );
     assert_ne!(newcomer.gateway_after(0).await, gateway);
     drain(&cluster, &gateway, Method::DELETE).await;
     gateway = next;
@@ -193,8 +243,18 @@ async fn a_client_in_node_survives_its_gateways() {
 async fn a_client_in_node_resumes_after_its_network_is_gone() {
     let Some(folder) = built().await else { return };
     let cluster = start(2, "2s").await;
-    let network = Network::start(cluster.gateways.values().map(|gateway| gateway.address("clients"))).await;
-    let client = Client::start(&folder, "node", &json!({ "urls": network.urls(), "options": { "user": "olga" } }));
+    let network = Network::start(
+        cluster
+            .gateways
+            .values()
+            .map(|gateway| gateway.address("clients")),
+    )
+    .await;
+    let client = Client::start(
+        &folder,
+        "node",
+        &json!({ "urls": network.urls(), "options": { "user": "olga" } }),
+    );
     client.gateway_after(0).await;
     let load = Load::start(&cluster, "olga");
     for _ in 0..2 {
@@ -203,7 +263,13 @@ async fn a_client_in_node_resumes_after_its_network_is_gone() {
         client.gateway_after(since).await;
     }
     load.check(&client).await;
-    client.seen(|events| assert_eq!(events.iter().filter(|event| starts_over(event)).count(), 1, "{events:?}"));
+    client.seen(|events| {
+        assert_eq!(
+            events.iter().filter(|event| starts_over(event)).count(),
+            1,
+            "{events:?}"
+        )
+    });
 }
 
 /// The client announces calls to every gateway.
@@ -211,15 +277,35 @@ async fn a_client_in_node_resumes_after_its_network_is_gone() {
 async fn a_client_gets_pushes_from_released_gateways() {
     let Some(folder) = built().await else { return };
     for release in RELEASES {
-        let Some(program) = released_program(release) else { return };
+        let Some(program) = released_program(release) else {
+            return;
+        };
         let mut cluster = Cluster::found(1);
         cluster.program = program;
         cluster.start_all(&[], 1).await;
-        let client = Client::start(&folder, "node", &json!({ "urls": urls(&cluster), "options": { "user": "rita" } }));
+        let client = Client::start(
+            &folder,
+            "node",
+            &json!({ "urls": urls(&cluster), "options": { "user": "rita" } }),
+        );
         client.gateway_after(0).await;
-        cluster.http.post(&cluster.node(1).api(), "/v1/users/rita/push", json!({ "data": 7 })).await;
-        client.until("the push", |events| numbers(events).eq([7])).await;
-        client.seen(|events| assert!(events.iter().all(|event| event["event"] != "error"), "{release}: {events:?}"));
+        cluster
+            .http
+            .post(
+                &cluster.node(1).api(),
+                "/v1/users/rita/push",
+                json!({ "data": 7 }),
+            )
+            .await;
+        client
+            .until("the push", |events| numbers(events).eq([7]))
+            .await;
+        client.seen(|events| {
+            assert!(
+                events.iter().all(|event| event["event"] != "error"),
+                "{release}: {events:?}"
+            )
+        });
     }
 }
 
@@ -228,7 +314,8 @@ async fn a_client_gets_pushes_from_released_gateways() {
 async fn an_idle_client_with_a_short_heartbeat_leaves_a_frozen_gateway() {
     let Some(folder) = built().await else { return };
     let cluster = start(2, "10m").await;
-    let settings = json!({ "urls": urls(&cluster), "options": { "user": "ida", "heartbeat": 1000 } });
+    let settings =
+        json!({ "urls": urls(&cluster), "options": { "user": "ida", "heartbeat": 1000 } });
     let client = Client::start(&folder, "node", &settings);
     let frozen = client.gateway_after(0).await;
     let since = client.count();
@@ -240,10 +327,19 @@ async fn an_idle_client_with_a_short_heartbeat_leaves_a_frozen_gateway() {
 /// browser that it has to look. The tab is hidden from `freeze` to `show`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_in_a_browser_survives_frozen_tabs_and_changes_of_network() {
-    let (Some(folder), Some(browser)) = (built().await, chromium()) else { return };
+    let (Some(folder), Some(browser)) = (built().await, chromium()) else {
+        return;
+    };
     let mut cluster = start(2, "10m").await;
-    let network = Network::start(cluster.gateways.values().map(|gateway| gateway.address("clients"))).await;
-    let settings = json!({ "urls": network.urls(), "options": { "user": "pia", "topics": ["news"] } });
+    let network = Network::start(
+        cluster
+            .gateways
+            .values()
+            .map(|gateway| gateway.address("clients")),
+    )
+    .await;
+    let settings =
+        json!({ "urls": network.urls(), "options": { "user": "pia", "topics": ["news"] } });
     let mut client = Client::start(&folder, browser.to_str().unwrap(), &settings);
     let mut gateway = client.gateway_after(0).await;
     let mut load = Load::start(&cluster, "pia");
@@ -261,7 +357,13 @@ async fn a_client_in_a_browser_survives_frozen_tabs_and_changes_of_network() {
         }
         gateway = client.gateway_after(since).await;
     }
-    client.seen(|events| assert_eq!(events.iter().filter(|event| starts_over(event)).count(), 1, "{events:?}"));
+    client.seen(|events| {
+        assert_eq!(
+            events.iter().filter(|event| starts_over(event)).count(),
+            1,
+            "{events:?}"
+        )
+    });
 
     let since = client.count();
     cluster.gateways.get_mut(&gateway).unwrap().kill();

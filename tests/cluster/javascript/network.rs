@@ -33,14 +33,27 @@ impl Network {
         for gateway in gateways {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             addresses.push(listener.local_addr().unwrap().to_string());
-            proxies.spawn(forward(listener, gateway.to_owned(), cuts.clone(), condition.subscribe()));
+            proxies.spawn(forward(
+                listener,
+                gateway.to_owned(),
+                cuts.clone(),
+                condition.subscribe(),
+            ));
         }
-        Self { addresses, cuts, condition, _proxies: proxies }
+        Self {
+            addresses,
+            cuts,
+            condition,
+            _proxies: proxies,
+        }
     }
 
     /// WebSocket URLs of the proxies.
     pub fn urls(&self) -> Vec<String> {
-        self.addresses.iter().map(|address| format!("ws://{address}/ws")).collect()
+        self.addresses
+            .iter()
+            .map(|address| format!("ws://{address}/ws"))
+            .collect()
     }
 
     /// Stops forwarding on all present connections, and leaves them open. New ones work.
@@ -64,7 +77,9 @@ async fn forward(
         let (gateway, mut cut, condition) = (gateway.clone(), cuts.subscribe(), condition.clone());
         connections.spawn(async move {
             // A killed gateway refuses the connection, and so does the proxy.
-            let Ok(mut server) = TcpStream::connect(gateway).await else { return };
+            let Ok(mut server) = TcpStream::connect(gateway).await else {
+                return;
+            };
             tokio::select! {
                 () = relay(&mut client, &mut server, condition) => {}
                 _ = cut.changed() => std::future::pending().await,
@@ -73,7 +88,11 @@ async fn forward(
     }
 }
 
-async fn relay(client: &mut TcpStream, server: &mut TcpStream, mut condition: watch::Receiver<Condition>) {
+async fn relay(
+    client: &mut TcpStream,
+    server: &mut TcpStream,
+    mut condition: watch::Receiver<Condition>,
+) {
     for socket in [&client, &server] {
         let _ = socket.set_nodelay(true);
     }

@@ -50,7 +50,11 @@ impl Stream {
     async fn push(self, api: String, progress: watch::Sender<Progress>) {
         let (http, mut pace) = (Http::default(), interval(pace()));
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let path = if self == Self::Topic { "/v1/topics/answer/push" } else { "/v1/users/pia/push" };
+        let path = if self == Self::Topic {
+            "/v1/topics/answer/push"
+        } else {
+            "/v1/users/pia/push"
+        };
         for number in 1.. {
             pace.tick().await;
             let mut body = json!({ "data": { "stream": self as u8, "number": number, "text": "x".repeat(160) } });
@@ -58,8 +62,13 @@ impl Stream {
                 body["ttl_ms"] = json!(30_000);
             }
             progress.send_modify(|progress| progress.last = number);
-            let is_failure = |answer: Answer| answer.status >= 500 || answer.body["outcome"] == "failed";
-            if http.try_post(&api, path, &body).await.is_none_or(is_failure) {
+            let is_failure =
+                |answer: Answer| answer.status >= 500 || answer.body["outcome"] == "failed";
+            if http
+                .try_post(&api, path, &body)
+                .await
+                .is_none_or(is_failure)
+            {
                 progress.send_modify(|progress| progress.failed.extend([number]));
             }
         }
@@ -68,26 +77,44 @@ impl Stream {
     /// Number of this event, if it is a push of this stream.
     fn number(self, event: &Value) -> Option<u64> {
         let data = &event["value"]["data"];
-        data["number"].as_u64().filter(|_| data["stream"] == self as u8)
+        data["number"]
+            .as_u64()
+            .filter(|_| data["stream"] == self as u8)
     }
 
     /// Whether this event tells the page that pushes of this stream are missing.
     fn reports_loss(self, event: &Value) -> bool {
-        let name = if self == Self::Topic { "subscribed" } else { "connected" };
-        event["event"] == name && event["value"]["missed"] == true && event["value"]["resumed"] == false
+        let name = if self == Self::Topic {
+            "subscribed"
+        } else {
+            "connected"
+        };
+        event["event"] == name
+            && event["value"]["missed"] == true
+            && event["value"]["resumed"] == false
     }
 
     /// Counts the lost pushes after `last`. Asserts the order, and that each gap is reported.
     fn losses(self, row: &str, mut last: u64, events: &[Value], failed: &BTreeSet<u64>) -> u64 {
         let mut lost = 0;
         for (at, event) in events.iter().enumerate() {
-            let Some(number) = self.number(event) else { continue };
+            let Some(number) = self.number(event) else {
+                continue;
+            };
             assert!(number > last, "{row}: {self:?} has {number} after {last}");
             // The first pushes of a topic may come before its confirmation.
-            let around = if self == Self::Topic { events } else { &events[..at] };
+            let around = if self == Self::Topic {
+                events
+            } else {
+                &events[..at]
+            };
             let is_told = (last + 1..number).all(|missing| failed.contains(&missing))
                 || around.iter().any(|event| self.reports_loss(event));
-            assert!(is_told, "{row}: {self:?} silently skips from {last} to {number}: {}", story(events));
+            assert!(
+                is_told,
+                "{row}: {self:?} silently skips from {last} to {number}: {}",
+                story(events)
+            );
             lost += number - last - 1;
             last = number;
         }
@@ -97,7 +124,11 @@ impl Stream {
 
 /// Events other than pushes.
 fn story(events: &[Value]) -> Value {
-    events.iter().filter(|event| event["event"] != "push").cloned().collect()
+    events
+        .iter()
+        .filter(|event| event["event"] != "push")
+        .cloned()
+        .collect()
 }
 
 /// Cluster, page and streams.
@@ -114,24 +145,47 @@ struct Table {
 impl Table {
     async fn start(flags: &[&str]) -> Option<Self> {
         let (folder, browser) = (built().await?, chromium()?);
-        let mut cluster = if effort(false, true) { Cluster::found(1).with_defaults() } else { Cluster::found(1) };
+        let mut cluster = if effort(false, true) {
+            Cluster::found(1).with_defaults()
+        } else {
+            Cluster::found(1)
+        };
         cluster.start_node(1).await;
         for gateway in ["gw-1", "gw-2"] {
             // The harness replaces the default heartbeat.
-            cluster.start_gateway_with(gateway, &[&["--ping", "25s"], flags].concat()).await;
+            cluster
+                .start_gateway_with(gateway, &[&["--ping", "25s"], flags].concat())
+                .await;
         }
         cluster.wait_ready().await;
-        let network = Network::start(cluster.gateways.values().map(|gateway| gateway.address("clients"))).await;
-        let settings = json!({ "urls": network.urls(), "options": { "user": "pia" }, "stream": "answer" });
+        let network = Network::start(
+            cluster
+                .gateways
+                .values()
+                .map(|gateway| gateway.address("clients")),
+        )
+        .await;
+        let settings =
+            json!({ "urls": network.urls(), "options": { "user": "pia" }, "stream": "answer" });
         let page = Client::start(&folder, browser.to_str().unwrap(), &settings);
-        page.until("the subscription", |events| events.iter().any(|event| event["event"] == "subscribed")).await;
+        page.until("the subscription", |events| {
+            events.iter().any(|event| event["event"] == "subscribed")
+        })
+        .await;
         let mut pushers = JoinSet::new();
         let progress = Stream::ALL.map(|stream| {
             let (sender, progress) = watch::channel(Progress::default());
             pushers.spawn(stream.push(cluster.node(1).api(), sender));
             progress
         });
-        Some(Self { cluster, network, page, progress, judged: 0, _pushers: pushers })
+        Some(Self {
+            cluster,
+            network,
+            page,
+            progress,
+            judged: 0,
+            _pushers: pushers,
+        })
     }
 
     async fn gateway(&self) -> String {
@@ -140,8 +194,18 @@ impl Table {
 
     /// Waits until the page is connected at another gateway.
     async fn leave(&self, gateway: &str) {
-        let last = |events: &[Value]| events.iter().rfind(|event| event["event"] == "connected").cloned().unwrap();
-        self.page.until("another gateway", |events| last(events)["value"]["gateway"] != gateway).await;
+        let last = |events: &[Value]| {
+            events
+                .iter()
+                .rfind(|event| event["event"] == "connected")
+                .cloned()
+                .unwrap()
+        };
+        self.page
+            .until("another gateway", |events| {
+                last(events)["value"]["gateway"] != gateway
+            })
+            .await;
     }
 
     async fn fail_network(&self, condition: Condition, seconds: u64) {
@@ -162,24 +226,47 @@ impl Table {
     async fn judge(&mut self, row: &str) -> Option<String> {
         for (stream, progress) in Stream::ALL.into_iter().zip(&mut self.progress) {
             let goal = progress.borrow().last + MARGIN;
-            in_time("more pushes", progress.wait_for(|progress| progress.last > goal)).await.unwrap();
-            let has_arrived =
-                |events: &[Value]| events.iter().rev().find_map(|event| stream.number(event)) > Some(goal);
-            self.page.until(&format!("{row}: {stream:?} arrives again"), has_arrived).await;
+            in_time(
+                "more pushes",
+                progress.wait_for(|progress| progress.last > goal),
+            )
+            .await
+            .unwrap();
+            let has_arrived = |events: &[Value]| {
+                events.iter().rev().find_map(|event| stream.number(event)) > Some(goal)
+            };
+            self.page
+                .until(&format!("{row}: {stream:?} arrives again"), has_arrived)
+                .await;
         }
         let is_confirmed = |events: &[Value]| {
-            let last = events.iter().rfind(|event| event["event"] == "connected" || event["event"] == "subscribed");
+            let last = events
+                .iter()
+                .rfind(|event| event["event"] == "connected" || event["event"] == "subscribed");
             last.is_some_and(|event| event["event"] == "subscribed")
         };
         self.page.until("the subscription", is_confirmed).await;
         let events = self.page.seen(<[Value]>::to_vec);
         let (before, events) = events.split_at(self.judged);
         let lost = Stream::ALL.map(|stream| {
-            let last = before.iter().rev().find_map(|event| stream.number(event)).unwrap_or(0);
-            stream.losses(row, last, events, &self.progress[stream as usize].borrow().failed)
+            let last = before
+                .iter()
+                .rev()
+                .find_map(|event| stream.number(event))
+                .unwrap_or(0);
+            stream.losses(
+                row,
+                last,
+                events,
+                &self.progress[stream as usize].borrow().failed,
+            )
         });
         println!("{row}: lost {lost:?} of {:?}", Stream::ALL);
-        assert!(events.iter().all(|event| event["event"] != "pageerror"), "{row}: {}", story(events));
+        assert!(
+            events.iter().all(|event| event["event"] != "pageerror"),
+            "{row}: {}",
+            story(events)
+        );
         self.judged += events.len();
         (lost[1..] != [0, 0]).then(|| format!("{row}: lost {lost:?}: {}", story(events)))
     }
@@ -194,7 +281,11 @@ impl Table {
         self.judge(row).await;
         let events = self.page.seen(|events| events[since..].to_vec());
         for stream in Stream::ALL {
-            assert!(events.iter().any(|event| stream.reports_loss(event)), "{row}: {stream:?}: {}", story(&events));
+            assert!(
+                events.iter().any(|event| stream.reports_loss(event)),
+                "{row}: {stream:?}: {}",
+                story(&events)
+            );
         }
     }
 }
@@ -209,11 +300,15 @@ async fn last_for(seconds: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_loses_nothing_that_may_wait_within_the_resume_window() {
-    let Some(mut table) = Table::start(&[]).await else { return };
+    let Some(mut table) = Table::start(&[]).await else {
+        return;
+    };
     table.expect_no_loss("no outage").await;
     for seconds in effort(&[3][..], &[2, 10]) {
         table.fail_network(Condition::Resetting, *seconds).await;
-        table.expect_no_loss(&format!("reset for {seconds} s")).await;
+        table
+            .expect_no_loss(&format!("reset for {seconds} s"))
+            .await;
     }
 
     table.fail_network(Condition::Dropping, effort(5, 8)).await;
@@ -226,7 +321,9 @@ async fn a_page_loses_nothing_that_may_wait_within_the_resume_window() {
 
     table.network.cut();
     table.fail_network(Condition::Dropping, effort(1, 8)).await;
-    table.expect_no_loss("dropped packets, and the old connection stays dead").await;
+    table
+        .expect_no_loss("dropped packets, and the old connection stays dead")
+        .await;
 
     table.freeze_tab(effort(2, 10)).await;
     table.expect_no_loss("frozen tab").await;
@@ -247,7 +344,9 @@ async fn a_page_loses_nothing_that_may_wait_within_the_resume_window() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_is_told_of_losses_with_its_gateway_or_beyond_the_resume_window() {
-    let Some(mut table) = Table::start(effort(&["--resume-window", "1s"], &[])).await else { return };
+    let Some(mut table) = Table::start(effort(&["--resume-window", "1s"], &[])).await else {
+        return;
+    };
     table.expect_no_loss("no outage").await;
     let gateway = table.gateway().await;
     let began = Instant::now();
@@ -266,9 +365,15 @@ async fn a_page_is_told_of_losses_with_its_gateway_or_beyond_the_resume_window()
     // The socket of a frozen tab stays open until the heartbeat fails, after 35 s.
     if effort(false, true) {
         table.freeze_tab(70).await;
-        table.expect_reported_loss("tab frozen beyond the window").await;
+        table
+            .expect_reported_loss("tab frozen beyond the window")
+            .await;
     }
 
-    table.fail_network(Condition::Resetting, effort(2, 120)).await;
-    table.expect_reported_loss("offline beyond the window").await;
+    table
+        .fail_network(Condition::Resetting, effort(2, 120))
+        .await;
+    table
+        .expect_reported_loss("offline beyond the window")
+        .await;
 }

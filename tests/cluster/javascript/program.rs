@@ -18,7 +18,9 @@ pub async fn built() -> Option<PathBuf> {
     static CLIENT: Packages = Packages::of("clients/js");
     static BUILT: OnceCell<()> = OnceCell::const_new();
     let folder = CLIENT.folder().await?;
-    BUILT.get_or_init(|| run("npm run test:build", &folder)).await;
+    BUILT
+        .get_or_init(|| run("npm run test:build", &folder))
+        .await;
     Some(folder)
 }
 
@@ -33,18 +35,31 @@ pub struct Client {
 impl Client {
     /// Starts a client on a platform: `node`, or the path of Chromium.
     pub fn start(folder: &Path, platform: &str, settings: &Value) -> Self {
-        Self::run(folder, &["target/driver.js", platform, &settings.to_string()])
+        Self::run(
+            folder,
+            &["target/driver.js", platform, &settings.to_string()],
+        )
     }
 
     /// Runs a script that reports events and takes commands as the driver does.
     pub fn run(folder: &Path, arguments: &[&str]) -> Self {
         let mut command = Command::new("node");
         command.args(arguments).current_dir(folder);
-        let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+        let mut process = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true)
+            .spawn()
+            .unwrap();
         let events = Arc::<Mutex<Vec<Value>>>::default();
         let mut reader = JoinSet::new();
         reader.spawn(read(process.stdout.take().unwrap(), Arc::clone(&events)));
-        Self { events, commands: process.stdin.take().unwrap(), _reader: reader, process }
+        Self {
+            events,
+            commands: process.stdin.take().unwrap(),
+            _reader: reader,
+            process,
+        }
     }
 
     /// Reads the events so far.
@@ -65,8 +80,14 @@ impl Client {
     /// Waits until the client is connected again after its first `since` events, and returns the
     /// name of the gateway.
     pub async fn gateway_after(&self, since: usize) -> String {
-        let connected =
-            || self.seen(|events| events[since..].iter().rfind(|event| event["event"] == "connected").cloned());
+        let connected = || {
+            self.seen(|events| {
+                events[since..]
+                    .iter()
+                    .rfind(|event| event["event"] == "connected")
+                    .cloned()
+            })
+        };
         let event = eventually("the client is connected", async || connected()).await;
         event["value"]["gateway"].as_str().unwrap().to_owned()
     }
@@ -74,8 +95,14 @@ impl Client {
     /// Gives a command to the page, and waits until it is done.
     pub async fn command(&mut self, command: &str) {
         let since = self.count();
-        self.commands.write_all(format!("{command}\n").as_bytes()).await.unwrap();
-        self.until(command, |events| events[since..].iter().any(|event| event["event"] == "done")).await;
+        self.commands
+            .write_all(format!("{command}\n").as_bytes())
+            .await
+            .unwrap();
+        self.until(command, |events| {
+            events[since..].iter().any(|event| event["event"] == "done")
+        })
+        .await;
     }
 }
 
@@ -84,8 +111,14 @@ impl Drop for Client {
         if std::thread::panicking() {
             let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
             let last = events.len().saturating_sub(3);
-            let shown = events.iter().enumerate().filter(|(at, event)| *at >= last || event["event"] != "push");
-            eprintln!("events of the client, whose process has the status {:?}:", self.process.try_wait());
+            let shown = events
+                .iter()
+                .enumerate()
+                .filter(|(at, event)| *at >= last || event["event"] != "push");
+            eprintln!(
+                "events of the client, whose process has the status {:?}:",
+                self.process.try_wait()
+            );
             shown.for_each(|(at, event)| eprintln!("{at}: {:.200}", event.to_string()));
         }
     }
@@ -94,6 +127,9 @@ impl Drop for Client {
 async fn read(output: ChildStdout, events: Arc<Mutex<Vec<Value>>>) {
     let mut lines = BufReader::new(output).lines();
     while let Ok(Some(line)) = lines.next_line().await {
-        events.lock().unwrap().push(serde_json::from_str(&line).unwrap());
+        events
+            .lock()
+            .unwrap()
+            .push(serde_json::from_str(&line).unwrap());
     }
 }

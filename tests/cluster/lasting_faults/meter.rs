@@ -41,16 +41,34 @@ const CONNECTS: &str = "connects";
 
 /// Path of the preloaded library.
 static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/faults/connects.rs");
-    let library = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("connects-{}.so", std::process::id()));
-    let arguments = ["--edition", "2024", "--crate-type", "cdylib", "-C", "opt-level=1", "-D", "warnings", "-o"];
+    let source = concat!(
+        env!("CARGO_MANIFEST_DIR"),
+        "/tests/cluster/faults/connects.rs"
+    );
+    let library =
+        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("connects-{}.so", std::process::id()));
+    let arguments = [
+        "--edition",
+        "2024",
+        "--crate-type",
+        "cdylib",
+        "-C",
+        "opt-level=1",
+        "-D",
+        "warnings",
+        "-o",
+    ];
     let made = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
         .args(arguments)
         .arg(&library)
         .arg(source)
         .output()
         .unwrap();
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    assert!(
+        made.status.success(),
+        "{}",
+        String::from_utf8_lossy(&made.stderr)
+    );
     library
 });
 
@@ -59,10 +77,15 @@ pub fn found(nodes: u64) -> Cluster {
     let mut cluster = Cluster::found(nodes);
     let variables = [
         ("LD_PRELOAD", LIBRARY.display().to_string()),
-        ("CONNECTS_FILE", cluster.file(CONNECTS).display().to_string()),
+        (
+            "CONNECTS_FILE",
+            cluster.file(CONNECTS).display().to_string(),
+        ),
         ("SWITCHBOARD_LOG_FORMAT", "json".to_owned()),
     ];
-    cluster.environment.extend(variables.map(|(name, value)| (name.to_owned(), value)));
+    cluster
+        .environment
+        .extend(variables.map(|(name, value)| (name.to_owned(), value)));
     cluster
 }
 
@@ -80,9 +103,20 @@ pub struct Outage<'a> {
 impl<'a> Outage<'a> {
     /// Outage of the peers at these addresses, for all running processes of the cluster.
     pub fn new(cluster: &'a Cluster, name: String, peers: &[impl AsRef<str>]) -> Self {
-        let processes = cluster.nodes.values().chain(cluster.gateways.values()).filter(|it| it.is_running()).collect();
+        let processes = cluster
+            .nodes
+            .values()
+            .chain(cluster.gateways.values())
+            .filter(|it| it.is_running())
+            .collect();
         let peers = peers.iter().map(|peer| peer.as_ref().to_owned()).collect();
-        Self { cluster, name, peers, processes, abandons_requests: false }
+        Self {
+            cluster,
+            name,
+            peers,
+            processes,
+            abandons_requests: false,
+        }
     }
 
     /// Measures another process, too.
@@ -93,7 +127,10 @@ impl<'a> Outage<'a> {
 
     /// Does not wait for the last requests.
     pub fn abandoning_requests(self) -> Self {
-        Self { abandons_requests: true, ..self }
+        Self {
+            abandons_requests: true,
+            ..self
+        }
     }
 
     /// Calls `request` with 1, 2, 3, … at a steady pace, and asserts that no process exceeds the
@@ -117,22 +154,48 @@ impl<'a> Outage<'a> {
         };
         ask_up_to(onset).await;
         let (began, lasting) = (Instant::now(), self.connects().len());
-        let logged: Vec<usize> = self.processes.iter().map(|process| messages(process).len()).collect();
+        let logged: Vec<usize> = self
+            .processes
+            .iter()
+            .map(|process| messages(process).len())
+            .collect();
         ask_up_to(onset + requests_in(*WINDOW)).await;
         let connects = self.connects();
-        let logs: Vec<Vec<String>> = self.processes.iter().map(|process| messages(process)).collect();
+        let logs: Vec<Vec<String>> = self
+            .processes
+            .iter()
+            .map(|process| messages(process))
+            .collect();
         let window = began.elapsed();
 
         let name = &self.name;
-        let is_tried = connects.iter().any(|(_, address)| self.peers.contains(address));
-        assert!(is_tried, "{name}: no attempt was recorded for {:?}", self.peers);
+        let is_tried = connects
+            .iter()
+            .any(|(_, address)| self.peers.contains(address));
+        assert!(
+            is_tried,
+            "{name}: no attempt was recorded for {:?}",
+            self.peers
+        );
         for ((process, log), logged) in self.processes.iter().zip(logs).zip(logged) {
-            let of_process = connects[lasting..].iter().filter(|(pid, _)| *pid == process.pid());
+            let of_process = connects[lasting..]
+                .iter()
+                .filter(|(pid, _)| *pid == process.pid());
             let attempts = counted(of_process.map(|(_, address)| address));
-            let name = format!("{name}: {} {} in {window:.1?}", process.ready()["role"], process.ready()["id"]);
-            println!("{name}: attempts {attempts:?}, lines {:?}", counted(&log[logged..]));
+            let name = format!(
+                "{name}: {} {} in {window:.1?}",
+                process.ready()["role"],
+                process.ready()["id"]
+            );
+            println!(
+                "{name}: attempts {attempts:?}, lines {:?}",
+                counted(&log[logged..])
+            );
             let attempts_max = ATTEMPTS_PER_SECOND_MAX * window.as_secs_f64();
-            assert!(attempts.values().all(|count| *count as f64 <= attempts_max), "{name}: attempts {attempts:?}");
+            assert!(
+                attempts.values().all(|count| *count as f64 <= attempts_max),
+                "{name}: attempts {attempts:?}"
+            );
             assert_quiet(&name, &log[logged..], window);
         }
         while !self.abandons_requests && waiting.next().await.is_some() {}
@@ -143,31 +206,52 @@ impl<'a> Outage<'a> {
     fn connects(&self) -> Vec<(u32, String)> {
         let text = std::fs::read_to_string(self.cluster.file(CONNECTS)).unwrap_or_default();
         let attempts = whole_lines(&text).map(|line| line.split_once(' ').unwrap());
-        attempts.map(|(pid, address)| (pid.parse().unwrap(), address.to_owned())).collect()
+        attempts
+            .map(|(pid, address)| (pid.parse().unwrap(), address.to_owned()))
+            .collect()
     }
 }
 
 fn assert_quiet(name: &str, messages: &[String], window: Duration) {
     let counts = counted(messages);
-    let lines = if *WINDOW >= LINE_EVERY { messages.len() } else { counts.values().copied().max().unwrap_or(0) };
-    assert!(lines as u64 <= 1 + window.as_secs() / LINE_EVERY.as_secs(), "{name}: lines {counts:?}");
+    let lines = if *WINDOW >= LINE_EVERY {
+        messages.len()
+    } else {
+        counts.values().copied().max().unwrap_or(0)
+    };
+    assert!(
+        lines as u64 <= 1 + window.as_secs() / LINE_EVERY.as_secs(),
+        "{name}: lines {counts:?}"
+    );
 }
 
 /// Messages of all log lines of a process, without their fields.
 fn messages(process: &Process) -> Vec<String> {
-    let message = |line: &str| Some(serde_json::from_str::<Value>(line).ok()?["message"].as_str()?.to_owned());
+    let message = |line: &str| {
+        Some(
+            serde_json::from_str::<Value>(line).ok()?["message"]
+                .as_str()?
+                .to_owned(),
+        )
+    };
     let log = process.log();
-    let messages = whole_lines(&log).map(|line| message(line).unwrap_or_else(|| panic!("no message in {line}")));
-    messages.filter(|message| !message.starts_with(STALLED)).collect()
+    let messages = whole_lines(&log)
+        .map(|line| message(line).unwrap_or_else(|| panic!("no message in {line}")));
+    messages
+        .filter(|message| !message.starts_with(STALLED))
+        .collect()
 }
 
 /// Lines of a file that is being written.
 fn whole_lines(text: &str) -> impl Iterator<Item = &str> {
-    text.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'))
+    text.split_inclusive('\n')
+        .filter_map(|line| line.strip_suffix('\n'))
 }
 
 fn counted<'a>(texts: impl IntoIterator<Item = &'a String>) -> BTreeMap<&'a str, usize> {
     let mut counts = BTreeMap::new();
-    texts.into_iter().for_each(|text| *counts.entry(text.as_str()).or_default() += 1);
+    texts
+        .into_iter()
+        .for_each(|text| *counts.entry(text.as_str()).or_default() += 1);
     counts
 }

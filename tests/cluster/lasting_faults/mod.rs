@@ -37,20 +37,31 @@ impl<'a> Session<'a> {
         let body = json!({ "gateway": "custom", "nonce": "n", "lease_ms": 60_000, "deliver_url": deliver_url });
         let opened = cluster.http.post(&api, "/v1/sessions", body).await;
         assert_eq!(opened.status, 201, "{}", opened.body);
-        Self { cluster, api, id: opened.body["session"].as_str().unwrap().to_owned() }
+        Self {
+            cluster,
+            api,
+            id: opened.body["session"].as_str().unwrap().to_owned(),
+        }
     }
 
     /// Renews the lease, applies operations, and returns their results.
     async fn sync(&self, ops: Value) -> Value {
         let body = json!({ "gateway": "custom", "nonce": "n", "session": self.id, "ops": ops });
-        let mut synced = self.cluster.http.post(&self.api, "/v1/sessions:sync", body).await.body;
+        let mut synced = self
+            .cluster
+            .http
+            .post(&self.api, "/v1/sessions:sync", body)
+            .await
+            .body;
         assert_eq!(synced["session"], self.id, "{synced}");
         synced["results"].take()
     }
 
     /// Registers a connection, and returns its id.
     async fn register(&self, serial: u64, user: &str) -> Value {
-        let mut results = self.sync(json!([{ "op": "register", "serial": serial, "user": user }])).await;
+        let mut results = self
+            .sync(json!([{ "op": "register", "serial": serial, "user": user }]))
+            .await;
         assert_eq!(results[0]["ok"], true, "{results}");
         results[0]["connection"].take()
     }

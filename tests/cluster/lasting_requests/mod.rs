@@ -51,8 +51,11 @@ const BRIEF: [&str; 35] = [
 ];
 
 /// Routes without a body that hand a task to a node, which carries it out without its caller.
-const TASKS_OF_NODES: [&str; 3] =
-    ["DELETE /v1/cluster/members/{id}", "POST /v1/cluster/members/{id}/promote", "POST /v1/message-store/compact"];
+const TASKS_OF_NODES: [&str; 3] = [
+    "DELETE /v1/cluster/members/{id}",
+    "POST /v1/cluster/members/{id}/promote",
+    "POST /v1/message-store/compact",
+];
 
 /// Query of a request that waits a minute for a revision, and for nothing else.
 const FAR_REVISION: &str = "min_revision=1000000000&timeout_ms=60000&consistency=cached";
@@ -71,18 +74,30 @@ struct Operation {
 impl Operation {
     /// All routes, except for the listed ones that do not last.
     async fn lasting(cluster: &Cluster) -> Vec<Self> {
-        let description = cluster.http.get(&cluster.node(1).api(), "/v1/openapi.json").await.body;
+        let description = cluster
+            .http
+            .get(&cluster.node(1).api(), "/v1/openapi.json")
+            .await
+            .body;
         let mut all = Vec::new();
         for (path, methods) in description["paths"].as_object().unwrap() {
             for (method, operation) in methods.as_object().unwrap() {
-                all.push(Self::read(format!("{} {path}", method.to_uppercase()), operation, &description));
+                all.push(Self::read(
+                    format!("{} {path}", method.to_uppercase()),
+                    operation,
+                    &description,
+                ));
             }
         }
 
         for listed in BRIEF.iter().chain(&TASKS_OF_NODES) {
             let position = all.iter().position(|operation| operation.name == *listed);
-            let brief = all.remove(position.unwrap_or_else(|| panic!("there is no route {listed}")));
-            assert!(!brief.has_body && !brief.takes("timeout_ms"), "{listed} can wait");
+            let brief =
+                all.remove(position.unwrap_or_else(|| panic!("there is no route {listed}")));
+            assert!(
+                !brief.has_body && !brief.takes("timeout_ms"),
+                "{listed} can wait"
+            );
         }
         all
     }
@@ -90,11 +105,18 @@ impl Operation {
     fn read(name: String, operation: &Value, description: &Value) -> Self {
         let parameters = operation["parameters"].as_array().into_iter().flatten();
         let content = &operation["requestBody"]["content"]["application/json"];
-        let schema = content["schema"]["$ref"].as_str().map(|name| description.pointer(&name[1..]).unwrap());
-        let fields = schema.and_then(|schema| schema["properties"].as_object()).into_iter().flatten();
+        let schema = content["schema"]["$ref"]
+            .as_str()
+            .map(|name| description.pointer(&name[1..]).unwrap());
+        let fields = schema
+            .and_then(|schema| schema["properties"].as_object())
+            .into_iter()
+            .flatten();
         Self {
             name,
-            parameters: parameters.map(|parameter| parameter["name"].as_str().unwrap().to_owned()).collect(),
+            parameters: parameters
+                .map(|parameter| parameter["name"].as_str().unwrap().to_owned())
+                .collect(),
             has_body: operation["requestBody"].is_object(),
             fields: fields.map(|(name, _)| name.clone()).collect(),
             example: content["example"].clone(),
@@ -103,14 +125,27 @@ impl Operation {
 
     /// Whether the route has a parameter or a field with this name.
     fn takes(&self, name: &str) -> bool {
-        self.parameters.iter().chain(&self.fields).any(|known| known == name)
+        self.parameters
+            .iter()
+            .chain(&self.fields)
+            .any(|known| known == name)
     }
 
     /// Method and path with the names of a server's client.
     fn request_for(&self, server: &Names) -> String {
-        let id = if self.name.contains("/connections/") { &server.connection } else { "w-1" };
-        let named = self.name.replace("{user}", "alice").replace("{topic}", "room").replace("{name}", "own");
-        named.replace("{id}", id).replace("{session}", &server.session)
+        let id = if self.name.contains("/connections/") {
+            &server.connection
+        } else {
+            "w-1"
+        };
+        let named = self
+            .name
+            .replace("{user}", "alice")
+            .replace("{topic}", "room")
+            .replace("{name}", "own");
+        named
+            .replace("{id}", id)
+            .replace("{session}", &server.session)
     }
 }
 
@@ -129,10 +164,18 @@ struct Names {
 
 impl SilentServer {
     async fn start(cluster: &Cluster, http: &Http, name: &str) -> Self {
-        let stream = Stream::try_open(&cluster.gateway("gw-1").api(), http.key()).await.unwrap();
+        let stream = Stream::try_open(&cluster.gateway("gw-1").api(), http.key())
+            .await
+            .unwrap();
         let mut stream = stream.attached(name, 1, None).await;
-        let connection = stream.register(&["alice"], &["room"]).await[0].as_str().unwrap().to_owned();
-        let names = Names { session: stream.session.clone(), connection };
+        let connection = stream.register(&["alice"], &["room"]).await[0]
+            .as_str()
+            .unwrap()
+            .to_owned();
+        let names = Names {
+            session: stream.session.clone(),
+            connection,
+        };
         Self { stream, names }
     }
 
@@ -152,7 +195,10 @@ impl SilentServer {
 /// Creates a key with all rights in an app, and waits until all processes know it.
 async fn create_key(cluster: &Cluster, app: &str, name: &str) -> Http {
     let key = json!({ "name": name, "roles": ["admin"], "app": app });
-    let created = cluster.http.post(&cluster.node(1).api(), "/v1/keys", key).await;
+    let created = cluster
+        .http
+        .post(&cluster.node(1).api(), "/v1/keys", key)
+        .await;
     assert_eq!(created.status, 201, "{}", created.body);
 
     cluster.user(&cluster.gateway("gw-1").api(), "nobody").await;
@@ -162,6 +208,10 @@ async fn create_key(cluster: &Cluster, app: &str, name: &str) -> Http {
 /// Deletes a key or an app at the gateway.
 async fn delete(cluster: &Cluster, path: &str) {
     let api = cluster.gateway("gw-1").api();
-    let deleted = cluster.http.send("DELETE".parse().unwrap(), &api, path, &[], None).await.unwrap();
+    let deleted = cluster
+        .http
+        .send("DELETE".parse().unwrap(), &api, path, &[], None)
+        .await
+        .unwrap();
     assert_eq!(deleted.status, 204, "{}", deleted.body);
 }

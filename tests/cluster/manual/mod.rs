@@ -16,10 +16,19 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(360);
 
 /// Runs a script below `tests`. `leave_out` gets the reason if the script can't run.
 async fn run_script(name: &str, arguments: &[&str], leave_out: fn(&str)) {
-    let Some(python) = installed("python3") else { return };
+    let Some(python) = installed("python3") else {
+        return;
+    };
     let mut command = Command::new(python);
-    command.arg("-B").arg(project_file("tests").join(name)).args(arguments).kill_on_drop(true);
-    let output = tokio::time::timeout(SCRIPT_TIMEOUT.max(patience() * 4), command.output()).await.unwrap().unwrap();
+    command
+        .arg("-B")
+        .arg(project_file("tests").join(name))
+        .args(arguments)
+        .kill_on_drop(true);
+    let output = tokio::time::timeout(SCRIPT_TIMEOUT.max(patience() * 4), command.output())
+        .await
+        .unwrap()
+        .unwrap();
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     if output.status.code() == Some(CANNOT_RUN) {
         leave_out(text.trim());
@@ -35,23 +44,46 @@ async fn links_and_anchors_exist_and_the_index_lists_every_page() {
 
 #[tokio::test]
 async fn the_readme_and_getting_started_work_as_printed() {
-    if ["unshare", "bash", "curl", "npx"].into_iter().any(|program| installed(program).is_none()) {
+    if ["unshare", "bash", "curl", "npx"]
+        .into_iter()
+        .any(|program| installed(program).is_none())
+    {
         return;
     }
-    let Some(libraries) = NODE_LIBRARIES.folder().await else { return };
+    let Some(libraries) = NODE_LIBRARIES.folder().await else {
+        return;
+    };
     let node_modules = libraries.join("node_modules");
-    let arguments = [env!("CARGO_BIN_EXE_switchboard"), node_modules.to_str().unwrap()];
+    let arguments = [
+        env!("CARGO_BIN_EXE_switchboard"),
+        node_modules.to_str().unwrap(),
+    ];
     // With all programs installed, only the kernel can stop the script, by refusing a namespace.
     run_script("cluster/manual/commands.py", &arguments, skip_unsupported).await;
 }
 
 #[tokio::test]
 async fn procedures_in_sequence_keep_the_data_and_the_stored_messages() {
-    if ["unshare", "bash", "ip", "node"].into_iter().any(|program| installed(program).is_none()) {
+    if ["unshare", "bash", "ip", "node"]
+        .into_iter()
+        .any(|program| installed(program).is_none())
+    {
         return;
     }
-    if !Command::new("unshare").args(["--net", "--mount", "true"]).output().await.unwrap().status.success() {
+    if !Command::new("unshare")
+        .args(["--net", "--mount", "true"])
+        .output()
+        .await
+        .unwrap()
+        .status
+        .success()
+    {
         return skip_unsupported("no network and mount namespaces");
     }
-    run_script("deploy/on_hosts.py", &[Cluster::found(0).program.to_str().unwrap()], skip_unsupported).await;
+    run_script(
+        "deploy/on_hosts.py",
+        &[Cluster::found(0).program.to_str().unwrap()],
+        skip_unsupported,
+    )
+    .await;
 }

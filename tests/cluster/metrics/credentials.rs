@@ -9,9 +9,16 @@ use crate::harness::{Cluster, Http, eventually};
 const CHECKSUM: &str = "switchboard_cluster_secrets_checksum";
 
 /// Fixed secrets, because two random ones may have the same checksum.
-const SECRETS: [&str; 2] = ["first 0123456789abcdef0123456789abcdef", "second 0123456789abcdef0123456789abcdef"];
+const SECRETS: [&str; 2] = [
+    "first 0123456789abcdef0123456789abcdef",
+    "second 0123456789abcdef0123456789abcdef",
+];
 
-const APP: PusherApp = PusherApp { id: "shop", key: "shop-key", secret: "shop-secret" };
+const APP: PusherApp = PusherApp {
+    id: "shop",
+    key: "shop-key",
+    secret: "shop-secret",
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rotation_of_the_cluster_secret_that_goes_wrong_shows_at_each_step() {
@@ -23,28 +30,66 @@ async fn a_rotation_of_the_cluster_secret_that_goes_wrong_shows_at_each_step() {
     cluster.wait_ready().await;
     cluster.wait_for_key(&cluster.http).await;
     let (node, gateway) = (cluster.node(1).api(), cluster.gateway("gw-1").api());
-    let checksum = eventually("a checksum", async || cluster.scrape(&node).await.value(CHECKSUM)).await;
+    let checksum = eventually("a checksum", async || {
+        cluster.scrape(&node).await.value(CHECKSUM)
+    })
+    .await;
     cluster.scrape_with(&gateway, CHECKSUM, checksum).await;
-    assert_eq!(cluster.http.post(&node, "/v1/apps", APP.definition()).await.status, 201);
+    assert_eq!(
+        cluster
+            .http
+            .post(&node, "/v1/apps", APP.definition())
+            .await
+            .status,
+        201
+    );
 
     let failing = r#"switchboard_credentials_reload_failing{credential="cluster_secret"}"#;
     std::fs::write(cluster.file("of-gateway"), "too short").unwrap();
     cluster.gateway("gw-1").reload();
-    assert_eq!(cluster.scrape_with(&gateway, failing, 1.0).await.value(CHECKSUM), Some(checksum));
+    assert_eq!(
+        cluster
+            .scrape_with(&gateway, failing, 1.0)
+            .await
+            .value(CHECKSUM),
+        Some(checksum)
+    );
     std::fs::write(cluster.file("of-gateway"), SECRETS.join("\n")).unwrap();
     cluster.gateway("gw-1").reload();
     cluster.scrape_with(&gateway, failing, 0.0).await;
-    assert!(cluster.metric(&gateway, "switchboard_credentials_reload_failures_total").await >= 1.0);
-    let differs = async || cluster.scrape(&gateway).await.value(CHECKSUM).filter(|own| *own != checksum);
+    assert!(
+        cluster
+            .metric(&gateway, "switchboard_credentials_reload_failures_total")
+            .await
+            >= 1.0
+    );
+    let differs = async || {
+        cluster
+            .scrape(&gateway)
+            .await
+            .value(CHECKSUM)
+            .filter(|own| *own != checksum)
+    };
     eventually("the checksums differ", differs).await;
 
     let denied = r#"switchboard_peers_refused_total{reason="denied"}"#;
-    assert_eq!(cluster.scrape_with(&node, "switchboard_app_secrets_unreadable", 0.0).await.value(denied), Some(0.0));
+    assert_eq!(
+        cluster
+            .scrape_with(&node, "switchboard_app_secrets_unreadable", 0.0)
+            .await
+            .value(denied),
+        Some(0.0)
+    );
     std::fs::write(cluster.file("of-node"), SECRETS[1]).unwrap();
     cluster.nodes.get_mut(&1).unwrap().kill();
     cluster.nodes.get_mut(&1).unwrap().restart().await;
-    cluster.scrape_with(&node, "switchboard_app_secrets_unreadable", 1.0).await;
-    eventually("the gateway is refused", async || (cluster.metric(&node, denied).await > 0.0).then_some(())).await;
+    cluster
+        .scrape_with(&node, "switchboard_app_secrets_unreadable", 1.0)
+        .await;
+    eventually("the gateway is refused", async || {
+        (cluster.metric(&node, denied).await > 0.0).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -52,8 +97,12 @@ async fn certificates_authorities_and_keys_show_their_ends_while_they_are_in_use
     const CERTIFICATES: &str = "switchboard_certificate_expiry_timestamp_seconds";
     let (root, mut cluster) = (Authority::new("root"), Cluster::secured(1));
     let ip = cluster.peer(1).replace(":7200", "");
-    let of_node = root.intermediate("of peers").issue(&["spiffe://switchboard/node/1"]);
-    let of_listener = root.intermediate("of \"listeners\"").issue(&["former.test", &ip]);
+    let of_node = root
+        .intermediate("of peers")
+        .issue(&["spiffe://switchboard/node/1"]);
+    let of_listener = root
+        .intermediate("of \"listeners\"")
+        .issue(&["former.test", &ip]);
     for (variable, text) in [
         ("SWITCHBOARD_PEER_CA_FILE", &root.pem()),
         ("SWITCHBOARD_PEER_CERT_FILE", &of_node.chain),
@@ -63,14 +112,20 @@ async fn certificates_authorities_and_keys_show_their_ends_while_they_are_in_use
     ] {
         cluster.set_file(variable, variable, text);
     }
-    cluster.http = Http::trusting(&TlsClient::trusting(&root.pem())).with_key(cluster.http.key().unwrap());
+    cluster.http =
+        Http::trusting(&TlsClient::trusting(&root.pem())).with_key(cluster.http.key().unwrap());
     cluster.start_all(&[], 0).await;
     cluster.wait_for_key(&cluster.http).await;
     let node = cluster.node(1).api();
     let shows = async |name: &str, expected: &[&str]| {
         eventually(&format!("{name} has {expected:?}"), async || {
             let scrape = cluster.scrape(&node).await;
-            scrape.series(name).iter().map(|(labels, _)| labels).eq(expected).then_some(())
+            scrape
+                .series(name)
+                .iter()
+                .map(|(labels, _)| labels)
+                .eq(expected)
+                .then_some(())
         })
         .await;
     };
@@ -81,18 +136,41 @@ async fn certificates_authorities_and_keys_show_their_ends_while_they_are_in_use
         r#"{authority="CN=root",setting="peer-ca-file"}"#,
     ];
     shows(CERTIFICATES, &[r#"{certificate="former.test"}"#, own]).await;
-    shows("switchboard_authority_expiry_timestamp_seconds", &authorities).await;
-    let [chain, key] = ["SWITCHBOARD_TLS_CERT_FILE", "SWITCHBOARD_TLS_KEY_FILE"].map(|name| cluster.file(name));
+    shows(
+        "switchboard_authority_expiry_timestamp_seconds",
+        &authorities,
+    )
+    .await;
+    let [chain, key] =
+        ["SWITCHBOARD_TLS_CERT_FILE", "SWITCHBOARD_TLS_KEY_FILE"].map(|name| cluster.file(name));
     root.issue(&["next.test", &ip]).write(&chain, &key).unwrap();
     cluster.node(1).reload();
     shows(CERTIFICATES, &[r#"{certificate="next.test"}"#, own]).await;
-    shows("switchboard_authority_expiry_timestamp_seconds", &authorities[1..]).await;
+    shows(
+        "switchboard_authority_expiry_timestamp_seconds",
+        &authorities[1..],
+    )
+    .await;
 
     let key = json!({ "name": "shop", "roles": ["push"], "expires": "2100-01-01T00:00:00Z" });
     assert_eq!(cluster.http.post(&node, "/v1/keys", key).await.status, 201);
     let end = r#"switchboard_key_expiry_timestamp_seconds{app="",key="shop"}"#;
     cluster.scrape_with(&node, end, 4_102_444_800.0).await;
-    shows("switchboard_key_lifetime_seconds", &[r#"{app="",key="shop"}"#]).await;
-    assert_eq!(cluster.http.send(Method::DELETE, &node, "/v1/keys/shop", &[], None).await.unwrap().status, 204);
-    cluster.scrape_without(&node, "switchboard_key_expiry_timestamp_seconds").await;
+    shows(
+        "switchboard_key_lifetime_seconds",
+        &[r#"{app="",key="shop"}"#],
+    )
+    .await;
+    assert_eq!(
+        cluster
+            .http
+            .send(Method::DELETE, &node, "/v1/keys/shop", &[], None)
+            .await
+            .unwrap()
+            .status,
+        204
+    );
+    cluster
+        .scrape_without(&node, "switchboard_key_expiry_timestamp_seconds")
+        .await;
 }

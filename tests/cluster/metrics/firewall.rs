@@ -25,7 +25,10 @@ struct State {
 impl Firewall {
     /// Opens a listener that leads to this node, and returns its address.
     pub(super) async fn lead_to(&mut self, node: String) -> String {
-        let (listener, state) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::clone(&self.state));
+        let (listener, state) = (
+            TcpListener::bind("127.0.0.1:0").await.unwrap(),
+            Arc::clone(&self.state),
+        );
         let address = listener.local_addr().unwrap().to_string();
         self.listeners.spawn(async move {
             let mut tasks = JoinSet::new();
@@ -46,20 +49,33 @@ impl Firewall {
     }
 
     pub(super) fn reset_counts(&self) {
-        self.state.streams.lock().unwrap().iter().for_each(|(sent, _)| sent.store(0, Relaxed));
+        self.state
+            .streams
+            .lock()
+            .unwrap()
+            .iter()
+            .for_each(|(sent, _)| sent.store(0, Relaxed));
     }
 
     /// Closes a stream on which a node has sent this number of bytes, if there is one.
     pub(super) fn cut_stream_with(&self, bytes: usize) -> Option<()> {
         let streams = self.state.streams.lock().unwrap();
-        streams.iter().find(|(sent, _)| sent.load(Relaxed) >= bytes).map(|(_, task)| task.abort())
+        streams
+            .iter()
+            .find(|(sent, _)| sent.load(Relaxed) >= bytes)
+            .map(|(_, task)| task.abort())
     }
 }
 
-async fn pass_on(mut caller: TcpStream, node: String, sent: Arc<AtomicUsize>) -> std::io::Result<()> {
+async fn pass_on(
+    mut caller: TcpStream,
+    node: String,
+    sent: Arc<AtomicUsize>,
+) -> std::io::Result<()> {
     let mut node = TcpStream::connect(node).await?;
     caller.set_nodelay(true).and(node.set_nodelay(true))?;
-    let ((mut from_caller, mut to_caller), (mut from_node, mut to_node)) = (caller.split(), node.split());
+    let ((mut from_caller, mut to_caller), (mut from_node, mut to_node)) =
+        (caller.split(), node.split());
     let back = async {
         let mut piece = vec![0; 16 << 10];
         while let read @ 1.. = from_node.read(&mut piece).await? {

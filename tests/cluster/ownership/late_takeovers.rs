@@ -14,15 +14,30 @@ const LEASE: Duration = Duration::from_secs(60);
 
 async fn until_late() {
     let began = Instant::now();
-    eventually("the waiting registrations are late", async || (began.elapsed() >= LATE).then_some(())).await;
+    eventually("the waiting registrations are late", async || {
+        (began.elapsed() >= LATE).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_abandoned_socket_at_a_gateway_that_was_cut_off_leaves_the_newer_one_alone() {
     let mut cluster = Cluster::found(1);
     let link = cluster.start_node_behind_link().await;
-    cluster.start_gateway_with("gw-1", &["--directory", &link.address, "--policy=newest_wins", "--lease=60s"]).await;
-    cluster.start_gateway_with("gw-2", &["--policy=newest_wins"]).await;
+    cluster
+        .start_gateway_with(
+            "gw-1",
+            &[
+                "--directory",
+                &link.address,
+                "--policy=newest_wins",
+                "--lease=60s",
+            ],
+        )
+        .await;
+    cluster
+        .start_gateway_with("gw-2", &["--policy=newest_wins"])
+        .await;
     cluster.wait_ready().await;
     cluster.connect("gw-1", "witness").await;
 
@@ -50,8 +65,17 @@ async fn a_claim_of_a_worker_that_was_cut_off_leaves_the_newer_owner_alone() {
     let cluster = Cluster::start(1, 0).await;
     let api = cluster.node(1).api();
     let link = LaggingLink::to(api.trim_start_matches("http://").to_owned(), Duration::ZERO).await;
-    let start = async |api: &str, name: &str| Client::new(api).unwrap().worker(name).lease(LEASE).start().await;
-    let cut_off = start(&format!("http://{}", link.address), "worker-1").await.unwrap();
+    let start = async |api: &str, name: &str| {
+        Client::new(api)
+            .unwrap()
+            .worker(name)
+            .lease(LEASE)
+            .start()
+            .await
+    };
+    let cut_off = start(&format!("http://{}", link.address), "worker-1")
+        .await
+        .unwrap();
     let other = start(&api, "worker-2").await.unwrap();
     let claim = Claim::new("cart").newest_wins();
 
@@ -63,7 +87,10 @@ async fn a_claim_of_a_worker_that_was_cut_off_leaves_the_newer_owner_alone() {
         newer
     });
 
-    assert!(matches!(late, Err(ClaimError::Failed(Error::Unavailable { .. }))), "{late:?}");
+    assert!(
+        matches!(late, Err(ClaimError::Failed(Error::Unavailable { .. }))),
+        "{late:?}"
+    );
     assert!(newer.may_serve());
     let (newest, ()) = tokio::join!(cut_off.claim_when_free(claim), async move {
         newer.lost().await;

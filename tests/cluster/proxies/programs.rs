@@ -28,19 +28,47 @@ enum Source {
     Tcp,
 }
 
-pub const NGINX: Configuration =
-    Configuration { name: "nginx", program: "nginx", source: Source::Manual, command: nginx };
+pub const NGINX: Configuration = Configuration {
+    name: "nginx",
+    program: "nginx",
+    source: Source::Manual,
+    command: nginx,
+};
 
-pub const HAPROXY: Configuration =
-    Configuration { name: "haproxy", program: "haproxy", source: Source::Manual, command: haproxy };
+pub const HAPROXY: Configuration = Configuration {
+    name: "haproxy",
+    program: "haproxy",
+    source: Source::Manual,
+    command: haproxy,
+};
 
 pub const ALL: [Configuration; 6] = [
     NGINX,
     HAPROXY,
-    Configuration { name: "compose", program: "haproxy", source: Source::Compose, command: haproxy },
-    Configuration { name: "tcp", program: "haproxy", source: Source::Tcp, command: haproxy },
-    Configuration { name: "caddy", program: "caddy", source: Source::Manual, command: caddy },
-    Configuration { name: "apache", program: "apache2", source: Source::Manual, command: apache },
+    Configuration {
+        name: "compose",
+        program: "haproxy",
+        source: Source::Compose,
+        command: haproxy,
+    },
+    Configuration {
+        name: "tcp",
+        program: "haproxy",
+        source: Source::Tcp,
+        command: haproxy,
+    },
+    Configuration {
+        name: "caddy",
+        program: "caddy",
+        source: Source::Manual,
+        command: caddy,
+    },
+    Configuration {
+        name: "apache",
+        program: "apache2",
+        source: Source::Manual,
+        command: apache,
+    },
 ];
 
 /// Proxy in front of a cluster. Dropping it stops the proxy.
@@ -55,7 +83,9 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         // SIGTERM also ends the child processes of the proxy.
         if let Ok(None) = self.child.try_wait() {
-            let _ = Command::new("kill").arg(self.child.id().to_string()).status();
+            let _ = Command::new("kill")
+                .arg(self.child.id().to_string())
+                .status();
             let _ = self.child.wait();
         }
     }
@@ -77,13 +107,21 @@ impl Configuration {
             let mut proxy = self.launch(&text, cluster, &folder);
             let ready = eventually("the proxy listens or ends", async || {
                 let ended = proxy.child.try_wait().unwrap().is_some();
-                if ended { Some(false) } else { TcpStream::connect(&proxy.clients).await.ok().map(|_| true) }
+                if ended {
+                    Some(false)
+                } else {
+                    TcpStream::connect(&proxy.clients).await.ok().map(|_| true)
+                }
             });
             if ready.await {
                 return Some(proxy);
             }
         }
-        panic!("{} ends: {}", self.name, fs::read_to_string(folder.join("log")).unwrap());
+        panic!(
+            "{} ends: {}",
+            self.name,
+            fs::read_to_string(folder.join("log")).unwrap()
+        );
     }
 
     /// Text of the configuration, with the addresses and ports of the manual.
@@ -96,15 +134,22 @@ impl Configuration {
                 rest.split_once("```").unwrap().0.to_owned()
             }
             Source::Tcp => {
-                let is_of_http =
-                    |line: &&str| ["forwardfor", "errorfile", "retry-on"].iter().any(|word| line.contains(word));
+                let is_of_http = |line: &&str| {
+                    ["forwardfor", "errorfile", "retry-on"]
+                        .iter()
+                        .any(|word| line.contains(word))
+                };
                 let text = HAPROXY.text().replace("mode http", "mode tcp");
-                text.split_inclusive('\n').filter(|line| !is_of_http(line)).collect()
+                text.split_inclusive('\n')
+                    .filter(|line| !is_of_http(line))
+                    .collect()
             }
             Source::Compose => {
-                let text =
-                    read("deploy/haproxy.cfg").replace("bind :8000", "bind :80").replace("bind :8100", "bind :8080");
-                text.replace("gateway-1:", "10.0.0.21:").replace("gateway-2:", "10.0.0.22:")
+                let text = read("deploy/haproxy.cfg")
+                    .replace("bind :8000", "bind :80")
+                    .replace("bind :8100", "bind :8080");
+                text.replace("gateway-1:", "10.0.0.21:")
+                    .replace("gateway-2:", "10.0.0.22:")
             }
         }
     }
@@ -112,10 +157,19 @@ impl Configuration {
     fn launch(&self, text: &str, cluster: &Cluster, folder: &Path) -> Proxy {
         let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let [clients, api] = free.map(|listener| listener.local_addr().unwrap().port());
-        fs::write(folder.join("conf"), with_addresses(text, cluster, (clients, api))).unwrap();
+        fs::write(
+            folder.join("conf"),
+            with_addresses(text, cluster, (clients, api)),
+        )
+        .unwrap();
         let log = fs::File::create(folder.join("log")).unwrap();
         let mut command = (self.command)(folder);
-        let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().unwrap())
+            .stderr(log)
+            .spawn()
+            .unwrap();
         Proxy {
             name: self.name,
             child,
@@ -130,7 +184,10 @@ fn with_addresses(text: &str, cluster: &Cluster, (clients, api): (u16, u16)) -> 
     let mut text = text.to_owned();
     for (number, gateway) in [("21", "gw-1"), ("22", "gw-2")] {
         for (port, which) in [("8000", "clients"), ("8100", "api")] {
-            text = text.replace(&format!("10.0.0.{number}:{port}"), cluster.gateway(gateway).address(which));
+            text = text.replace(
+                &format!("10.0.0.{number}:{port}"),
+                cluster.gateway(gateway).address(which),
+            );
         }
     }
     let listeners = [
@@ -142,7 +199,10 @@ fn with_addresses(text: &str, cluster: &Cluster, (clients, api): (u16, u16)) -> 
     ];
     for (printed, port) in [("8080", api), ("80", clients)] {
         for (old, new) in listeners {
-            text = text.replace(&old.replace("PORT", printed), &new.replace("PORT", &port.to_string()));
+            text = text.replace(
+                &old.replace("PORT", printed),
+                &new.replace("PORT", &port.to_string()),
+            );
         }
     }
     assert!(!text.contains("10.0.0."), "{text}");
@@ -157,11 +217,21 @@ fn rewrite(folder: &Path, change: impl Fn(String) -> String) {
 fn nginx(folder: &Path) -> Command {
     // Nginx refuses to start if it can't write its access log. Its workers write large bodies to a
     // folder, so they have to remain the user of the test; nginx ignores `user` for any but root.
-    let own = format!("http {{\n    access_log off;\n    client_body_temp_path {};", folder.join("bodies").display());
-    rewrite(folder, |text| format!("user root;\n{}", text.replace("http {", &own)));
+    let own = format!(
+        "http {{\n    access_log off;\n    client_body_temp_path {};",
+        folder.join("bodies").display()
+    );
+    rewrite(folder, |text| {
+        format!("user root;\n{}", text.replace("http {", &own))
+    });
     let mut command = Command::new("nginx");
     let pid = format!("daemon off; pid {};", folder.join("pid").display());
-    command.arg("-p").arg(folder).args(["-e", "stderr", "-c"]).arg(folder.join("conf")).args(["-g", &pid]);
+    command
+        .arg("-p")
+        .arg(folder)
+        .args(["-e", "stderr", "-c"])
+        .arg(folder.join("conf"))
+        .args(["-g", &pid]);
     command
 }
 
@@ -173,24 +243,46 @@ fn haproxy(folder: &Path) -> Command {
 
 fn caddy(folder: &Path) -> Command {
     // Two instances could not share the administrative listener, and open streams delay the end.
-    rewrite(folder, |text| format!("{{\n\tadmin off\n\tgrace_period 1ms\n}}\n{text}"));
+    rewrite(folder, |text| {
+        format!("{{\n\tadmin off\n\tgrace_period 1ms\n}}\n{text}")
+    });
     let mut command = Command::new("caddy");
-    command.args(["run", "--adapter", "caddyfile", "--config"]).arg(folder.join("conf"));
-    command.env("HOME", folder).env("XDG_DATA_HOME", folder).env("XDG_CONFIG_HOME", folder);
+    command
+        .args(["run", "--adapter", "caddyfile", "--config"])
+        .arg(folder.join("conf"));
+    command
+        .env("HOME", folder)
+        .env("XDG_DATA_HOME", folder)
+        .env("XDG_CONFIG_HOME", folder);
     command
 }
 
 fn apache(folder: &Path) -> Command {
     let manual = fs::read_to_string(project_file("docs/operate/proxies.md")).unwrap();
     let (_, rest) = manual.split_once("Apache needs the modules").unwrap();
-    let named = rest.split_once("```").unwrap().0.split('`').skip(1).step_by(2);
+    let named = rest
+        .split_once("```")
+        .unwrap()
+        .0
+        .split('`')
+        .skip(1)
+        .step_by(2);
     let file = |name| format!("/usr/lib/apache2/modules/mod_{name}.so");
     // A module without a file is a part of the program.
-    let modules = ["mpm_event", "authz_core"].into_iter().chain(named).filter(|name| Path::new(&file(*name)).exists());
-    let loads: String = modules.map(|name| ["LoadModule ", name, "_module ", &file(name), "\n"].concat()).collect();
+    let modules = ["mpm_event", "authz_core"]
+        .into_iter()
+        .chain(named)
+        .filter(|name| Path::new(&file(*name)).exists());
+    let loads: String = modules
+        .map(|name| ["LoadModule ", name, "_module ", &file(name), "\n"].concat())
+        .collect();
     let root = folder.display();
-    let own = format!("ServerName localhost\nServerRoot {root}\nDefaultRuntimeDir {root}\nPidFile {root}/pid\n");
-    rewrite(folder, |text| format!("{loads}{own}ErrorLog {root}/errors\nThreadsPerChild 64\n{text}"));
+    let own = format!(
+        "ServerName localhost\nServerRoot {root}\nDefaultRuntimeDir {root}\nPidFile {root}/pid\n"
+    );
+    rewrite(folder, |text| {
+        format!("{loads}{own}ErrorLog {root}/errors\nThreadsPerChild 64\n{text}")
+    });
     let mut command = Command::new("apache2");
     command.args(["-X", "-f"]).arg(folder.join("conf"));
     command

@@ -25,13 +25,18 @@ impl Room {
             self.entries.clone_from(state);
             self.states += 1;
         }
-        self.entries.retain(|id, _| frame["leaves"].get(id).is_none());
-        self.entries.extend(frame["joins"].as_object().cloned().unwrap_or_default());
+        self.entries
+            .retain(|id, _| frame["leaves"].get(id).is_none());
+        self.entries
+            .extend(frame["joins"].as_object().cloned().unwrap_or_default());
     }
 
     /// Number of entries that have this text in a field.
     fn count(&self, field: &str, text: &Value) -> usize {
-        self.entries.values().filter(|entry| entry[field] == *text).count()
+        self.entries
+            .values()
+            .filter(|entry| entry[field] == *text)
+            .count()
     }
 }
 
@@ -47,7 +52,10 @@ fn subscription() -> Value {
 
 impl Viewer {
     async fn enter(cluster: &Cluster, gateway: &str, user: &str) -> Self {
-        let mut viewer = Self { socket: cluster.connect(gateway, user).await, room: Room::default() };
+        let mut viewer = Self {
+            socket: cluster.connect(gateway, user).await,
+            room: Room::default(),
+        };
         viewer.socket.send(subscription()).await;
         viewer.until(|room| room.states == 1).await;
         viewer
@@ -61,7 +69,11 @@ impl Viewer {
 }
 
 async fn members(cluster: &Cluster, gateway: &str, count: usize) -> Vec<Socket> {
-    let enter = async |n| cluster.connect(gateway, &format!("member-{n}&topics=room")).await;
+    let enter = async |n| {
+        cluster
+            .connect(gateway, &format!("member-{n}&topics=room"))
+            .await
+    };
     futures_util::future::join_all((0..count).map(enter)).await
 }
 
@@ -69,7 +81,9 @@ async fn members(cluster: &Cluster, gateway: &str, count: usize) -> Vec<Socket> 
 async fn set_status(members: &mut [Socket], number: usize) -> Value {
     let status = json!(format!("{number:500}"));
     for member in members {
-        member.send(json!({ "type": "status", "data": status })).await;
+        member
+            .send(json!({ "type": "status", "data": status }))
+            .await;
     }
     status
 }
@@ -100,24 +114,35 @@ async fn a_viewer_that_is_behind_gets_one_fresh_state() {
     let mut events = Events::open(cluster.gateway("gw-1"), "user=events&post=true").await;
     let mut of_events = Room::default();
     events.frame("welcome").await;
-    events.post_to(cluster.gateway("gw-1").address("clients"), json!({ "first": 1, "frames": [subscription()] })).await;
+    events
+        .post_to(
+            cluster.gateway("gw-1").address("clients"),
+            json!({ "first": 1, "frames": [subscription()] }),
+        )
+        .await;
     of_events.apply(&events.frame("presence").await);
 
     tokio::join!(stall(&cluster, "slow"), stall(&cluster, "events"));
     let mut status = Value::Null;
     for round in 0..12 {
         status = set_status(&mut members, round).await;
-        quick.until(|room| room.count("status", &status) == members.len()).await;
+        quick
+            .until(|room| room.count("status", &status) == members.len())
+            .await;
     }
 
     slow.until(|room| room.entries == quick.room.entries).await;
     while of_events.count("status", &status) < members.len() {
         of_events.apply(&events.next().await.unwrap());
     }
-    assert_eq!([quick.room.states, slow.room.states, of_events.states], [1, 2, 2]);
+    assert_eq!(
+        [quick.room.states, slow.room.states, of_events.states],
+        [1, 2, 2]
+    );
 
     members.pop().unwrap().close().await;
-    slow.until(|room| room.count("status", &status) == members.len()).await;
+    slow.until(|room| room.count("status", &status) == members.len())
+        .await;
     assert_eq!(slow.room.states, 2, "changes follow the state");
 }
 
@@ -138,7 +163,9 @@ impl PeerTraffic {
     async fn of_new_gateway(cluster: &mut Cluster, id: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let advertised = listener.local_addr().unwrap().to_string();
-        cluster.start_gateway_with(id, &["--advertise-peer", &advertised, "--lease", "30s"]).await;
+        cluster
+            .start_gateway_with(id, &["--advertise-peer", &advertised, "--lease", "30s"])
+            .await;
 
         let server = cluster.gateway(id).address("peer").to_owned();
         let bytes = Arc::<AtomicUsize>::default();
@@ -147,11 +174,18 @@ impl PeerTraffic {
         tasks.spawn(async move {
             let mut links = JoinSet::new();
             while let Ok((client, _)) = listener.accept().await {
-                links.spawn(pass_on(client, TcpStream::connect(&server).await.unwrap(), Arc::clone(&counter)));
+                links.spawn(pass_on(
+                    client,
+                    TcpStream::connect(&server).await.unwrap(),
+                    Arc::clone(&counter),
+                ));
             }
         });
         cluster.wait_ready().await;
-        Self { bytes, _tasks: tasks }
+        Self {
+            bytes,
+            _tasks: tasks,
+        }
     }
 
     /// Bytes since the last call.
@@ -185,20 +219,26 @@ async fn a_change_of_one_member_moves_only_that_member_between_gateways() {
     let mut members = members(&cluster, "gw-2", 60).await;
     let status = set_status(&mut members, 0).await;
     let mut viewer = Viewer::enter(&cluster, "gw-1", "viewer").await;
-    viewer.until(|room| room.count("status", &status) == members.len()).await;
+    viewer
+        .until(|room| room.count("status", &status) == members.len())
+        .await;
 
     let of_list = traffic.take();
     for number in 1..=5 {
         let status = set_status(&mut members[..1], number).await;
-        viewer.until(|room| room.count("status", &status) == 1).await;
+        viewer
+            .until(|room| room.count("status", &status) == 1)
+            .await;
     }
     let of_changes = traffic.take();
-    assert!(of_changes < 15_000 && of_list > 30_000, "{of_changes} bytes for the changes, {of_list} for the list");
+    assert!(
+        of_changes < 15_000 && of_list > 30_000,
+        "{of_changes} bytes for the changes, {of_list} for the list"
+    );
 
     let mut stream = Stream::start(&cluster, "gw-2", "chat").await;
     stream.register(&["ann"], &["room"]).await;
-    let member =
-        |serial, text: &str| json!({ "serial": serial, "user": "ann", "meta": { "text": format!("{text:400}") } });
+    let member = |serial, text: &str| json!({ "serial": serial, "user": "ann", "meta": { "text": format!("{text:400}") } });
     let mut listed: Vec<_> = (1..=200).map(|serial| member(serial, "old")).collect();
     let mut query = stream.frame("query").await;
     query = stream.report_members(query, &listed, 1).await;
@@ -208,25 +248,37 @@ async fn a_change_of_one_member_moves_only_that_member_between_gateways() {
     listed[0] = member(1, "new");
     listed.pop();
     stream.report_members(query, &listed, 2).await;
-    viewer.until(|room| room.count("meta", &listed[0]["meta"]) == 1 && room.entries.len() == 260).await;
+    viewer
+        .until(|room| room.count("meta", &listed[0]["meta"]) == 1 && room.entries.len() == 260)
+        .await;
     let of_changes = traffic.take();
-    assert!(of_changes < 15_000, "{of_changes} bytes for two changes at an own server");
+    assert!(
+        of_changes < 15_000,
+        "{of_changes} bytes for two changes at an own server"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_knows_only_whole_lists_shares_each_change() {
-    let Some(released) = released_program(RELEASES[3]) else { return };
+    let Some(released) = released_program(RELEASES[3]) else {
+        return;
+    };
     let mut cluster = Cluster::start(1, 1).await;
     cluster.program = released;
     cluster.start_gateway("gw-2").await;
     cluster.wait_ready().await;
-    let mut viewers = [Viewer::enter(&cluster, "gw-1", "new").await, Viewer::enter(&cluster, "gw-2", "old").await];
+    let mut viewers = [
+        Viewer::enter(&cluster, "gw-1", "new").await,
+        Viewer::enter(&cluster, "gw-2", "old").await,
+    ];
 
     for (number, gateway) in ["gw-1", "gw-2"].into_iter().enumerate() {
         let mut member = members(&cluster, gateway, 1).await;
         let status = set_status(&mut member, number).await;
         for viewer in &mut viewers {
-            viewer.until(|room| room.count("status", &status) == 1 && room.entries.len() == 3).await;
+            viewer
+                .until(|room| room.count("status", &status) == 1 && room.entries.len() == 3)
+                .await;
         }
         member.remove(0).close().await;
         for viewer in &mut viewers {

@@ -14,7 +14,11 @@ const ANNOUNCED: [&str; 3] = [
 
 /// Names of the commands in a help text.
 fn commands(help: &str) -> Vec<&str> {
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    let lines = help
+        .lines()
+        .skip_while(|line| *line != "Commands:")
+        .skip(1)
+        .take_while(|line| !line.is_empty());
     let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
     names.filter(|name| !["", "help"].contains(name)).collect()
 }
@@ -22,10 +26,20 @@ fn commands(help: &str) -> Vec<&str> {
 /// Flags in the short help of a command, each with its description in one line.
 fn options(help: &str) -> Vec<(Vec<&str>, String)> {
     let mut options: Vec<(Vec<&str>, String)> = Vec::new();
-    for line in help.lines().take_while(|line| !line.starts_with("Examples")) {
+    for line in help
+        .lines()
+        .take_while(|line| !line.starts_with("Examples"))
+    {
         if line.starts_with("  -") || line.starts_with("      --") {
-            let names = line.split_whitespace().take_while(|word| word.starts_with('-'));
-            options.push((names.map(|name| name.split([',', '[', '=', '.']).next().unwrap()).collect(), String::new()));
+            let names = line
+                .split_whitespace()
+                .take_while(|word| word.starts_with('-'));
+            options.push((
+                names
+                    .map(|name| name.split([',', '[', '=', '.']).next().unwrap())
+                    .collect(),
+                String::new(),
+            ));
         }
         if let Some((_, text)) = options.last_mut() {
             text.extend(line.split_whitespace().flat_map(|word| [" ", word]));
@@ -40,9 +54,15 @@ fn promises(command: &str, help: &str) -> BTreeSet<String> {
     for (names, text) in options(help) {
         promises.extend(names.iter().map(|name| format!("{command} {name}")));
         for kind in ["env", "default", "possible values"] {
-            let listed = text.split_once(&format!("[{kind}: ")).and_then(|(_, rest)| rest.split_once(']'));
-            let values = listed.into_iter().flat_map(|(values, _)| values.trim_end_matches('=').split(", "));
-            promises.extend(values.map(|value| format!("{command} {} {kind} {value}", names[names.len() - 1])));
+            let listed = text
+                .split_once(&format!("[{kind}: "))
+                .and_then(|(_, rest)| rest.split_once(']'));
+            let values = listed
+                .into_iter()
+                .flat_map(|(values, _)| values.trim_end_matches('=').split(", "));
+            promises.extend(
+                values.map(|value| format!("{command} {} {kind} {value}", names[names.len() - 1])),
+            );
         }
     }
     promises
@@ -56,16 +76,29 @@ async fn every_command_flag_variable_and_default_of_each_release_still_exists() 
         while let Some(command) = waiting.pop() {
             let words: Vec<&str> = command.split_whitespace().chain(["-h"]).collect();
             if !of_today.contains_key(&command) {
-                of_today.insert(command.clone(), promises(&command, &Program::today().output(&words).await));
+                of_today.insert(
+                    command.clone(),
+                    promises(&command, &Program::today().output(&words).await),
+                );
             }
             let help = release.output(&words).await;
-            waiting.extend(commands(&help).iter().map(|name| format!("{command} {name}").trim().to_owned()));
+            waiting.extend(
+                commands(&help)
+                    .iter()
+                    .map(|name| format!("{command} {name}").trim().to_owned()),
+            );
             let released = promises(&command, &help);
-            let missing = released.difference(&of_today[&command]).filter(|it| !ANNOUNCED.contains(&it.as_str()));
+            let missing = released
+                .difference(&of_today[&command])
+                .filter(|it| !ANNOUNCED.contains(&it.as_str()));
             lost.extend(missing.map(|promise| format!("{}: {promise}", release.name)));
             count += released.len();
         }
-        assert!(count > 1000, "the help of {} was not understood: {count} entries", release.name);
+        assert!(
+            count > 1000,
+            "the help of {} was not understood: {count} entries",
+            release.name
+        );
     }
     assert_none(&lost);
 }
@@ -74,17 +107,36 @@ async fn every_command_flag_variable_and_default_of_each_release_still_exists() 
 async fn a_file_with_every_setting_of_each_release_means_the_same() {
     for_each_release(async |release| {
         let cluster = Cluster::found(1);
-        let gateway = switchboard_test_kit::arguments::gateway("gw-1", &cluster.gateway_ip("gw-1"), &[cluster.peer(1)]);
+        let gateway = switchboard_test_kit::arguments::gateway(
+            "gw-1",
+            &cluster.gateway_ip("gw-1"),
+            &[cluster.peer(1)],
+        );
         for role in [cluster.node_arguments(1), gateway] {
-            let words: Vec<&str> = ["config", "print"].into_iter().chain(role.iter().map(String::as_str)).collect();
-            let (text, file) = (release.output(&words).await, cluster.file("settings.toml").display().to_string());
+            let words: Vec<&str> = ["config", "print"]
+                .into_iter()
+                .chain(role.iter().map(String::as_str))
+                .collect();
+            let (text, file) = (
+                release.output(&words).await,
+                cluster.file("settings.toml").display().to_string(),
+            );
             std::fs::write(&file, &text).unwrap();
-            Program::today().output(&["config", "check", "--config", &file]).await;
-            let printed = Program::today().output(&["config", "print", "--config", &file]).await;
-            let [released, today] = [&text, &printed].map(|text| toml::from_str::<serde_json::Value>(text).unwrap());
+            Program::today()
+                .output(&["config", "check", "--config", &file])
+                .await;
+            let printed = Program::today()
+                .output(&["config", "print", "--config", &file])
+                .await;
+            let [released, today] =
+                [&text, &printed].map(|text| toml::from_str::<serde_json::Value>(text).unwrap());
             assert!(released[&role[0]].as_object().unwrap().len() > 20, "{text}");
-            let mut lost = super::losses(release.name, &released, &today, &|_, released, today| released == today);
-            let unset = text.lines().filter(|line| line.ends_with(" is not set") && !printed.contains(line));
+            let mut lost = super::losses(release.name, &released, &today, &|_, released, today| {
+                released == today
+            });
+            let unset = text
+                .lines()
+                .filter(|line| line.ends_with(" is not set") && !printed.contains(line));
             lost.extend(unset.map(|line| format!("{}: {line}", release.name)));
             assert_none(&lost);
         }
@@ -97,6 +149,17 @@ fn a_help_text_is_read_with_its_wrapped_lines() {
     let help = "Commands:\n  list  All,\n        wrapped\n  help  Help\n\nOptions:\n      --id <N>  Number [env:\n            \
         ID=] [default: 1]\n  -o, --output <FORMAT>\n          Format [possible values: table, json]\n";
     assert_eq!(commands(help), ["list"]);
-    let output = ["x --output", "x --output possible values json", "x --output possible values table", "x -o"];
-    assert!(promises("x", help).iter().eq(["x --id", "x --id default 1", "x --id env ID"].iter().chain(&output)));
+    let output = [
+        "x --output",
+        "x --output possible values json",
+        "x --output possible values table",
+        "x -o",
+    ];
+    assert!(
+        promises("x", help)
+            .iter()
+            .eq(["x --id", "x --id default 1", "x --id env ID"]
+                .iter()
+                .chain(&output))
+    );
 }

@@ -25,8 +25,20 @@ fn json_in(archive: &Path, name: &str) -> Option<Value> {
 
 /// Whether the messages of these streams are still within their age limit.
 fn are_retained(streams: &Value) -> bool {
-    let messages = streams.as_object().unwrap().values().flat_map(|messages| messages.as_array().unwrap());
-    let oldest = messages.map(|message| message["at"].as_str().unwrap().parse::<Timestamp>().unwrap()).min();
+    let messages = streams
+        .as_object()
+        .unwrap()
+        .values()
+        .flat_map(|messages| messages.as_array().unwrap());
+    let oldest = messages
+        .map(|message| {
+            message["at"]
+                .as_str()
+                .unwrap()
+                .parse::<Timestamp>()
+                .unwrap()
+        })
+        .min();
     Timestamp::now().duration_since(oldest.unwrap()) < KEPT
 }
 
@@ -34,21 +46,40 @@ fn are_retained(streams: &Value) -> bool {
 async fn assert_whole(what: &str, http: &Http, streams: &Value) {
     let api = format!("http://{API}");
     for (path, shown) in streams.as_object().unwrap() {
-        let (path, query) =
-            path.split_once('?').map_or((&**path, String::new()), |(path, app)| (path, format!("{app}&")));
+        let (path, query) = path
+            .split_once('?')
+            .map_or((&**path, String::new()), |(path, app)| {
+                (path, format!("{app}&"))
+            });
         let path = percent_encoding::utf8_percent_encode(path, NOT_IN_PATHS).to_string();
-        let get =
-            async || http.try_get(&api, &format!("/v1/{path}?{query}last=100")).await.filter(|it| it.status == 200);
+        let get = async || {
+            http.try_get(&api, &format!("/v1/{path}?{query}last=100"))
+                .await
+                .filter(|it| it.status == 200)
+        };
         let page = eventually("the store answers", get).await.body;
         assert_eq!(&page["messages"], shown, "{what}: {path}");
 
         // The data is a copy, so a gap follows its messages.
-        let head = http.get(&api, &format!("/v1/{path}?{query}last=0")).await.body;
+        let head = http
+            .get(&api, &format!("/v1/{path}?{query}last=0"))
+            .await
+            .body;
         let push = format!("/v1/{}push?{query}", path.strip_suffix("messages").unwrap());
-        let pushed = http.post(&api, &push, json!({ "data": "next", "store": true })).await.body;
-        let since = format!("/v1/{path}?{query}since={}", head["position"].as_str().unwrap());
+        let pushed = http
+            .post(&api, &push, json!({ "data": "next", "store": true }))
+            .await
+            .body;
+        let since = format!(
+            "/v1/{path}?{query}since={}",
+            head["position"].as_str().unwrap()
+        );
         let next = http.get(&api, &since).await.body;
-        assert_eq!((texts(&next), &next["recovered"]), (vec!["next"], &json!(true)), "{what}: {path}: {pushed}");
+        assert_eq!(
+            (texts(&next), &next["recovered"]),
+            (vec!["next"], &json!(true)),
+            "{what}: {path}: {pushed}"
+        );
     }
 }
 
@@ -56,8 +87,11 @@ async fn assert_whole(what: &str, http: &Http, streams: &Value) {
 async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
     for release in Program::releases() {
         let archive = release.path.parent().unwrap();
-        let Some(in_redis) = json_in(archive, "redis.json") else { continue };
-        let embedded = |engine| json_in(archive, &format!("{engine}.json")).unwrap()["messages"].take();
+        let Some(in_redis) = json_in(archive, "redis.json") else {
+            continue;
+        };
+        let embedded =
+            |engine| json_in(archive, &format!("{engine}.json")).unwrap()["messages"].take();
         let cases = [
             ("raft-log", embedded("raft-log"), false),
             ("sled", embedded("sled"), false),
@@ -65,7 +99,10 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
         ];
         if !cases.iter().all(|(_, streams, _)| are_retained(streams)) {
             // No failure in CI either: the rolling upgrade below opens messages that it makes.
-            let line = format!("SKIPPED archived messages of {}: they have reached their age limit\n", release.name);
+            let line = format!(
+                "SKIPPED archived messages of {}: they have reached their age limit\n",
+                release.name
+            );
             std::io::stderr().write_all(line.as_bytes()).unwrap();
             continue;
         }
@@ -75,14 +112,20 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
             copy(&archive.join(engine), &cluster.data_dir(1));
             let mut _redis = None;
             if is_redis {
-                let Some(redis) = Redis::start(&cluster, PORT, "", Some(&archive.join("redis.rdb"))).await else {
+                let Some(redis) =
+                    Redis::start(&cluster, PORT, "", Some(&archive.join("redis.rdb"))).await
+                else {
                     return;
                 };
                 cluster.environment.push(redis.setting("sender"));
                 _redis = Some(redis);
             }
             start(&mut cluster, archive, engine).await;
-            let what = format!("{} with {}", release.name, if is_redis { "Redis" } else { engine });
+            let what = format!(
+                "{} with {}",
+                release.name,
+                if is_redis { "Redis" } else { engine }
+            );
             assert_whole(&what, &cluster.http, &streams).await;
         }
 
@@ -91,9 +134,16 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
             let cluster = start_restored(archive).await;
             wait_usable(&cluster).await;
 
-            let restored = Program::today().run_at(&cluster, &["messages", "restore", backup.to_str().unwrap()]).await;
+            let restored = Program::today()
+                .run_at(&cluster, &["messages", "restore", backup.to_str().unwrap()])
+                .await;
             assert_eq!((restored.code, &*restored.err), (0, ""), "{restored:?}");
-            assert_whole(&format!("the backup of {}", release.name), &cluster.http, &embedded("raft-log")).await;
+            assert_whole(
+                &format!("the backup of {}", release.name),
+                &cluster.http,
+                &embedded("raft-log"),
+            )
+            .await;
         }
     }
 }
@@ -102,17 +152,39 @@ async fn archived_messages_of_both_engines_and_of_a_backup_open_whole() {
 async fn the_archived_embedded_store_is_saved_without_a_node() {
     for release in Program::releases() {
         let archive = release.path.parent().unwrap();
-        for engine in ["raft-log", "sled"].into_iter().filter(|engine| archive.join(engine).join("messages").exists()) {
+        for engine in ["raft-log", "sled"]
+            .into_iter()
+            .filter(|engine| archive.join(engine).join("messages").exists())
+        {
             let streams = json_in(archive, &format!("{engine}.json")).unwrap()["messages"].take();
-            let count: usize = streams.as_object().unwrap().values().map(|shown| shown.as_array().unwrap().len()).sum();
+            let count: usize = streams
+                .as_object()
+                .unwrap()
+                .values()
+                .map(|shown| shown.as_array().unwrap().len())
+                .sum();
             let place = Cluster::found(0);
             // That release leaves the store of a removed member beside the folder `former`.
             copy(&archive.join(engine), &place.file("former"));
             std::fs::rename(place.file("former/messages"), place.file("messages")).unwrap();
             for dir in [archive.join(engine), place.file("former")] {
                 let [dir, file] = [dir, place.file("saved")].map(|path| path.display().to_string());
-                let saved = place.verb(&["messages", "save", "--data-dir", &dir, &file, "--overwrite", "-ojson"]).await;
-                assert_eq!((&saved.json()["messages"], &*saved.err), (&json!(count), ""), "{dir}");
+                let saved = place
+                    .verb(&[
+                        "messages",
+                        "save",
+                        "--data-dir",
+                        &dir,
+                        &file,
+                        "--overwrite",
+                        "-ojson",
+                    ])
+                    .await;
+                assert_eq!(
+                    (&saved.json()["messages"], &*saved.err),
+                    (&json!(count), ""),
+                    "{dir}"
+                );
             }
         }
     }
@@ -138,12 +210,18 @@ async fn follow(gateways: &[String], mut since: String, got: &RefCell<Vec<String
     let mut gateways = gateways.iter().cycle();
     loop {
         let path = format!("/ws?user=ann&heartbeat_ms=1000&inbox_since={since}");
-        let open = async || Socket::try_open_at(gateways.next().unwrap(), &path).await.ok();
+        let open = async || {
+            Socket::try_open_at(gateways.next().unwrap(), &path)
+                .await
+                .ok()
+        };
         let mut socket = eventually("a gateway takes the client", open).await;
         while let Some(frame) = socket.next_or_end().await {
             match frame["type"].as_str().unwrap() {
                 "gap" => panic!("after {:?}: {frame}", got.borrow().last()),
-                "push" => got.borrow_mut().push(frame["data"].as_str().unwrap().to_owned()),
+                "push" => got
+                    .borrow_mut()
+                    .push(frame["data"].as_str().unwrap().to_owned()),
                 "goodbye" => break,
                 _ => {}
             }
@@ -176,24 +254,39 @@ async fn go_on_through_an_upgrade(release: &Program, is_redis: bool) {
     let mut cluster = release.found(3).await;
     let mut _redis = None;
     if is_redis {
-        let Some(redis) = Redis::start(&cluster, PORT, "", None).await else { return };
+        let Some(redis) = Redis::start(&cluster, PORT, "", None).await else {
+            return;
+        };
         cluster.environment.push(redis.setting("sender"));
         _redis = Some(redis);
     }
-    cluster.environment.push(("SWITCHBOARD_DRAIN_JITTER".to_owned(), "100ms".to_owned()));
+    cluster
+        .environment
+        .push(("SWITCHBOARD_DRAIN_JITTER".to_owned(), "100ms".to_owned()));
     cluster.start_all(&[], 2).await;
     wait_usable(&cluster).await;
     open_store(&cluster).await;
     let (http, apis) = (cluster.http.clone(), cluster.apis());
-    let gateways: Vec<String> = cluster.gateways.values().map(|it| it.address("clients").to_owned()).collect();
+    let gateways: Vec<String> = cluster
+        .gateways
+        .values()
+        .map(|it| it.address("clients").to_owned())
+        .collect();
     let first = store(&cluster, &apis[0], "ann", "first").await;
 
     let (sent, is_stopped, got) = (Cell::new(0), Cell::new(false), RefCell::new(Vec::new()));
-    let has_arrived =
-        async |count| eventually("messages arrive", async || (got.borrow().len() >= count).then_some(())).await;
+    let has_arrived = async |count| {
+        eventually("messages arrive", async || {
+            (got.borrow().len() >= count).then_some(())
+        })
+        .await
+    };
     let work = async {
         let upgrading = async {
-            upgrade(&mut cluster, async || has_arrived(sent.get() + apis.len()).await).await;
+            upgrade(&mut cluster, async || {
+                has_arrived(sent.get() + apis.len()).await
+            })
+            .await;
             is_stopped.set(true);
         };
         tokio::join!(upgrading, send(&http, &apis, &sent, &is_stopped));
@@ -203,7 +296,12 @@ async fn go_on_through_an_upgrade(release: &Program, is_redis: bool) {
         () = work => {}
         () = follow(&gateways, first.clone(), &got) => unreachable!(),
     }
-    assert_eq!(got.into_inner(), (0..sent.get()).map(|number| number.to_string()).collect::<Vec<_>>());
+    assert_eq!(
+        got.into_inner(),
+        (0..sent.get())
+            .map(|number| number.to_string())
+            .collect::<Vec<_>>()
+    );
     let page = read(&cluster, &apis[0], &format!("since={first}")).await;
     assert_eq!((texts(&page)[0], &page["recovered"]), ("0", &json!(true)));
 }

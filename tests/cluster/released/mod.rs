@@ -32,28 +32,54 @@ struct Program {
 
 impl Program {
     fn today() -> Self {
-        Self { name: "today", path: PROGRAM.into() }
+        Self {
+            name: "today",
+            path: PROGRAM.into(),
+        }
     }
 
     /// All releases whose programs are there.
     fn releases() -> Vec<Self> {
-        RELEASES.into_iter().filter_map(|name| Some(Self { name, path: released_program(name)? })).collect()
+        RELEASES
+            .into_iter()
+            .filter_map(|name| {
+                Some(Self {
+                    name,
+                    path: released_program(name)?,
+                })
+            })
+            .collect()
     }
 
     /// Runs a command to its end, with no other variables than these.
     async fn run_in(&self, environment: &[(&str, &str)], words: &[&str]) -> CommandOutput {
         let mut command = Command::new(&self.path);
-        command.args(words).env_clear().envs(environment.iter().copied()).stdin(Stdio::null()).kill_on_drop(true);
-        let output = in_time(&format!("{words:?} of {}", self.name), command.output()).await.unwrap();
+        command
+            .args(words)
+            .env_clear()
+            .envs(environment.iter().copied())
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        let output = in_time(&format!("{words:?} of {}", self.name), command.output())
+            .await
+            .unwrap();
         let text = |bytes| String::from_utf8(bytes).unwrap();
-        CommandOutput { code: output.status.code().unwrap_or(-1), out: text(output.stdout), err: text(output.stderr) }
+        CommandOutput {
+            code: output.status.code().unwrap_or(-1),
+            out: text(output.stdout),
+            err: text(output.stderr),
+        }
     }
 
     /// Runs a command at the API of a cluster's first node.
     async fn run_at(&self, cluster: &Cluster, words: &[&str]) -> CommandOutput {
         let api = cluster.node(1).api();
         let key = cluster.http.key().map(|key| ("SWITCHBOARD_KEY", key));
-        self.run_in(&[&[("SWITCHBOARD_API", api.as_str())], key.as_slice()].concat(), words).await
+        self.run_in(
+            &[&[("SWITCHBOARD_API", api.as_str())], key.as_slice()].concat(),
+            words,
+        )
+        .await
     }
 
     /// Runs a command that needs no cluster and must succeed, and returns its output.
@@ -70,7 +96,11 @@ impl Program {
 
     /// Creates a cluster of this program without starting any process, secured if it can be.
     async fn found(&self, nodes: u64) -> Cluster {
-        let mut cluster = if self.has_apps().await { Cluster::secured(nodes) } else { Cluster::found(nodes) };
+        let mut cluster = if self.has_apps().await {
+            Cluster::secured(nodes)
+        } else {
+            Cluster::found(nodes)
+        };
         cluster.program.clone_from(&self.path);
         cluster
     }
@@ -89,7 +119,12 @@ async fn wait_usable(cluster: &Cluster) {
 
 /// Places at which `today` lacks something of `released`. Objects may have gained fields. `same`
 /// compares other values, and gets the name of their field.
-fn losses(path: &str, released: &Value, today: &Value, same: &impl Fn(&str, &Value, &Value) -> bool) -> Vec<String> {
+fn losses(
+    path: &str,
+    released: &Value,
+    today: &Value,
+    same: &impl Fn(&str, &Value, &Value) -> bool,
+) -> Vec<String> {
     match (released, today) {
         (Value::Object(released), Value::Object(today)) => {
             let of_field = |(name, released)| match today.get(name) {
@@ -98,9 +133,11 @@ fn losses(path: &str, released: &Value, today: &Value, same: &impl Fn(&str, &Val
             };
             released.iter().flat_map(of_field).collect()
         }
-        (Value::Array(released), Value::Array(today)) if released.len() == today.len() => {
-            released.iter().zip(today).flat_map(|(released, today)| losses(path, released, today, same)).collect()
-        }
+        (Value::Array(released), Value::Array(today)) if released.len() == today.len() => released
+            .iter()
+            .zip(today)
+            .flat_map(|(released, today)| losses(path, released, today, same))
+            .collect(),
         _ if same(path.rsplit('.').next().unwrap(), released, today) => Vec::new(),
         _ => vec![format!("{path} was {released} and is {today}")],
     }
@@ -108,13 +145,27 @@ fn losses(path: &str, released: &Value, today: &Value, same: &impl Fn(&str, &Val
 
 #[track_caller]
 fn assert_none(losses: &[String]) {
-    assert!(losses.is_empty(), "{} losses:\n{}", losses.len(), losses.join("\n"));
+    assert!(
+        losses.is_empty(),
+        "{} losses:\n{}",
+        losses.len(),
+        losses.join("\n")
+    );
 }
 
 #[test]
 fn a_new_field_is_no_loss_and_a_missing_or_changed_one_is() {
     let released = serde_json::json!({ "a": [{ "b": 1, "c": 2 }], "d": [1], "e": null });
     let today = serde_json::json!({ "a": [{ "b": 3, "c": 2, "new": 4 }], "d": [] });
-    let found = losses("x", &released, &today, &|_, released, today| released == today);
-    assert_eq!(found, ["x.a.b was 1 and is 3", "x.d was [1] and is []", "x.e is missing"]);
+    let found = losses("x", &released, &today, &|_, released, today| {
+        released == today
+    });
+    assert_eq!(
+        found,
+        [
+            "x.a.b was 1 and is 3",
+            "x.d was [1] and is []",
+            "x.e is missing"
+        ]
+    );
 }

@@ -11,8 +11,9 @@ use super::{Program, assert_none, for_each_release, losses, wait_usable};
 use crate::harness::{Cluster, Socket, patience};
 
 /// Fields whose values programs compare. Other texts and numbers only keep their type.
-const WORDS: [&str; 11] =
-    ["status", "exit", "type", "code", "outcome", "role", "user", "device", "event", "data", "topic"];
+const WORDS: [&str; 11] = [
+    "status", "exit", "type", "code", "outcome", "role", "user", "device", "event", "data", "topic",
+];
 
 /// Requests that all releases answer: method, path and body. `$NAME` is an id from an earlier
 /// answer.
@@ -171,33 +172,54 @@ impl Run {
         wait_usable(&cluster).await;
         let alice = cluster.connect("gw-1", "alice").await;
         let names = json!({ "connection": alice.id, "receiver": receiver.url(), "file": cluster.file("backup") });
-        let (names, has_apps) = (names.as_object().unwrap().clone(), cluster.http.key().is_some());
-        let mut run = Self { cluster, alice, has_apps, names, answers: Map::new(), _receiver: receiver };
+        let (names, has_apps) = (
+            names.as_object().unwrap().clone(),
+            cluster.http.key().is_some(),
+        );
+        let mut run = Self {
+            cluster,
+            alice,
+            has_apps,
+            names,
+            answers: Map::new(),
+            _receiver: receiver,
+        };
         run.note("welcome", run.alice.greeting.clone());
         run
     }
 
     fn note(&mut self, step: &str, mut answer: Value) {
-        if let Some(gateways) = answer.pointer_mut("/body/gateways").and_then(Value::as_array_mut) {
+        if let Some(gateways) = answer
+            .pointer_mut("/body/gateways")
+            .and_then(Value::as_array_mut)
+        {
             gateways.sort_by_key(|gateway| gateway["id"].to_string());
         }
         for name in ["session", "id"] {
-            if let Some(id) = answer["body"][name].as_str().filter(|id| id.starts_with(['s', 'w'])) {
+            if let Some(id) = answer["body"][name]
+                .as_str()
+                .filter(|id| id.starts_with(['s', 'w']))
+            {
                 self.names.insert(name.to_owned(), id.into());
             }
         }
         let step: String = step.chars().take(60).collect();
-        self.answers.insert(format!("{} ({step})", self.answers.len()), answer);
+        self.answers
+            .insert(format!("{} ({step})", self.answers.len()), answer);
     }
 
     /// Lines of the scripts that the release has.
     fn steps(&self, [all, later]: [&'static str; 2]) -> Vec<&'static str> {
-        all.lines().chain(later.lines().filter(|_| self.has_apps)).filter(|line| !line.is_empty()).collect()
+        all.lines()
+            .chain(later.lines().filter(|_| self.has_apps))
+            .filter(|line| !line.is_empty())
+            .collect()
     }
 
     fn filled(&self, step: &str) -> String {
-        let fill =
-            |step: String, (name, value): (&String, &Value)| step.replace(&format!("${name}"), value.as_str().unwrap());
+        let fill = |step: String, (name, value): (&String, &Value)| {
+            step.replace(&format!("${name}"), value.as_str().unwrap())
+        };
         self.names.iter().fold(step.to_owned(), fill)
     }
 
@@ -219,27 +241,58 @@ impl Run {
         for step in self.steps(scripts) {
             let line = self.filled(step);
             let mut words = line.splitn(3, ' ');
-            let (method, path) = (words.next().unwrap().parse::<Method>().unwrap(), words.next().unwrap());
+            let (method, path) = (
+                words.next().unwrap().parse::<Method>().unwrap(),
+                words.next().unwrap(),
+            );
             let body: Option<Value> = words.next().map(|body| serde_json::from_str(body).unwrap());
-            let answer = self.cluster.http.send(method, &api, path, &[], body.as_ref()).await.unwrap();
+            let answer = self
+                .cluster
+                .http
+                .send(method, &api, path, &[], body.as_ref())
+                .await
+                .unwrap();
             // A request that both programs refuse would compare nothing.
-            assert!(answer.status != 400 || step.ends_with("push {}"), "{step}: {}", answer.body);
-            self.note(step, json!({ "status": answer.status, "body": answer.body }));
+            assert!(
+                answer.status != 400 || step.ends_with("push {}"),
+                "{step}: {}",
+                answer.body
+            );
+            self.note(
+                step,
+                json!({ "status": answer.status, "body": answer.body }),
+            );
         }
     }
 
     async fn requests(&mut self) {
         self.send_all([REQUESTS, LATER_REQUESTS]).await;
-        let (api, gateway) = (self.cluster.node(1).api(), self.cluster.gateway("gw-1").api());
-        for path in ["/v1/users/alice?consistency=linearizable", "/v1/stats", "/v1/info", "/v1/cluster", "/readyz"] {
+        let (api, gateway) = (
+            self.cluster.node(1).api(),
+            self.cluster.gateway("gw-1").api(),
+        );
+        for path in [
+            "/v1/users/alice?consistency=linearizable",
+            "/v1/stats",
+            "/v1/info",
+            "/v1/cluster",
+            "/readyz",
+        ] {
             let answer = self.cluster.http.get(&gateway, path).await;
-            self.note(&format!("gateway {path}"), json!({ "status": answer.status, "body": answer.body }));
+            self.note(
+                &format!("gateway {path}"),
+                json!({ "status": answer.status, "body": answer.body }),
+            );
         }
         for _ in 0..5 {
             let push = self.alice.frame("push").await;
             self.note("push", push);
         }
-        let mut watch = self.cluster.http.lines(&api, "/v1/watch?from_revision=0&user=carl").await;
+        let mut watch = self
+            .cluster
+            .http
+            .lines(&api, "/v1/watch?from_revision=0&user=carl")
+            .await;
         for _ in 0..4 {
             let line = watch.line().await.unwrap().unwrap();
             self.note("watch", serde_json::from_slice(&line).unwrap());
@@ -253,7 +306,11 @@ impl Run {
             let line = self.filled(step);
             let words: Vec<&str> = line.split(' ').chain(["-o", "json"]).collect();
             let done = program.run_at(&self.cluster, &words).await;
-            assert_ne!(done.code, 2, "{} does not understand {step}: {done:?}", program.name);
+            assert_ne!(
+                done.code, 2,
+                "{} does not understand {step}: {done:?}",
+                program.name
+            );
             let body: Value = serde_json::from_str(&done.out).unwrap_or_default();
             self.note(step, json!({ "exit": done.code, "body": body }));
         }
@@ -263,8 +320,19 @@ impl Run {
 
     async fn goodbye(&mut self) {
         let body = json!({ "code": 4444, "reason": "enough" });
-        let answer = self.cluster.http.post(&self.cluster.node(1).api(), "/v1/users/alice/disconnect", body).await;
-        self.note("disconnect", json!({ "status": answer.status, "body": answer.body }));
+        let answer = self
+            .cluster
+            .http
+            .post(
+                &self.cluster.node(1).api(),
+                "/v1/users/alice/disconnect",
+                body,
+            )
+            .await;
+        self.note(
+            "disconnect",
+            json!({ "status": answer.status, "body": answer.body }),
+        );
         while let Ok(frame) = self.alice.next().await {
             if frame["type"] == "goodbye" {
                 self.note("goodbye", frame);
@@ -277,15 +345,25 @@ impl Run {
         let mut metrics = BTreeSet::new();
         for (role, api) in ["node", "gateway"].into_iter().zip(self.cluster.apis()) {
             // A node samples its gauges once a second.
-            let is_whole = |text: &String| role != "node" || !self.has_apps || text.contains(r#"app="stays""#);
-            let whole = async || Some(self.cluster.http.text(&api, "/metrics").await).filter(is_whole);
+            let is_whole =
+                |text: &String| role != "node" || !self.has_apps || text.contains(r#"app="stays""#);
+            let whole =
+                async || Some(self.cluster.http.text(&api, "/metrics").await).filter(is_whole);
             let answer = crate::harness::eventually("the metrics have the app", whole).await;
-            for line in answer.lines().filter(|line| !line.is_empty() && !line.starts_with("# HELP")) {
+            for line in answer
+                .lines()
+                .filter(|line| !line.is_empty() && !line.starts_with("# HELP"))
+            {
                 let Some((name, labels)) = line.split_once('{') else {
-                    metrics.extend(line.strip_prefix("# TYPE ").map(|typed| format!("{role} {typed}")));
+                    metrics.extend(
+                        line.strip_prefix("# TYPE ")
+                            .map(|typed| format!("{role} {typed}")),
+                    );
                     continue;
                 };
-                let labels = labels.split("\",").filter_map(|label| label.split_once('='));
+                let labels = labels
+                    .split("\",")
+                    .filter_map(|label| label.split_once('='));
                 metrics.extend(labels.map(|(label, _)| format!("{role} {name} by {label}")));
             }
         }
@@ -296,7 +374,11 @@ impl Run {
 /// Whether a program that has read `released` also understands `today`.
 fn is_alike(field: &str, released: &Value, today: &Value) -> bool {
     match (released, today) {
-        (Value::String(_), Value::String(_)) | (Value::Number(_), Value::Number(_)) if !WORDS.contains(&field) => true,
+        (Value::String(_), Value::String(_)) | (Value::Number(_), Value::Number(_))
+            if !WORDS.contains(&field) =>
+        {
+            true
+        }
         _ => released == today,
     }
 }
@@ -305,7 +387,8 @@ fn is_alike(field: &str, released: &Value, today: &Value) -> bool {
 async fn requests_frames_commands_and_metrics_of_each_release_get_their_answers() {
     for_each_release(async |release| {
         let today = Program::today();
-        let (mut old, mut new) = tokio::join!(Run::start(release, release), Run::start(release, &today));
+        let (mut old, mut new) =
+            tokio::join!(Run::start(release, release), Run::start(release, &today));
         for run in [&mut old, &mut new] {
             run.frames().await;
             run.requests().await;
@@ -314,18 +397,34 @@ async fn requests_frames_commands_and_metrics_of_each_release_get_their_answers(
         let mut lost = Vec::new();
         for program in [release, &today] {
             let what = format!("{} by the command line of {}", release.name, program.name);
-            lost.extend(losses(&what, &outputs, &new.commands(program).await, &is_alike));
+            lost.extend(losses(
+                &what,
+                &outputs,
+                &new.commands(program).await,
+                &is_alike,
+            ));
         }
-        tokio::join!(old.send_all(["", APP_WEBHOOK_REQUESTS]), new.send_all(["", APP_WEBHOOK_REQUESTS]));
+        tokio::join!(
+            old.send_all(["", APP_WEBHOOK_REQUESTS]),
+            new.send_all(["", APP_WEBHOOK_REQUESTS])
+        );
         tokio::join!(old.goodbye(), new.goodbye());
-        lost.extend(losses(release.name, &old.answers.clone().into(), &new.answers.clone().into(), &is_alike));
+        lost.extend(losses(
+            release.name,
+            &old.answers.clone().into(),
+            &new.answers.clone().into(),
+            &is_alike,
+        ));
 
         let metrics = old.metrics().await;
         assert!(metrics.len() > 50, "{metrics:?}");
         // Some metrics appear with the first run of a periodic job.
         let mut missing = Vec::new();
         let complete = poll(patience() / 6, async || {
-            missing = metrics.difference(&new.metrics().await).map(|it| format!("{}: {it}", release.name)).collect();
+            missing = metrics
+                .difference(&new.metrics().await)
+                .map(|it| format!("{}: {it}", release.name))
+                .collect();
             missing.is_empty().then_some(())
         });
         complete.await;

@@ -7,7 +7,11 @@ use crate::harness::{Cluster, Load, PROGRAM, Process, in_time};
 use crate::security::traffic::Traffic;
 
 /// Settings of gateways with which clients have time to move on a slow machine.
-const DRAIN: [(&str, &str); 3] = [("DRAIN", "60s"), ("DRAIN_JITTER", "1s"), ("DRAIN_GRACE", "20s")];
+const DRAIN: [(&str, &str); 3] = [
+    ("DRAIN", "60s"),
+    ("DRAIN_JITTER", "1s"),
+    ("DRAIN_GRACE", "20s"),
+];
 
 /// Clients and services that go on while processes are replaced.
 pub struct Users {
@@ -18,7 +22,9 @@ pub struct Users {
 impl Users {
     /// Starts three nodes with these flags, gateways, and their users.
     pub async fn start(cluster: &mut Cluster, flags: [&[&str]; 3], gateways: u64) -> Self {
-        cluster.environment.extend(DRAIN.map(|(name, value)| (format!("SWITCHBOARD_{name}"), value.to_owned())));
+        cluster
+            .environment
+            .extend(DRAIN.map(|(name, value)| (format!("SWITCHBOARD_{name}"), value.to_owned())));
         for (id, flags) in (1..).zip(flags) {
             cluster.start_node_with(id, flags).await;
         }
@@ -28,12 +34,18 @@ impl Users {
         }
         wait_usable(cluster).await;
         let nodes: Vec<String> = cluster.nodes.values().map(Process::api).collect();
-        let (mut names, mut traffic) = (names.iter().map(String::as_str).collect::<Vec<_>>(), Vec::new());
+        let (mut names, mut traffic) = (
+            names.iter().map(String::as_str).collect::<Vec<_>>(),
+            Vec::new(),
+        );
         for user in ["alice", "bob"] {
             traffic.push(Traffic::start(cluster, user, nodes.clone(), &names).await);
             names.rotate_right(1);
         }
-        let users = Self { traffic, load: Load::start_with(&cluster.http, &nodes, 1) };
+        let users = Self {
+            traffic,
+            load: Load::start_with(&cluster.http, &nodes, 1),
+        };
         users.more().await;
         users
     }
@@ -58,12 +70,16 @@ impl Users {
     async fn replace_node(&self, cluster: &mut Cluster, id: u64, change: impl Fn(&mut Launch)) {
         let api = cluster.node(id).api();
         replace(cluster.nodes.get_mut(&id).unwrap(), |launch| {
-            self.traffic.iter().for_each(|traffic| traffic.note_starting(Some(api.clone())));
+            self.traffic
+                .iter()
+                .for_each(|traffic| traffic.note_starting(Some(api.clone())));
             change(launch);
         })
         .await;
         cluster.wait_ready().await;
-        self.traffic.iter().for_each(|traffic| traffic.note_starting(None));
+        self.traffic
+            .iter()
+            .for_each(|traffic| traffic.note_starting(None));
         self.more().await;
     }
 
@@ -79,11 +95,20 @@ impl Users {
     /// acknowledged registration is lost.
     pub async fn finish(self, cluster: &Cluster, rounds: usize) {
         for traffic in self.traffic {
-            assert!(traffic.welcomes() > rounds, "each client moved in each round");
+            assert!(
+                traffic.welcomes() > rounds,
+                "each client moved in each round"
+            );
             let failures = in_time("the end of the pushes", traffic.finish()).await;
             // A service has to push at another node then.
-            let others: Vec<&String> = failures.iter().filter(|failure| !failure.ends_with("no answer")).collect();
-            assert!(others.is_empty(), "pushes fail only at nodes that do not run: {others:?}");
+            let others: Vec<&String> = failures
+                .iter()
+                .filter(|failure| !failure.ends_with("no answer"))
+                .collect();
+            assert!(
+                others.is_empty(),
+                "pushes fail only at nodes that do not run: {others:?}"
+            );
         }
         cluster.assert_all_online(&self.load.finish().await).await;
         cluster.check().await;
@@ -93,7 +118,12 @@ impl Users {
 /// Ends a process in order, and starts it again with changed settings.
 pub async fn replace(process: &mut Process, change: impl FnOnce(&mut Launch)) {
     process.terminate();
-    assert_eq!(process.ended().await, 0, "{} ends in order", process.ready());
+    assert_eq!(
+        process.ended().await,
+        0,
+        "{} ends in order",
+        process.ready()
+    );
     change(process.launch());
     process.restart().await;
 }
@@ -103,7 +133,12 @@ async fn a_cluster_of_each_release_is_upgraded_under_load_and_nobody_notices() {
     for_each_release(async |release| {
         let mut cluster = release.found(3).await;
         let snapshots = "--snapshot-every=200";
-        let users = Users::start(&mut cluster, [&[snapshots], &[snapshots, "--log-engine=sled"], &[]], 2).await;
+        let users = Users::start(
+            &mut cluster,
+            [&[snapshots], &[snapshots, "--log-engine=sled"], &[]],
+            2,
+        )
+        .await;
         let upgrade = |launch: &mut Launch| launch.program = PROGRAM.into();
         // Each program leads the other, as a minority and as a majority.
         for (id, leaders) in [(1, &[1, 2][..]), (2, &[3, 1]), (3, &[])] {

@@ -8,12 +8,34 @@ use super::{assert_none, losses};
 use crate::harness::{Cluster, Http, eventually, patience};
 
 /// Users whose connections are shown.
-pub const USERS: [&str; 7] = ["ann", "bob", "exclusive", "nobody", "zoe", "Ünï cödé 😀", "worker-user"];
+pub const USERS: [&str; 7] = [
+    "ann",
+    "bob",
+    "exclusive",
+    "nobody",
+    "zoe",
+    "Ünï cödé 😀",
+    "worker-user",
+];
 
 /// Apps, with the names of their results under `signed`.
 pub const APPS: [(&str, PusherApp); 2] = [
-    ("a", PusherApp { id: "shop-a", key: "key-a", secret: "example-secret-a" }),
-    ("b", PusherApp { id: "shop-b", key: "key-b", secret: "example-secret-b" }),
+    (
+        "a",
+        PusherApp {
+            id: "shop-a",
+            key: "key-a",
+            secret: "example-secret-a",
+        },
+    ),
+    (
+        "b",
+        PusherApp {
+            id: "shop-b",
+            key: "key-b",
+            secret: "example-secret-b",
+        },
+    ),
 ];
 
 /// Lists: name, path, and field of the answer.
@@ -33,7 +55,15 @@ const LATER_LISTS: [(&str, &str, &str); 4] = [
 ];
 
 /// Fields that change while a node runs.
-const VOLATILE: [&str; 7] = ["lease_remaining_ms", "weight", "delivered", "mark", "behind", "failing", "last_used"];
+const VOLATILE: [&str; 7] = [
+    "lease_remaining_ms",
+    "weight",
+    "delivered",
+    "mark",
+    "behind",
+    "failing",
+    "last_used",
+];
 
 /// Parts that a restore ends or adds to.
 const NOT_RESTORED: [&str; 4] = ["gateways", "topics", "users", "audit"];
@@ -41,8 +71,14 @@ const NOT_RESTORED: [&str; 4] = ["gateways", "topics", "users", "audit"];
 /// Reads the state at a node. The cluster has apps if the client has a key.
 pub async fn read(http: &Http, api: &str) -> Value {
     let get = async |path: &str| {
-        let answer = async || http.try_get(api, path).await.filter(|answer| answer.status == 200);
-        eventually(&format!("{api} answers {path}"), answer).await.body
+        let answer = async || {
+            http.try_get(api, path)
+                .await
+                .filter(|answer| answer.status == 200)
+        };
+        eventually(&format!("{api} answers {path}"), answer)
+            .await
+            .body
     };
     let mut state = json!({});
     let later = http.key().map(|_| LATER_LISTS);
@@ -51,15 +87,24 @@ pub async fn read(http: &Http, api: &str) -> Value {
         assert!(state[name].is_array(), "{path} has no {field}");
     }
     for user in USERS {
-        let encoded = percent_encoding::utf8_percent_encode(user, percent_encoding::NON_ALPHANUMERIC);
+        let encoded =
+            percent_encoding::utf8_percent_encode(user, percent_encoding::NON_ALPHANUMERIC);
         let found = get(&format!("/v1/users/{encoded}")).await;
-        let fields = ["user", "online", "connections", "last_seen"].map(|name| (name.to_owned(), found[name].clone()));
+        let fields = ["user", "online", "connections", "last_seen"]
+            .map(|name| (name.to_owned(), found[name].clone()));
         state["users"][user] = fields.into_iter().collect();
     }
     for (name, app) in APPS.into_iter().filter(|_| later.is_some()) {
         let event = json!({ "name": "e", "channel": "c", "data": "1" });
-        let answer =
-            app.post(&Client::default(), api.trim_start_matches("http://"), "events", &event, patience()).await;
+        let answer = app
+            .post(
+                &Client::default(),
+                api.trim_start_matches("http://"),
+                "events",
+                &event,
+                patience(),
+            )
+            .await;
         state["signed"][name] = answer.unwrap().status.into();
     }
     state
@@ -67,7 +112,9 @@ pub async fn read(http: &Http, api: &str) -> Value {
 
 /// Asserts that a node shows all that a release has shown.
 pub async fn assert_kept(what: &str, released: &Value, http: &Http, api: &str) {
-    let same = |field: &str, released: &Value, today: &Value| released == today || VOLATILE.contains(&field);
+    let same = |field: &str, released: &Value, today: &Value| {
+        released == today || VOLATILE.contains(&field)
+    };
     let mut today = read(http, api).await;
     today["rules"] = http.get(api, "/v1/message-rules").await.body["rules"].take();
     assert_none(&losses(what, released, &today, &same));
@@ -76,9 +123,14 @@ pub async fn assert_kept(what: &str, released: &Value, http: &Http, api: &str) {
 /// Asserts that a restored cluster has no connection, and all else that a release has shown.
 pub async fn assert_restored(what: &str, released: &Value, cluster: &Cluster) {
     let mut kept = released.clone();
-    kept.as_object_mut().unwrap().retain(|name, _| !NOT_RESTORED.contains(&name.as_str()));
+    kept.as_object_mut()
+        .unwrap()
+        .retain(|name, _| !NOT_RESTORED.contains(&name.as_str()));
     kept["gateways"] = json!([]);
-    kept["users"] = USERS.map(|user| (user, json!({ "online": false }))).into_iter().collect();
+    kept["users"] = USERS
+        .map(|user| (user, json!({ "online": false })))
+        .into_iter()
+        .collect();
     assert_kept(what, &kept, &cluster.http, &cluster.node(1).api()).await;
 }
 
@@ -88,12 +140,22 @@ pub async fn assert_works(http: &Http, api: &str) {
     let open = json!({ "gateway": "newcomer", "nonce": "n", "lease_ms": 60_000 });
     let session = http.post(api, "/v1/sessions", open).await.body["session"].take();
     let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "newcomer" }] });
-    let done = http.post(api, &format!("/v1/sessions/{}/batch", session.as_str().unwrap()), ops).await.body;
+    let done = http
+        .post(
+            api,
+            &format!("/v1/sessions/{}/batch", session.as_str().unwrap()),
+            ops,
+        )
+        .await
+        .body;
     assert_eq!(done["results"][0]["ok"], true, "{done}");
-    eventually("the receiver of the webhook has taken the new user", async || {
-        let status = delivered().await;
-        let revision = status["mark"].as_str()?.split('.').next()?.parse().ok();
-        (revision >= done["revision"].as_u64() && status["failing"].is_null()).then_some(())
-    })
+    eventually(
+        "the receiver of the webhook has taken the new user",
+        async || {
+            let status = delivered().await;
+            let revision = status["mark"].as_str()?.split('.').next()?.parse().ok();
+            (revision >= done["revision"].as_u64() && status["failing"].is_null()).then_some(())
+        },
+    )
     .await;
 }

@@ -27,8 +27,16 @@ struct Filled {
 async fn write(cluster: &Cluster, method: Method, path: &str, body: Value) -> Value {
     let api = cluster.node(1).api();
     eventually(&format!("{method} {path} succeeds"), async || {
-        let answer = cluster.http.send(method.clone(), &api, path, &[], Some(&body)).await.unwrap();
-        assert!(answer.status < 300 || answer.body["error"]["temporary"] == true, "{path}: {}", answer.body);
+        let answer = cluster
+            .http
+            .send(method.clone(), &api, path, &[], Some(&body))
+            .await
+            .unwrap();
+        assert!(
+            answer.status < 300 || answer.body["error"]["temporary"] == true,
+            "{path}: {}",
+            answer.body
+        );
         (answer.status < 300).then_some(answer.body)
     })
     .await
@@ -38,8 +46,21 @@ async fn register(cluster: &Cluster, gateway: &str, ops: Vec<Value>) {
     let open = json!({ "gateway": gateway, "nonce": "n", "url": "ws://gateway.example/ws", "lease_ms": 60_000 });
     let session = write(cluster, Method::POST, "/v1/sessions", open).await["session"].take();
     let path = format!("/v1/sessions/{}/batch", session.as_str().unwrap());
-    let done = write(cluster, Method::POST, &path, json!({ "seq": 1, "ops": ops })).await;
-    assert!(done["results"].as_array().unwrap().iter().all(|result| result["ok"] == true), "{done}");
+    let done = write(
+        cluster,
+        Method::POST,
+        &path,
+        json!({ "seq": 1, "ops": ops }),
+    )
+    .await;
+    assert!(
+        done["results"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .all(|result| result["ok"] == true),
+        "{done}"
+    );
 }
 
 /// Writes something of each kind that releases with apps store.
@@ -48,8 +69,20 @@ async fn write_later_kinds(cluster: &Cluster, half: usize) {
     let key = json!({ "name": format!("service-{name}"), "roles": ["read", "push"], "users": ["acme:*"] });
     write(cluster, Method::POST, "/v1/keys", key).await;
     write(cluster, Method::POST, "/v1/apps", app.definition()).await;
-    write(cluster, Method::PUT, &format!("/v1/bans/cheat?app={}", app.id), json!({ "reason": "in one app" })).await;
-    write(cluster, Method::POST, &format!("/v1/users/left-{name}/logout"), json!({})).await;
+    write(
+        cluster,
+        Method::PUT,
+        &format!("/v1/bans/cheat?app={}", app.id),
+        json!({ "reason": "in one app" }),
+    )
+    .await;
+    write(
+        cluster,
+        Method::POST,
+        &format!("/v1/users/left-{name}/logout"),
+        json!({}),
+    )
+    .await;
 }
 
 async fn fill(release: &Program, engine: &str) -> Filled {
@@ -60,7 +93,11 @@ async fn fill(release: &Program, engine: &str) -> Filled {
     wait_usable(&cluster).await;
     let has_apps = cluster.http.key().is_some();
     let claims = json!({ "iat": jiff::Timestamp::now().as_second() - 60 }).to_string();
-    let token = release.output(&["token", "mint", "--user", "left-a", "--secret", SECRET, "--claims", &claims]).await;
+    let token = release
+        .output(&[
+            "token", "mint", "--user", "left-a", "--secret", SECRET, "--claims", &claims,
+        ])
+        .await;
 
     let mut ops = vec![
         json!({ "op": "register", "serial": 1, "user": "ann", "device": "web", "meta": { "n": 1.5, "name": "Ann" } }),
@@ -70,10 +107,17 @@ async fn fill(release: &Program, engine: &str) -> Filled {
         json!({ "op": "register", "serial": 5, "user": USERS[5], "device": "x/y z" }),
         json!({ "op": "join", "serial": 1, "topics": ["room:1", "room:2"] }),
     ];
-    ops.extend((6..1500).map(|n| json!({ "op": "register", "serial": n, "user": format!("many-{n}") })));
+    ops.extend(
+        (6..1500).map(|n| json!({ "op": "register", "serial": n, "user": format!("many-{n}") })),
+    );
     register(&cluster, "gw-a", ops).await;
-    write(&cluster, Method::PUT, "/v1/bans/mallory", json!({ "until": "2099-01-31T12:00:00Z", "reason": "spam" }))
-        .await;
+    write(
+        &cluster,
+        Method::PUT,
+        "/v1/bans/mallory",
+        json!({ "until": "2099-01-31T12:00:00Z", "reason": "spam" }),
+    )
+    .await;
     let webhook = json!({ "url": receiver.url(), "types": ["user.online"], "secret": SECRET });
     write(&cluster, Method::POST, "/v1/webhooks", webhook).await;
     if has_apps {
@@ -91,39 +135,75 @@ async fn fill(release: &Program, engine: &str) -> Filled {
     if has_apps {
         write_later_kinds(&cluster, 1).await;
     }
-    write(&cluster, Method::PUT, "/v1/bans/late", json!({ "reason": "after the snapshot" })).await;
+    write(
+        &cluster,
+        Method::PUT,
+        "/v1/bans/late",
+        json!({ "reason": "after the snapshot" }),
+    )
+    .await;
     let shown = eventually("the audit log has the last request", async || {
         let shown = state::read(&cluster.http, &cluster.node(1).api()).await;
         (!has_apps || shown["audit"][0]["target"] == "late").then_some(shown)
     });
     let shown = shown.await;
-    assert_eq!(shown["users"]["ann"]["connections"].as_array().unwrap().len(), 2, "{shown}");
-    Filled { cluster, shown, revoked_token: has_apps.then(|| token.trim().to_owned()), _receiver: receiver }
+    assert_eq!(
+        shown["users"]["ann"]["connections"]
+            .as_array()
+            .unwrap()
+            .len(),
+        2,
+        "{shown}"
+    );
+    Filled {
+        cluster,
+        shown,
+        revoked_token: has_apps.then(|| token.trim().to_owned()),
+        _receiver: receiver,
+    }
 }
 
 /// Asserts that a gateway refuses the token of a user who has logged out, and takes a new one.
 async fn assert_logged_out(cluster: &mut Cluster, token: &str) {
     cluster.program = PROGRAM.into();
-    cluster.start_gateway_with("gw-1", &["--client-token-hmac-secret-key", SECRET]).await;
+    cluster
+        .start_gateway_with("gw-1", &["--client-token-hmac-secret-key", SECRET])
+        .await;
     cluster.wait_ready().await;
-    let admits =
-        async |token: &str| match Socket::try_open(cluster.gateway("gw-1"), &format!("/ws?token={token}")).await {
-            Ok(mut client) => client.try_welcome().await,
-            Err(_) => false,
-        };
+    let admits = async |token: &str| match Socket::try_open(
+        cluster.gateway("gw-1"),
+        &format!("/ws?token={token}"),
+    )
+    .await
+    {
+        Ok(mut client) => client.try_welcome().await,
+        Err(_) => false,
+    };
     assert!(!admits(token).await, "the logout is lost");
-    let new = Program::today().output(&["token", "mint", "--user", "ann", "--secret", SECRET]).await;
+    let new = Program::today()
+        .output(&["token", "mint", "--user", "ann", "--secret", SECRET])
+        .await;
     assert!(admits(new.trim()).await);
 }
 
 async fn data_directory_opens(engine: &str) {
     for_each_release(async |release| {
-        let Filled { mut cluster, mut shown, revoked_token, _receiver } = fill(release, engine).await;
-        let (what, api) = (format!("{} with {engine}", release.name), cluster.node(1).api());
+        let Filled {
+            mut cluster,
+            mut shown,
+            revoked_token,
+            _receiver,
+        } = fill(release, engine).await;
+        let (what, api) = (
+            format!("{} with {engine}", release.name),
+            cluster.node(1).api(),
+        );
         let folder = cluster.data_dir(1).display().to_string();
         let node = cluster.nodes.get_mut(&1).unwrap();
         node.kill();
-        Program::today().output(&["check", "--data-dir", &folder]).await;
+        Program::today()
+            .output(&["check", "--data-dir", &folder])
+            .await;
         node.launch().program = PROGRAM.into();
         node.restart().await;
         state::assert_kept(&what, &shown, &cluster.http, &api).await;
@@ -132,8 +212,17 @@ async fn data_directory_opens(engine: &str) {
         write(&cluster, Method::POST, "/v1/cluster/snapshot", json!({})).await;
         shown.as_object_mut().unwrap().remove("audit");
         for program in [release, &Program::today()] {
-            replace(cluster.nodes.get_mut(&1).unwrap(), |launch| launch.program.clone_from(&program.path)).await;
-            state::assert_kept(&format!("{what}, then {}", program.name), &shown, &cluster.http, &api).await;
+            replace(cluster.nodes.get_mut(&1).unwrap(), |launch| {
+                launch.program.clone_from(&program.path)
+            })
+            .await;
+            state::assert_kept(
+                &format!("{what}, then {}", program.name),
+                &shown,
+                &cluster.http,
+                &api,
+            )
+            .await;
         }
         state::assert_works(&cluster.http, &api).await;
         if let Some(token) = revoked_token {
@@ -156,15 +245,25 @@ async fn a_data_directory_of_each_release_opens_with_sled() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_backup_of_each_release_is_restored() {
     for_each_release(async |release| {
-        let Filled { mut cluster, shown, revoked_token, _receiver } = fill(release, "raft-log").await;
-        let [file, folder] = [cluster.file("backup"), cluster.data_dir(1)].map(|path| path.display().to_string());
+        let Filled {
+            mut cluster,
+            shown,
+            revoked_token,
+            _receiver,
+        } = fill(release, "raft-log").await;
+        let [file, folder] =
+            [cluster.file("backup"), cluster.data_dir(1)].map(|path| path.display().to_string());
         let saved = release.run_at(&cluster, &["snapshot", "save", &file]).await;
         assert_eq!(saved.code, 0, "{saved:?}");
         let node = cluster.nodes.get_mut(&1).unwrap();
         node.kill();
         std::fs::remove_dir_all(&folder).unwrap();
-        Program::today().output(&["snapshot", "inspect", &file]).await;
-        Program::today().output(&["snapshot", "restore", &file, "--data-dir", &folder]).await;
+        Program::today()
+            .output(&["snapshot", "inspect", &file])
+            .await;
+        Program::today()
+            .output(&["snapshot", "restore", &file, "--data-dir", &folder])
+            .await;
         node.launch().program = PROGRAM.into();
         node.restart().await;
         state::assert_restored(release.name, &shown, &cluster).await;

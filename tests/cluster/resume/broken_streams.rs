@@ -23,16 +23,29 @@ struct Way {
 
 impl Way {
     async fn pass_on(self: Arc<Self>, mut caller: TcpStream) {
-        let Some(address) = self.gateway.get() else { return };
-        let Ok(mut gateway) = TcpStream::connect(address).await else { return };
-        let ((mut from_caller, mut to_caller), (mut from_gateway, mut to_gateway)) = (caller.split(), gateway.split());
+        let Some(address) = self.gateway.get() else {
+            return;
+        };
+        let Ok(mut gateway) = TcpStream::connect(address).await else {
+            return;
+        };
+        let ((mut from_caller, mut to_caller), (mut from_gateway, mut to_gateway)) =
+            (caller.split(), gateway.split());
         let answers = async {
             let mut piece = vec![0; 16 << 10];
             while let Ok(read @ 1..) = from_gateway.read(&mut piece).await {
-                let has_text =
-                    self.text.get().is_some_and(|text| String::from_utf8_lossy(&piece[..read]).contains(text));
-                let lose = || self.losses.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
-                if has_text && lose().is_ok() || to_caller.write_all(&piece[..read]).await.is_err() {
+                let has_text = self
+                    .text
+                    .get()
+                    .is_some_and(|text| String::from_utf8_lossy(&piece[..read]).contains(text));
+                let lose = || {
+                    self.losses
+                        .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
+                            left.checked_sub(1)
+                        })
+                };
+                if has_text && lose().is_ok() || to_caller.write_all(&piece[..read]).await.is_err()
+                {
                     return;
                 }
             }
@@ -50,8 +63,15 @@ impl Way {
 }
 
 async fn start() -> (Cluster, Arc<Way>, JoinSet<()>) {
-    let (listener, way) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Arc::new(Way::default()));
-    let (address, mut tasks, of_task) = (listener.local_addr().unwrap().to_string(), JoinSet::new(), Arc::clone(&way));
+    let (listener, way) = (
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        Arc::new(Way::default()),
+    );
+    let (address, mut tasks, of_task) = (
+        listener.local_addr().unwrap().to_string(),
+        JoinSet::new(),
+        Arc::clone(&way),
+    );
     tasks.spawn(async move {
         let mut streams = JoinSet::new();
         while let Ok((caller, _)) = listener.accept().await {
@@ -59,8 +79,12 @@ async fn start() -> (Cluster, Arc<Way>, JoinSet<()>) {
         }
     });
     let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_gateway_with("gw-1", &["--advertise-peer", &address]).await;
-    way.gateway.set(format!("{}:7200", cluster.gateway_ip("gw-1"))).unwrap();
+    cluster
+        .start_gateway_with("gw-1", &["--advertise-peer", &address])
+        .await;
+    way.gateway
+        .set(format!("{}:7200", cluster.gateway_ip("gw-1")))
+        .unwrap();
     cluster.start_gateway("gw-2").await;
     cluster.wait_ready().await;
     (cluster, way, tasks)
@@ -74,19 +98,31 @@ async fn a_hand_over_whose_answer_is_lost_is_repeated() {
     expect_no_loss(come_back(&cluster, "gw-2", "ann", &former).await).await;
     assert_eq!(way.losses.load(Ordering::SeqCst), 0);
     let again = come_back(&cluster, "gw-2", "ann", &former).await;
-    assert_eq!(again.greeting["resumed"], false, "no other connection gets the answer");
+    assert_eq!(
+        again.greeting["resumed"], false,
+        "no other connection gets the answer"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_the_first_client_waits_a_lease_for_a_gateway_that_never_answers() {
     let (cluster, way, _tasks) = start().await;
-    let clients = [("ann", detach(&cluster, "ann").await), ("bob", detach(&cluster, "bob").await)];
+    let clients = [
+        ("ann", detach(&cluster, "ann").await),
+        ("bob", detach(&cluster, "bob").await),
+    ];
     way.lose("", usize::MAX);
     let mut waited_a_lease = Vec::new();
     for (user, former) in &clients {
         let began = Instant::now();
-        assert_eq!(come_back(&cluster, "gw-2", user, former).await.greeting["missed"], true);
+        assert_eq!(
+            come_back(&cluster, "gw-2", user, former).await.greeting["missed"],
+            true
+        );
         waited_a_lease.push(began.elapsed() >= scaled(LEASE));
     }
-    assert_eq!((waited_a_lease, failures(&cluster, "no_answer").await), (vec![true, false], 2.0));
+    assert_eq!(
+        (waited_a_lease, failures(&cluster, "no_answer").await),
+        (vec![true, false], 2.0)
+    );
 }

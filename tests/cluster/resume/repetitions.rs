@@ -9,7 +9,12 @@ use crate::harness::{Answer, Cluster, Events, Socket, eventually};
 const TO_ALICE: &str = "/v1/users/alice/push";
 
 /// Routes of pushes that reach alice in the topic `room`.
-const ROUTES: [&str; 4] = [TO_ALICE, "/v1/topics/room/push", "/v1/broadcast", "/v1/topics:push"];
+const ROUTES: [&str; 4] = [
+    TO_ALICE,
+    "/v1/topics/room/push",
+    "/v1/broadcast",
+    "/v1/topics:push",
+];
 
 /// Pushes with the key as its data, unless `fields` has other data.
 async fn push(cluster: &Cluster, route: &str, key: &str, mut fields: Value) -> Answer {
@@ -20,14 +25,29 @@ async fn push(cluster: &Cluster, route: &str, key: &str, mut fields: Value) -> A
         fields["topics"] = json!(["other", "room"]);
     }
     let headers = [("idempotency-key", key)];
-    cluster.http.send(Method::POST, &cluster.node(1).api(), route, &headers, Some(&fields)).await.unwrap()
+    cluster
+        .http
+        .send(
+            Method::POST,
+            &cluster.node(1).api(),
+            route,
+            &headers,
+            Some(&fields),
+        )
+        .await
+        .unwrap()
 }
 
 /// Pushes once on each route, and returns the numbers of connections that have the messages.
 async fn push_everywhere(cluster: &Cluster, key: &str) -> Vec<Value> {
     let mut delivered = Vec::new();
     for route in ROUTES {
-        delivered.push(push(cluster, route, key, json!({ "ttl_ms": 30_000 })).await.body["delivered"].take());
+        delivered.push(
+            push(cluster, route, key, json!({ "ttl_ms": 30_000 }))
+                .await
+                .body["delivered"]
+                .take(),
+        );
     }
     delivered
 }
@@ -38,7 +58,10 @@ async fn enter(cluster: &Cluster) -> Socket {
 
 async fn until_offline(cluster: &Cluster) {
     let api = cluster.node(1).api();
-    eventually("alice is offline", async || (cluster.user(&api, "alice").await["online"] == false).then_some(())).await;
+    eventually("alice is offline", async || {
+        (cluster.user(&api, "alice").await["online"] == false).then_some(())
+    })
+    .await;
 }
 
 /// Cuts a socket that has got all pushes up to `seq`.
@@ -51,7 +74,10 @@ async fn cut(cluster: &Cluster, socket: Socket, seq: u64) -> ResumePoint {
 
 /// Checks that nothing has followed the push before `seq`.
 async fn expect_nothing_before(cluster: &Cluster, socket: &mut Socket, seq: u64) {
-    cluster.http.post(&cluster.node(1).api(), TO_ALICE, json!({ "data": "last" })).await;
+    cluster
+        .http
+        .post(&cluster.node(1).api(), TO_ALICE, json!({ "data": "last" }))
+        .await;
     expect_pushes(socket, &[(seq, json!("last"))]).await;
 }
 
@@ -68,17 +94,38 @@ async fn a_push_that_was_received_replayed_or_kept_arrives_once_after_any_number
     let mut former = cut(&cluster, socket, 5).await;
     push_everywhere(&cluster, "kept").await;
 
-    let mut missing: Vec<_> = (6..).zip([["replayed"; 4], ["kept"; 4]].concat().into_iter().map(Value::from)).collect();
+    let mut missing: Vec<_> = (6..)
+        .zip(
+            [["replayed"; 4], ["kept"; 4]]
+                .concat()
+                .into_iter()
+                .map(Value::from),
+        )
+        .collect();
     for (gateway, seq) in ["gw-2", "gw-2", "gw-1"].into_iter().zip(14..) {
         socket = come_back(&cluster, gateway, "alice", &former).await;
         assert_eq!(socket.greeting["resumed"], true);
         expect_pushes(&mut socket, &std::mem::take(&mut missing)).await;
 
         for key in ["received", "replayed", "kept"] {
-            assert_eq!(push_everywhere(&cluster, key).await, [1; 4], "{key} at {gateway}");
+            assert_eq!(
+                push_everywhere(&cluster, key).await,
+                [1; 4],
+                "{key} at {gateway}"
+            );
         }
-        assert_eq!(push(&cluster, &to_connection, "received", waiting.clone()).await.body["delivered"], 1);
-        assert_eq!(push(&cluster, TO_ALICE, "received", json!({ "data": "another" })).await.status, 422);
+        assert_eq!(
+            push(&cluster, &to_connection, "received", waiting.clone())
+                .await
+                .body["delivered"],
+            1
+        );
+        assert_eq!(
+            push(&cluster, TO_ALICE, "received", json!({ "data": "another" }))
+                .await
+                .status,
+            422
+        );
         expect_nothing_before(&cluster, &mut socket, seq).await;
 
         former = cut(&cluster, socket, seq).await;
@@ -91,19 +138,34 @@ async fn a_repetition_gets_the_acknowledgement_of_either_connection() {
     let cluster = Cluster::start(1, 2).await;
     let mut socket = enter(&cluster).await;
     let asking = async |key: &str| {
-        let answer = push(&cluster, TO_ALICE, key, json!({ "ack": "client", "timeout_ms": 20_000 })).await;
+        let answer = push(
+            &cluster,
+            TO_ALICE,
+            key,
+            json!({ "ack": "client", "timeout_ms": 20_000 }),
+        )
+        .await;
         let result = &answer.body["results"][0];
         json!([result["status"], result["reply"], result["reply_error"]])
     };
 
     for (gateway, first) in [("gw-1", 1), ("gw-2", 5)] {
-        let [answered, lost, replayed] = ["answered", "lost", "replayed"].map(|word| format!("{word} {gateway}"));
+        let [answered, lost, replayed] =
+            ["answered", "lost", "replayed"].map(|word| format!("{word} {gateway}"));
         tokio::join!(asking(&answered), async {
             socket.frame("push").await;
-            socket.send(json!({ "type": "ack", "seq": first, "data": 7 })).await;
+            socket
+                .send(json!({ "type": "ack", "seq": first, "data": 7 }))
+                .await;
         });
         for key in [&lost, &replayed] {
-            push(&cluster, TO_ALICE, key, json!({ "ack": "client", "timeout_ms": 50 })).await;
+            push(
+                &cluster,
+                TO_ALICE,
+                key,
+                json!({ "ack": "client", "timeout_ms": 50 }),
+            )
+            .await;
             socket.frame("push").await;
         }
 
@@ -113,7 +175,9 @@ async fn a_repetition_gets_the_acknowledgement_of_either_connection() {
         assert_eq!(asking(&lost).await, json!(["acked", null, "missing"]));
 
         expect_pushes(&mut socket, &[(first + 2, json!(replayed))]).await;
-        socket.send(json!({ "type": "ack", "seq": first + 2, "data": 8 })).await;
+        socket
+            .send(json!({ "type": "ack", "seq": first + 2, "data": 8 }))
+            .await;
         assert_eq!(asking(&replayed).await, json!(["acked", 8, null]));
         expect_nothing_before(&cluster, &mut socket, first + 3).await;
     }
@@ -123,7 +187,12 @@ async fn a_repetition_gets_the_acknowledgement_of_either_connection() {
 async fn a_push_that_has_expired_in_the_replay_buffer_arrives_with_its_repetition() {
     let cluster = Cluster::start(1, 2).await;
     let former = cut(&cluster, enter(&cluster).await, 0).await;
-    assert_eq!(push(&cluster, TO_ALICE, "expired", json!({ "ttl_ms": 1 })).await.status, 202);
+    assert_eq!(
+        push(&cluster, TO_ALICE, "expired", json!({ "ttl_ms": 1 }))
+            .await
+            .status,
+        202
+    );
 
     let mut socket = come_back(&cluster, "gw-2", "alice", &former).await;
     assert_eq!(socket.greeting["missed"], true);
@@ -146,7 +215,8 @@ async fn an_event_stream_gets_a_repeated_push_once() {
         let header = format!("Last-Event-ID: {}\r\n", events.last_id);
         drop(events);
         until_offline(&cluster).await;
-        events = Events::open_with(cluster.gateway(gateway).address("clients"), query, &header).await;
+        events =
+            Events::open_with(cluster.gateway(gateway).address("clients"), query, &header).await;
         assert_eq!(events.frame("welcome").await["resumed"], true);
 
         assert_eq!(push_everywhere(&cluster, "once").await, [1; 4]);

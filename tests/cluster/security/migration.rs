@@ -18,7 +18,9 @@ fn set(launch: &mut switchboard_test_kit::Launch, name: &str, value: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_released_cluster_becomes_secured_and_nobody_notices() {
-    let Some(program) = released_program(RELEASE) else { return };
+    let Some(program) = released_program(RELEASE) else {
+        return;
+    };
     let mut cluster = Cluster::found(3);
     // Services send their key from the beginning. The released program ignores it.
     let key = random_text();
@@ -41,11 +43,19 @@ async fn a_released_cluster_becomes_secured_and_nobody_notices() {
     let anonymous = cluster.http.without_key();
     for api in cluster.apis() {
         let answer = anonymous.get(&api, "/v1/users/alice").await;
-        assert_eq!(answer.status, 200, "{api} needs no key yet: {}", answer.body);
+        assert_eq!(
+            answer.status, 200,
+            "{api} needs no key yet: {}",
+            answer.body
+        );
     }
     cluster.wait_for_key(&cluster.http).await;
 
-    users.replace_all(&mut cluster, |launch| set(launch, "SWITCHBOARD_INSECURE", "no")).await;
+    users
+        .replace_all(&mut cluster, |launch| {
+            set(launch, "SWITCHBOARD_INSECURE", "no")
+        })
+        .await;
     for api in cluster.apis() {
         let answer = anonymous.get(&api, "/v1/users/alice").await;
         assert_eq!(answer.status, 401, "{api} needs a key now: {}", answer.body);
@@ -55,12 +65,18 @@ async fn a_released_cluster_becomes_secured_and_nobody_notices() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_process_that_migrates_speaks_with_released_ones_in_both_directions() {
-    let Some(program) = released_program(RELEASE) else { return };
+    let Some(program) = released_program(RELEASE) else {
+        return;
+    };
     let mut cluster = Cluster::found(1);
     cluster.program = program;
     cluster.start_all(&[], 1).await;
     cluster.program = PROGRAM.into();
-    cluster.set_file("SWITCHBOARD_CLUSTER_SECRET_FILE", "cluster-secret", &random_text());
+    cluster.set_file(
+        "SWITCHBOARD_CLUSTER_SECRET_FILE",
+        "cluster-secret",
+        &random_text(),
+    );
     cluster.set("SWITCHBOARD_INSECURE", "yes");
     cluster.start_gateway("gw-2").await;
     cluster.wait_ready().await;
@@ -69,7 +85,11 @@ async fn a_process_that_migrates_speaks_with_released_ones_in_both_directions() 
         let path = format!("/v1/users/{exit}/push?consistency=linearizable");
         let pushed = eventually(&format!("{entrance} reaches {exit}"), async || {
             let body = json!({ "data": entrance });
-            cluster.http.try_post(&cluster.gateway(entrance).api(), &path, &body).await.filter(|it| it.status == 200)
+            cluster
+                .http
+                .try_post(&cluster.gateway(entrance).api(), &path, &body)
+                .await
+                .filter(|it| it.status == 200)
         })
         .await;
         assert_eq!(pushed.body["outcome"], "delivered", "{}", pushed.body);

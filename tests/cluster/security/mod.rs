@@ -42,7 +42,11 @@ impl Cluster {
     pub fn secured(nodes: u64) -> Self {
         let mut cluster = Self::found(nodes);
         let key = random_text();
-        cluster.set_file("SWITCHBOARD_CLUSTER_SECRET_FILE", "cluster-secret", &random_text());
+        cluster.set_file(
+            "SWITCHBOARD_CLUSTER_SECRET_FILE",
+            "cluster-secret",
+            &random_text(),
+        );
         cluster.set_file("SWITCHBOARD_FIRST_KEY_FILE", "first-key", &key);
         cluster.http = cluster.http.with_key(&key);
         cluster
@@ -66,14 +70,17 @@ impl Cluster {
     /// Sets a variable of all processes that are started from now on.
     fn set(&mut self, variable: &str, value: &str) {
         self.environment.retain(|(name, _)| name != variable);
-        self.environment.push((variable.to_owned(), value.to_owned()));
+        self.environment
+            .push((variable.to_owned(), value.to_owned()));
     }
 
     /// Waits until every running process accepts the key of this client.
     pub async fn wait_for_key(&self, http: &Http) {
         for api in self.apis() {
             eventually(&format!("{api} accepts the key"), async || {
-                http.try_get(&api, "/v1/info").await.filter(|answer| answer.status == 200)
+                http.try_get(&api, "/v1/info")
+                    .await
+                    .filter(|answer| answer.status == 200)
             })
             .await;
         }
@@ -85,11 +92,17 @@ impl Cluster {
         let body = json!({ "name": name, "roles": roles });
         let created = self.http.post(&self.apis()[0], "/v1/keys", body).await;
         assert_eq!(created.status, 201, "{}", created.body);
-        let http = self.http.with_key(created.body["key"].as_str().expect("the answer contains the key"));
+        let http = self.http.with_key(
+            created.body["key"]
+                .as_str()
+                .expect("the answer contains the key"),
+        );
         for api in self.apis() {
             eventually(&format!("{api} knows the key {name}"), async || {
                 // A key without the role of the route is known, too.
-                http.try_get(&api, "/v1/info").await.filter(|answer| [200, 403].contains(&answer.status))
+                http.try_get(&api, "/v1/info")
+                    .await
+                    .filter(|answer| [200, 403].contains(&answer.status))
             })
             .await;
         }

@@ -9,58 +9,119 @@ use crate::harness::{Cluster, PROGRAM, eventually, verb};
 use crate::released::rolling;
 
 const COMMENT: &str = "# managed by our configuration tool, do not edit";
-const APP: PusherApp = PusherApp { id: "1", key: "key", secret: "secret" };
+const APP: PusherApp = PusherApp {
+    id: "1",
+    key: "key",
+    secret: "secret",
+};
 
 /// Status and text of the answer to a signed event.
 async fn trigger(api: &str) -> (u16, String) {
     let event = json!({ "name": "e", "channel": "c", "data": "d" });
-    let (url, within) = (format!("{api}{}", APP.signed_path("events", &event)), crate::harness::patience());
+    let (url, within) = (
+        format!("{api}{}", APP.signed_path("events", &event)),
+        crate::harness::patience(),
+    );
     let client = switchboard_test_kit::http::Client::default();
-    let answer =
-        client.request("POST".parse().unwrap(), &url, Default::default(), event.to_string().into(), within).await;
-    answer.map_or((0, String::new()), |it| (it.status.as_u16(), String::from_utf8_lossy(&it.body).into_owned()))
+    let answer = client
+        .request(
+            "POST".parse().unwrap(),
+            &url,
+            Default::default(),
+            event.to_string().into(),
+            within,
+        )
+        .await;
+    answer.map_or((0, String::new()), |it| {
+        (
+            it.status.as_u16(),
+            String::from_utf8_lossy(&it.body).into_owned(),
+        )
+    })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_that_took_a_comment_for_its_secret_upgrades_and_keeps_its_apps() {
-    let Some(program) = released_program("15d2877") else { return };
+    let Some(program) = released_program("15d2877") else {
+        return;
+    };
     let (mut cluster, secret) = (Cluster::secured(2), random_text());
     let file = cluster.file("cluster-secret");
     replace(&file, &format!("{COMMENT}\n{secret}\n"));
     cluster.program = program;
     cluster.start_all(&[], 1).await;
     cluster.wait_for_key(&cluster.http).await;
-    assert_eq!(cluster.http.post(&cluster.node(1).api(), "/v1/apps", APP.definition()).await.status, 201);
+    assert_eq!(
+        cluster
+            .http
+            .post(&cluster.node(1).api(), "/v1/apps", APP.definition())
+            .await
+            .status,
+        201
+    );
     let works = async |cluster: &Cluster| {
         cluster.wait_ready().await;
         for api in cluster.apis() {
-            eventually("the app works", async || (trigger(&api).await.0 == 200).then_some(())).await;
+            eventually("the app works", async || {
+                (trigger(&api).await.0 == 200).then_some(())
+            })
+            .await;
         }
     };
     for id in [1, 2] {
-        rolling::replace(cluster.nodes.get_mut(&id).unwrap(), |launch| launch.program = PROGRAM.into()).await;
+        rolling::replace(cluster.nodes.get_mut(&id).unwrap(), |launch| {
+            launch.program = PROGRAM.into()
+        })
+        .await;
         works(&cluster).await;
     }
-    rolling::replace(cluster.gateways.get_mut("gw-1").unwrap(), |launch| launch.program = PROGRAM.into()).await;
+    rolling::replace(cluster.gateways.get_mut("gw-1").unwrap(), |launch| {
+        launch.program = PROGRAM.into()
+    })
+    .await;
     works(&cluster).await;
-    assert!(cluster.node(1).log().contains("move the comment below the secret"));
+    assert!(
+        cluster
+            .node(1)
+            .log()
+            .contains("move the comment below the secret")
+    );
 
     let alone = cluster.file("comment");
     std::fs::write(&alone, COMMENT).unwrap();
     let flags = arguments::gateway("gw-2", &cluster.gateway_ip("gw-2"), &[cluster.peer(1)]);
     let words: Vec<&str> = flags.iter().map(String::as_str).collect();
-    let refused = verb(&words, &[("SWITCHBOARD_CLUSTER_SECRET_FILE", alone.to_str().unwrap())]).await;
-    assert!(refused.code != 0 && refused.err.contains("a comment is none"), "{refused:?}");
+    let refused = verb(
+        &words,
+        &[("SWITCHBOARD_CLUSTER_SECRET_FILE", alone.to_str().unwrap())],
+    )
+    .await;
+    assert!(
+        refused.code != 0 && refused.err.contains("a comment is none"),
+        "{refused:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apps_name_a_lost_cluster_secret_and_a_new_first_key_replaces_the_last_admin_key() {
     let mut cluster = Cluster::start_secured(1, 0).await;
     let api = cluster.node(1).api();
-    assert_eq!(cluster.http.post(&api, "/v1/apps", APP.definition()).await.status, 201);
+    assert_eq!(
+        cluster
+            .http
+            .post(&api, "/v1/apps", APP.definition())
+            .await
+            .status,
+        201
+    );
     let name = cluster.http.get(&api, "/v1/keys").await.body["keys"][0]["name"].take();
-    let revoked = cluster.verb(&["keys", "revoke", name.as_str().unwrap(), "--api", &api]).await;
-    assert!(revoked.code == 0 && revoked.err.contains("last admin key"), "{revoked:?}");
+    let revoked = cluster
+        .verb(&["keys", "revoke", name.as_str().unwrap(), "--api", &api])
+        .await;
+    assert!(
+        revoked.code == 0 && revoked.err.contains("last admin key"),
+        "{revoked:?}"
+    );
 
     let key = random_text();
     replace(&cluster.file("first-key"), &format!("{COMMENT}\n{key}\n"));
@@ -69,6 +130,16 @@ async fn apps_name_a_lost_cluster_secret_and_a_new_first_key_replaces_the_last_a
     rolling::replace(cluster.nodes.get_mut(&1).unwrap(), |_| {}).await;
     cluster.wait_for_key(&cluster.http).await;
     let (status, why) = trigger(&api).await;
-    assert!(status == 503 && why.contains("switchboard apps rotate 1"), "{status} {why}");
-    eventually("the leader warns", async || cluster.node(1).log().contains("apps rotate 1").then_some(())).await;
+    assert!(
+        status == 503 && why.contains("switchboard apps rotate 1"),
+        "{status} {why}"
+    );
+    eventually("the leader warns", async || {
+        cluster
+            .node(1)
+            .log()
+            .contains("apps rotate 1")
+            .then_some(())
+    })
+    .await;
 }

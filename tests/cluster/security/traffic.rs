@@ -48,8 +48,16 @@ struct Pushes {
 
 impl Traffic {
     /// Connects a client to one of these gateways, and pushes to it at these APIs in turn.
-    pub async fn start(cluster: &Cluster, user: &str, apis: Vec<String>, gateways: &[&str]) -> Self {
-        let clients = gateways.iter().map(|name| cluster.gateway(name).address("clients").to_owned()).collect();
+    pub async fn start(
+        cluster: &Cluster,
+        user: &str,
+        apis: Vec<String>,
+        gateways: &[&str],
+    ) -> Self {
+        let clients = gateways
+            .iter()
+            .map(|name| cluster.gateway(name).address("clients").to_owned())
+            .collect();
         let seen = Arc::<Mutex<ClientEvents>>::default();
         let mut traffic = Self {
             user: user.to_owned(),
@@ -61,8 +69,10 @@ impl Traffic {
             client: JoinSet::new(),
         };
         traffic.client.spawn(listen(user.to_owned(), clients, seen));
-        eventually(&format!("{user} is welcome"), async || (traffic.seen(|seen| seen.welcomes) > 0).then_some(()))
-            .await;
+        eventually(&format!("{user} is welcome"), async || {
+            (traffic.seen(|seen| seen.welcomes) > 0).then_some(())
+        })
+        .await;
         let service = Service {
             http: cluster.http.clone(),
             apis,
@@ -83,9 +93,10 @@ impl Traffic {
     pub async fn more(&self, count: u64) {
         let enough = self.acknowledged.load(Ordering::Relaxed) + count;
         let user = &self.user;
-        eventually(&format!("{count} more pushes to {user} are acknowledged"), async || {
-            (self.acknowledged.load(Ordering::Relaxed) >= enough).then_some(())
-        })
+        eventually(
+            &format!("{count} more pushes to {user} are acknowledged"),
+            async || (self.acknowledged.load(Ordering::Relaxed) >= enough).then_some(()),
+        )
         .await;
     }
 
@@ -115,9 +126,20 @@ impl Traffic {
         .await;
         self.seen(|seen| {
             let mut once = BTreeSet::new();
-            let twice: Vec<_> = seen.pushes.iter().filter(|(_, number)| !once.insert(**number)).collect();
-            assert!(twice.is_empty(), "{user} got pushes twice, by (chain of sockets, seq): {twice:?}");
-            assert_eq!(seen.losses, Vec::<String>::new(), "{user} always has a connection, and resumes");
+            let twice: Vec<_> = seen
+                .pushes
+                .iter()
+                .filter(|(_, number)| !once.insert(**number))
+                .collect();
+            assert!(
+                twice.is_empty(),
+                "{user} got pushes twice, by (chain of sockets, seq): {twice:?}"
+            );
+            assert_eq!(
+                seen.losses,
+                Vec::<String>::new(),
+                "{user} always has a connection, and resumes"
+            );
         });
         pushes.failures
     }
@@ -141,8 +163,10 @@ impl Service {
                 break;
             }
             let is_starting = self.starting.lock().unwrap().as_ref() == Some(api);
-            let (push, began) =
-                (json!({ "data": number, "timeout_ms": scaled(PUSH_TIMEOUT).as_millis() }), Instant::now());
+            let (push, began) = (
+                json!({ "data": number, "timeout_ms": scaled(PUSH_TIMEOUT).as_millis() }),
+                Instant::now(),
+            );
             let answer = self.http.try_post(api, &self.path, &push).await;
             let which = format!("{number} at {api}, after {:?}", began.elapsed());
             match answer {
@@ -152,7 +176,9 @@ impl Service {
                     self.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
                 Some(answer) if is_starting && answer.status == 503 => {}
-                Some(answer) => pushes.failures.push(format!("{which}: {} {}", answer.status, answer.body)),
+                Some(answer) => pushes
+                    .failures
+                    .push(format!("{which}: {} {}", answer.status, answer.body)),
                 None => pushes.failures.push(format!("{which}: no answer")),
             }
             pause().await;
@@ -170,26 +196,45 @@ async fn listen(user: String, gateways: Vec<String>, seen: Arc<Mutex<ClientEvent
         let goodbye = read(&mut socket, &mut seq, &seen).await;
         let lost = match &goodbye {
             Some(goodbye) => {
-                let come_back = Instant::now() + Duration::from_millis(goodbye["after_ms"].as_u64().unwrap_or(0));
+                let come_back = Instant::now()
+                    + Duration::from_millis(goodbye["after_ms"].as_u64().unwrap_or(0));
                 let rest = async { while read(&mut socket, &mut seq, &seen).await.is_some() {} };
-                timeout_at(come_back, rest).await.is_ok().then(|| format!("closed before the reconnect of {goodbye}"))
+                timeout_at(come_back, rest)
+                    .await
+                    .is_ok()
+                    .then(|| format!("closed before the reconnect of {goodbye}"))
             }
             None => Some(format!("{} ended without a goodbye", socket.id)),
         };
         seen.lock().unwrap().losses.extend(lost);
-        let resume = format!("&resume={}&seq={seq}", socket.greeting["resume"].as_str().unwrap());
+        let resume = format!(
+            "&resume={}&seq={seq}",
+            socket.greeting["resume"].as_str().unwrap()
+        );
         let mut places = gateways.clone();
-        if let Some(url) = goodbye.as_ref().and_then(|goodbye| goodbye["redirect"].as_str()) {
-            places.insert(0, url.trim_start_matches("ws://").trim_end_matches("/ws").to_owned());
+        if let Some(url) = goodbye
+            .as_ref()
+            .and_then(|goodbye| goodbye["redirect"].as_str())
+        {
+            places.insert(
+                0,
+                url.trim_start_matches("ws://")
+                    .trim_end_matches("/ws")
+                    .to_owned(),
+            );
         }
-        let mut old = std::mem::replace(&mut socket, connect(&user, &places, Some(resume), &seen).await);
+        let mut old = std::mem::replace(
+            &mut socket,
+            connect(&user, &places, Some(resume), &seen).await,
+        );
         if socket.greeting["resumed"] == true {
             // Pushes on their way to the old socket have the same numbers on the new one.
             old.begin_close().await;
             while read(&mut old, &mut seq, &seen).await.is_some() {}
         } else {
             let mut seen = seen.lock().unwrap();
-            seen.losses.push(format!("{} does not continue {}", socket.id, old.id));
+            seen.losses
+                .push(format!("{} does not continue {}", socket.id, old.id));
             seen.fresh += 1;
             seq = 0;
         }
@@ -202,7 +247,10 @@ async fn read(socket: &mut Socket, seq: &mut u64, seen: &Mutex<ClientEvents>) ->
         let frame = socket.next_or_end().await?;
         match frame["type"].as_str() {
             Some("push") => {
-                let (at, number) = (frame["seq"].as_u64().unwrap(), frame["data"].as_u64().unwrap());
+                let (at, number) = (
+                    frame["seq"].as_u64().unwrap(),
+                    frame["data"].as_u64().unwrap(),
+                );
                 *seq = at.max(*seq);
                 let mut seen = seen.lock().unwrap();
                 let place = (seen.fresh, at);
@@ -215,7 +263,12 @@ async fn read(socket: &mut Socket, seq: &mut u64, seen: &Mutex<ClientEvents>) ->
 }
 
 /// Connects to the first of these gateways that welcomes the client.
-async fn connect(user: &str, gateways: &[String], resume: Option<String>, seen: &Mutex<ClientEvents>) -> Socket {
+async fn connect(
+    user: &str,
+    gateways: &[String],
+    resume: Option<String>,
+    seen: &Mutex<ClientEvents>,
+) -> Socket {
     let path = format!("/ws?user={user}&device=web{}", resume.unwrap_or_default());
     for address in gateways.iter().cycle() {
         if let Ok(mut socket) = Socket::try_open_at(address, &path).await

@@ -14,7 +14,11 @@ use super::{random_text, replace};
 use crate::harness::{Cluster, eventually, in_time};
 
 const PASSWORD: &str = "password-of-the-receiver";
-const APP: PusherApp = PusherApp { id: "1", key: "key", secret: "secret" };
+const APP: PusherApp = PusherApp {
+    id: "1",
+    key: "key",
+    secret: "secret",
+};
 
 /// Starts a receiver. Returns its URL with credentials, and the path of each request, which must
 /// have them.
@@ -22,8 +26,16 @@ async fn receiver() -> (String, mpsc::UnboundedReceiver<String>) {
     let (sender, paths) = mpsc::unbounded_channel();
     let routes = Router::new().fallback(move |uri: Uri, headers: HeaderMap| async move {
         let expected = format!("Basic {}", STANDARD.encode(format!("ann:{PASSWORD}")));
-        let is_known = headers.get("authorization").is_some_and(|value| value == &expected);
-        sender.send(if is_known { uri.path().to_owned() } else { format!("{uri} without credentials") }).ok();
+        let is_known = headers
+            .get("authorization")
+            .is_some_and(|value| value == &expected);
+        sender
+            .send(if is_known {
+                uri.path().to_owned()
+            } else {
+                format!("{uri} without credentials")
+            })
+            .ok();
         Json(json!({ "delivered": 1, "failed": 0 }))
     });
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -37,7 +49,10 @@ async fn register(cluster: &Cluster, url: &str, nth: u32) {
     let webhooks = json!([{ "url": format!("{url}/app"), "events": ["cache_miss"] }]);
     let app = json!({ "id": nth, "key": if nth == 1 { APP.key } else { "other" }, "secret": APP.secret, "webhooks": webhooks });
     for (path, body) in [
-        ("/v1/webhooks", json!({ "url": format!("{url}/webhook"), "types": ["user.online"], "prefix": "client" })),
+        (
+            "/v1/webhooks",
+            json!({ "url": format!("{url}/webhook"), "types": ["user.online"], "prefix": "client" }),
+        ),
         ("/v1/apps", app),
         (
             "/v1/sessions",
@@ -45,17 +60,37 @@ async fn register(cluster: &Cluster, url: &str, nth: u32) {
         ),
     ] {
         let answer = cluster.http.post(&cluster.node(1).api(), path, body).await;
-        assert!(answer.status == 201 && !answer.body.to_string().contains(PASSWORD), "{path}: {}", answer.body);
+        assert!(
+            answer.status == 201 && !answer.body.to_string().contains(PASSWORD),
+            "{path}: {}",
+            answer.body
+        );
         if let Some(session) = answer.body["session"].as_str() {
-            let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "bob" }] });
-            cluster.http.post(&cluster.node(1).api(), &format!("/v1/sessions/{session}/batch"), ops).await;
+            let ops =
+                json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "bob" }] });
+            cluster
+                .http
+                .post(
+                    &cluster.node(1).api(),
+                    &format!("/v1/sessions/{session}/batch"),
+                    ops,
+                )
+                .await;
         }
     }
 }
 
 async fn backup(cluster: &Cluster) -> Vec<u8> {
     let file = cluster.file(&random_text());
-    let saved = cluster.verb(&["snapshot", "save", file.to_str().unwrap(), "--api", &cluster.node(1).api()]).await;
+    let saved = cluster
+        .verb(&[
+            "snapshot",
+            "save",
+            file.to_str().unwrap(),
+            "--api",
+            &cluster.node(1).api(),
+        ])
+        .await;
     assert_eq!(saved.code, 0, "{saved:?}");
     std::fs::read(file).unwrap()
 }
@@ -63,24 +98,46 @@ async fn backup(cluster: &Cluster) -> Vec<u8> {
 /// Credentials in the URLs of a backup, except for the masked ones of the audit log.
 async fn stored_passwords(cluster: &Cluster) -> BTreeSet<String> {
     let text = String::from_utf8_lossy(&backup(cluster).await).into_owned();
-    let all = text.split("http://").skip(1).filter_map(|url| Some(url.split_once("@127.0.0.1")?.0.to_owned()));
+    let all = text
+        .split("http://")
+        .skip(1)
+        .filter_map(|url| Some(url.split_once("@127.0.0.1")?.0.to_owned()));
     all.filter(|credentials| credentials != "***").collect()
 }
 
 /// Makes nodes and gateways call every receiver.
-async fn check_requests(cluster: &Cluster, paths: &mut mpsc::UnboundedReceiver<String>, gateway: &str) {
+async fn check_requests(
+    cluster: &Cluster,
+    paths: &mut mpsc::UnboundedReceiver<String>,
+    gateway: &str,
+) {
     let user = format!("client-{gateway}");
     let _client = cluster.connect(gateway, &user).await;
-    let mut socket = PusherSocket::connect(cluster.gateway(gateway).address("clients"), APP).await.unwrap();
-    socket.subscribe(&format!("cache-{user}"), None).await.unwrap();
+    let mut socket = PusherSocket::connect(cluster.gateway(gateway).address("clients"), APP)
+        .await
+        .unwrap();
+    socket
+        .subscribe(&format!("cache-{user}"), None)
+        .await
+        .unwrap();
     for api in [cluster.node(1).api(), cluster.gateway(gateway).api()] {
-        cluster.http.post(&api, "/v1/broadcast", json!({ "data": 1 })).await;
+        cluster
+            .http
+            .post(&api, "/v1/broadcast", json!({ "data": 1 }))
+            .await;
     }
-    let mut missing = vec!["/app", "/own-1", "/own-1", "/own-2", "/own-2", "/webhook", "/webhook"];
+    let mut missing = vec![
+        "/app", "/own-1", "/own-1", "/own-2", "/own-2", "/webhook", "/webhook",
+    ];
     while !missing.is_empty() {
-        let path = in_time(&format!("requests to {missing:?}"), paths.recv()).await.unwrap();
+        let path = in_time(&format!("requests to {missing:?}"), paths.recv())
+            .await
+            .unwrap();
         assert!(!path.contains("without credentials"), "{path}");
-        missing.iter().position(|wanted| *wanted == path).map(|at| missing.remove(at));
+        missing
+            .iter()
+            .position(|wanted| *wanted == path)
+            .map(|at| missing.remove(at));
     }
 }
 
@@ -88,7 +145,10 @@ async fn check_requests(cluster: &Cluster, paths: &mut mpsc::UnboundedReceiver<S
 async fn passwords_in_urls_are_stored_encrypted_and_follow_the_cluster_secret() {
     let (mut cluster, (url, mut paths)) = (Cluster::start(1, 0).await, receiver().await);
     register(&cluster, &url, 1).await;
-    assert_eq!(stored_passwords(&cluster).await, [format!("ann:{PASSWORD}")].into());
+    assert_eq!(
+        stored_passwords(&cluster).await,
+        [format!("ann:{PASSWORD}")].into()
+    );
 
     let (old, new, key) = (random_text(), random_text(), random_text());
     cluster.nodes.get_mut(&1).unwrap().kill();
@@ -99,7 +159,8 @@ async fn passwords_in_urls_are_stored_encrypted_and_follow_the_cluster_secret() 
     cluster.wait_for_key(&cluster.http).await;
     register(&cluster, &url, 2).await;
     let sealed = eventually("all passwords are encrypted", async || {
-        Some(stored_passwords(&cluster).await).filter(|all| all.iter().all(|text| !text.contains(PASSWORD)))
+        Some(stored_passwords(&cluster).await)
+            .filter(|all| all.iter().all(|text| !text.contains(PASSWORD)))
     })
     .await;
     assert_eq!(sealed.len(), 6);
@@ -108,8 +169,13 @@ async fn passwords_in_urls_are_stored_encrypted_and_follow_the_cluster_secret() 
     cluster.gateways.remove("gw-1");
     replace(&cluster.file("cluster-secret"), &format!("{new}\n{old}"));
     cluster.node(1).reload();
-    eventually("they follow the secret", async || stored_passwords(&cluster).await.is_disjoint(&sealed).then_some(()))
-        .await;
+    eventually("they follow the secret", async || {
+        stored_passwords(&cluster)
+            .await
+            .is_disjoint(&sealed)
+            .then_some(())
+    })
+    .await;
     replace(&cluster.file("cluster-secret"), &new);
     cluster.node(1).reload();
     cluster.start_gateway("gw-2").await;

@@ -40,17 +40,28 @@ pub struct Library {
 
 impl Library {
     const fn new(name: &'static str, install: &'static str) -> Self {
-        Self { sources: Packages::of(name), name, install, installed: OnceCell::const_new() }
+        Self {
+            sources: Packages::of(name),
+            name,
+            install,
+            installed: OnceCell::const_new(),
+        }
     }
 
     /// Folder with the installed package and its driver.
     pub async fn folder(&self) -> Option<PathBuf> {
         let source = self.sources.folder().await?;
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("installed").join(self.name);
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR"))
+            .join("installed")
+            .join(self.name);
         let install = async || {
             let _ = std::fs::remove_dir_all(&folder);
             std::fs::create_dir_all(&folder).unwrap();
-            run(&format!("source='{}' && {}", source.display(), self.install), &folder).await;
+            run(
+                &format!("source='{}' && {}", source.display(), self.install),
+                &folder,
+            )
+            .await;
         };
         self.installed.get_or_init(install).await;
         Some(folder)
@@ -71,35 +82,66 @@ impl Driver {
     pub async fn all() -> Option<[Self; 3]> {
         let (node, python) = tokio::join!(NODE.folder(), PYTHON.folder());
         let (node, python) = (node?.join("driver.js"), python?);
-        let in_python = |name| Self::start(name, Command::new(python.join("bin/python")).arg(python.join("driver.py")));
-        Some([Self::start("node", Command::new("node").arg(node)), in_python("asyncio"), in_python("blocking")])
+        let in_python = |name| {
+            Self::start(
+                name,
+                Command::new(python.join("bin/python")).arg(python.join("driver.py")),
+            )
+        };
+        Some([
+            Self::start("node", Command::new("node").arg(node)),
+            in_python("asyncio"),
+            in_python("blocking"),
+        ])
     }
 
     /// Starts the drivers of a release for Node and asyncio, from its sources in `folder`.
     pub async fn released(commit: &str, folder: &Path) -> Option<[Self; 2]> {
         let mut python = Command::new(PYTHON.sources.folder().await?.join(".venv/bin/python"));
         let mut git = Command::new("git");
-        git.args(["archive", "--output"]).arg(folder.join("clients.tar")).args([commit, "clients"]);
-        if !git.current_dir(project_file("")).output().await.is_ok_and(|output| output.status.success()) {
+        git.args(["archive", "--output"])
+            .arg(folder.join("clients.tar"))
+            .args([commit, "clients"]);
+        if !git
+            .current_dir(project_file(""))
+            .output()
+            .await
+            .is_ok_and(|output| output.status.success())
+        {
             skip_unsupported(&format!("the history lacks the release {commit}"));
             return None;
         }
         run("tar -xf clients.tar", folder).await;
-        python.arg(folder.join("clients/python/tests/driver.py")).env("PYTHONPATH", folder.join("clients/python/src"));
+        python
+            .arg(folder.join("clients/python/tests/driver.py"))
+            .env("PYTHONPATH", folder.join("clients/python/src"));
         let node = folder.join("clients/node/test/driver.js");
-        Some([Self::start("node", Command::new("node").arg(node)), Self::start("asyncio", &mut python)])
+        Some([
+            Self::start("node", Command::new("node").arg(node)),
+            Self::start("asyncio", &mut python),
+        ])
     }
 
     fn start(name: &'static str, command: &mut Command) -> Self {
-        command.arg(name).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        command
+            .arg(name)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .kill_on_drop(true);
         let mut process = command.spawn().unwrap();
         let answers = BufReader::new(process.stdout.take().unwrap()).lines();
-        Self { name, calls: process.stdin.take().unwrap(), answers, _process: process }
+        Self {
+            name,
+            calls: process.stdin.take().unwrap(),
+            answers,
+            _process: process,
+        }
     }
 
     /// Creates the service, with time limits that suit a busy machine.
     pub async fn use_apis(&mut self, apis: &[String]) {
-        self.call_with("service.new", json!([]), settings(apis)).await;
+        self.call_with("service.new", json!([]), settings(apis))
+            .await;
     }
 
     /// Makes a call that must succeed, and returns its result.
@@ -115,7 +157,8 @@ impl Driver {
 
     /// Starts a call that runs beside later ones, and returns its number.
     pub async fn begin(&mut self, call: &str, args: Value, options: Value) -> Value {
-        self.call_with("background.start", json!([call, args]), options).await
+        self.call_with("background.start", json!([call, args]), options)
+            .await
     }
 
     /// Waits for the result of a call that has [begun](Self::begin).
@@ -125,7 +168,10 @@ impl Driver {
 
     /// Cancels a call that has [begun](Self::begin). Blocking Python has no way to do so.
     pub async fn cancel(&mut self, number: &Value) {
-        assert_eq!(self.call("background.cancel", json!([number])).await, "cancelled");
+        assert_eq!(
+            self.call("background.cancel", json!([number])).await,
+            "cancelled"
+        );
     }
 
     /// Makes a call that must fail, and returns the code of its error.
@@ -136,12 +182,24 @@ impl Driver {
         }
     }
 
-    pub async fn try_call(&mut self, call: &str, args: Value, options: Value) -> Result<Value, Value> {
+    pub async fn try_call(
+        &mut self,
+        call: &str,
+        args: Value,
+        options: Value,
+    ) -> Result<Value, Value> {
         let line = json!({ "call": call, "args": args, "options": options });
-        self.calls.write_all(format!("{line}\n").as_bytes()).await.unwrap();
-        let answer = in_time(&format!("{}: {call}", self.name), self.answers.next_line()).await.unwrap();
+        self.calls
+            .write_all(format!("{line}\n").as_bytes())
+            .await
+            .unwrap();
+        let answer = in_time(&format!("{}: {call}", self.name), self.answers.next_line())
+            .await
+            .unwrap();
         let answer: Value = serde_json::from_str(&answer.expect("the driver runs")).unwrap();
-        answer.get("error").map_or_else(|| Ok(answer["value"].clone()), |error| Err(error.clone()))
+        answer
+            .get("error")
+            .map_or_else(|| Ok(answer["value"].clone()), |error| Err(error.clone()))
     }
 }
 

@@ -31,14 +31,29 @@ impl Inbox {
         let (sender, requests) = mpsc::channel(64);
         let take = async move |uri: Uri, headers: HeaderMap, body: Bytes| {
             let (response, answered) = oneshot::channel();
-            let _ = sender.send(Request { path: uri.to_string(), headers, body, response }).await;
+            let _ = sender
+                .send(Request {
+                    path: uri.to_string(),
+                    headers,
+                    body,
+                    response,
+                })
+                .await;
             answered.await.unwrap_or_default()
         };
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let mut server = JoinSet::new();
-        server.spawn(async { axum::serve(listener, Router::new().fallback(take)).await.unwrap() });
-        Self { url, requests, _server: server }
+        server.spawn(async {
+            axum::serve(listener, Router::new().fallback(take))
+                .await
+                .unwrap()
+        });
+        Self {
+            url,
+            requests,
+            _server: server,
+        }
     }
 
     pub async fn next(&mut self) -> Request {
@@ -49,7 +64,16 @@ impl Inbox {
     pub async fn lose_response(&mut self, cluster: &Cluster, api: &str) -> Value {
         let request = self.next().await;
         let headers = [("idempotency-key", request.header("idempotency-key"))];
-        let lost = cluster.http.send(Method::POST, api, &request.path, &headers, Some(&request.json())).await;
+        let lost = cluster
+            .http
+            .send(
+                Method::POST,
+                api,
+                &request.path,
+                &headers,
+                Some(&request.json()),
+            )
+            .await;
         request.answer(StatusCode::BAD_GATEWAY);
         lost.unwrap().body
     }

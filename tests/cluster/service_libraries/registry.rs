@@ -26,20 +26,41 @@ impl Server {
         driver.call_with("registry.new", json!([]), settings).await;
         // Each of these would make the cluster refuse the operations of all users.
         for options in [json!({ "max": 0 }), json!({ "policy": "newest" })] {
-            assert_eq!(driver.refusal("registry.connect", json!(["odd", "plain"]), options).await, "argument");
+            assert_eq!(
+                driver
+                    .refusal("registry.connect", json!(["odd", "plain"]), options)
+                    .await,
+                "argument"
+            );
         }
         for kind in ["plain", "acks", "silent"] {
-            let options = json!({ "policy": "newest_wins", "device": kind, "meta": { "kind": kind } });
-            assert_eq!(driver.call_with("registry.connect", json!([kind, kind]), options).await, true);
+            let options =
+                json!({ "policy": "newest_wins", "device": kind, "meta": { "kind": kind } });
+            assert_eq!(
+                driver
+                    .call_with("registry.connect", json!([kind, kind]), options)
+                    .await,
+                true
+            );
         }
-        Self { driver, inbox, cluster }
+        Self {
+            driver,
+            inbox,
+            cluster,
+        }
     }
 
     /// Posts to the API, passes the resulting request to the registry, and returns the answer.
     async fn post(&mut self, path: &str, key: &str, body: Value) -> Value {
         let (api, headers) = (self.cluster.node(1).api(), [("idempotency-key", key)]);
-        let posted = self.cluster.http.send(Method::POST, &api, path, &headers, Some(&body));
-        tokio::join!(posted, pass_on(&mut self.inbox, &mut self.driver)).0.unwrap().body
+        let posted = self
+            .cluster
+            .http
+            .send(Method::POST, &api, path, &headers, Some(&body));
+        tokio::join!(posted, pass_on(&mut self.inbox, &mut self.driver))
+            .0
+            .unwrap()
+            .body
     }
 
     /// Calls to clients since the last look.
@@ -49,12 +70,21 @@ impl Server {
 
     /// Waits for the next calls to clients.
     async fn next_calls(&mut self) -> Value {
-        eventually("a client is called", async || Some(self.calls().await).filter(|calls| *calls != json!([]))).await
+        eventually("a client is called", async || {
+            Some(self.calls().await).filter(|calls| *calls != json!([]))
+        })
+        .await
     }
 
     async fn write_once(&mut self) {
         for (data, status) in [(1, "written"), (1, "written"), (2, "refused")] {
-            let pushed = self.post("/v1/users/plain/push", "same", patient(json!({ "data": data }))).await;
+            let pushed = self
+                .post(
+                    "/v1/users/plain/push",
+                    "same",
+                    patient(json!({ "data": data })),
+                )
+                .await;
             assert_eq!(pushed["results"][0]["status"], status, "{pushed}");
         }
         assert_eq!(self.calls().await, json!([["plain", "push", 1]]));
@@ -63,26 +93,49 @@ impl Server {
     async fn acknowledge(&mut self) {
         let push = patient(json!({ "data": 3, "ack": "client", "devices": ["plain", "acks"] }));
         let pushed = self.post("/v1/users/acks/push", "a", push.clone()).await;
-        assert_has(&pushed["results"][0], &json!({ "status": "acked", "reply": { "read": 3 } }));
+        assert_has(
+            &pushed["results"][0],
+            &json!({ "status": "acked", "reply": { "read": 3 } }),
+        );
         let pushed = self.post("/v1/users/plain/push", "b", push.clone()).await;
-        assert_eq!([&pushed["outcome"], &pushed["results"][0]["status"]], ["failed", "written"]);
-        assert_has(&self.post("/v1/broadcast", "c", push).await, &json!({ "delivered": 1, "failed": 1 }));
+        assert_eq!(
+            [&pushed["outcome"], &pushed["results"][0]["status"]],
+            ["failed", "written"]
+        );
+        assert_has(
+            &self.post("/v1/broadcast", "c", push).await,
+            &json!({ "delivered": 1, "failed": 1 }),
+        );
         assert_eq!(
             self.calls().await,
-            json!([["acks", "ask", 3], ["plain", "push", 3], ["plain", "push", 3], ["acks", "ask", 3]])
+            json!([
+                ["acks", "ask", 3],
+                ["plain", "push", 3],
+                ["plain", "push", 3],
+                ["acks", "ask", 3]
+            ])
         );
 
         // The cluster would give up at about the same time, so this push bypasses it.
-        let push = json!({ "id": "m-1", "all": true, "data": 4, "ack": "client", "timeout_ms": 500 });
+        let push =
+            json!({ "id": "m-1", "all": true, "data": 4, "ack": "client", "timeout_ms": 500 });
         let answer = self.driver.call("registry.deliver", json!([push])).await;
-        assert_eq!(answer, json!({ "delivered": 2, "acked": 1, "failed": 1, "excepted": 0 }));
+        assert_eq!(
+            answer,
+            json!({ "delivered": 2, "acked": 1, "failed": 1, "excepted": 0 })
+        );
         assert_eq!(self.calls().await.as_array().unwrap().len(), 3);
     }
 
     async fn miss_a_push(&mut self) {
         let api = self.cluster.node(1).api();
-        let pushed = self.cluster.http.post(&api, "/v1/users/acks/push", patient(json!({ "data": 5 })));
-        tokio::join!(pushed, async { self.inbox.next().await.answer(StatusCode::BAD_GATEWAY) });
+        let pushed =
+            self.cluster
+                .http
+                .post(&api, "/v1/users/acks/push", patient(json!({ "data": 5 })));
+        tokio::join!(pushed, async {
+            self.inbox.next().await.answer(StatusCode::BAD_GATEWAY)
+        });
         pass_on(&mut self.inbox, &mut self.driver).await;
         assert_eq!(self.next_calls().await, json!([["acks", "missed"]]));
     }
@@ -91,32 +144,85 @@ impl Server {
     async fn find_newcomers(&mut self) {
         for n in 0..40 {
             let user = format!("new-{n}");
-            assert_eq!(self.driver.call("registry.connect", json!([user, "plain"])).await, true);
-            let pushed = self.post(&format!("/v1/users/{user}/push"), &user, patient(json!({ "data": n }))).await;
-            assert_eq!((&pushed["outcome"], self.calls().await), (&json!("delivered"), json!([[user, "push", n]])));
+            assert_eq!(
+                self.driver
+                    .call("registry.connect", json!([user, "plain"]))
+                    .await,
+                true
+            );
+            let pushed = self
+                .post(
+                    &format!("/v1/users/{user}/push"),
+                    &user,
+                    patient(json!({ "data": n })),
+                )
+                .await;
+            assert_eq!(
+                (&pushed["outcome"], self.calls().await),
+                (&json!("delivered"), json!([[user, "push", n]]))
+            );
         }
-        let second = self.driver.call_with("registry.connect", json!(["new-0", "plain"]), json!({ "max": 1 })).await;
-        assert_eq!((second, &self.next_calls().await[0][1]), (json!(false), &json!("close")));
+        let second = self
+            .driver
+            .call_with(
+                "registry.connect",
+                json!(["new-0", "plain"]),
+                json!({ "max": 1 }),
+            )
+            .await;
+        assert_eq!(
+            (second, &self.next_calls().await[0][1]),
+            (json!(false), &json!("close"))
+        );
     }
 
     /// Connects users while the directory is away.
     async fn outlast_an_outage(&mut self) {
         self.cluster.node(1).freeze();
-        assert_eq!(self.driver.call("registry.connect", json!(["early", "plain"])).await, true);
+        assert_eq!(
+            self.driver
+                .call("registry.connect", json!(["early", "plain"]))
+                .await,
+            true
+        );
         assert_eq!(self.calls().await, json!([]));
-        let strict = self.driver.call("registry.connect_strictly", json!(["strict", "plain"]));
-        let (is_registered, ()) = tokio::join!(biased; strict, async { self.cluster.node(1).thaw() });
-        let user = self.cluster.user(&self.cluster.node(1).api(), "strict").await;
+        let strict = self
+            .driver
+            .call("registry.connect_strictly", json!(["strict", "plain"]));
+        let (is_registered, ()) =
+            tokio::join!(biased; strict, async { self.cluster.node(1).thaw() });
+        let user = self
+            .cluster
+            .user(&self.cluster.node(1).api(), "strict")
+            .await;
         assert_eq!([&is_registered, &user["online"]], [true, true]);
-        assert!(self.next_calls().await.as_array().unwrap().contains(&json!(["early", "missed"])));
+        assert!(
+            self.next_calls()
+                .await
+                .as_array()
+                .unwrap()
+                .contains(&json!(["early", "missed"]))
+        );
     }
 
     async fn leave(&mut self) {
-        let (api, how) = (self.cluster.node(1).api(), json!({ "code": 4321, "reason": "adiós", "timeout_ms": 0 }));
-        self.cluster.http.post(&api, "/v1/users/plain/disconnect", how).await;
+        let (api, how) = (
+            self.cluster.node(1).api(),
+            json!({ "code": 4321, "reason": "adiós", "timeout_ms": 0 }),
+        );
+        self.cluster
+            .http
+            .post(&api, "/v1/users/plain/disconnect", how)
+            .await;
         pass_on(&mut self.inbox, &mut self.driver).await;
-        assert_eq!(self.next_calls().await, json!([["plain", "close", 4321, "adiós"]]));
-        assert_eq!(self.cluster.user(&api, "acks").await["connections"][0]["meta"], json!({ "kind": "acks" }));
+        assert_eq!(
+            self.next_calls().await,
+            json!([["plain", "close", 4321, "adiós"]])
+        );
+        assert_eq!(
+            self.cluster.user(&api, "acks").await["connections"][0]["meta"],
+            json!({ "kind": "acks" })
+        );
         self.driver.call("registry.close", json!([])).await;
         assert_eq!(self.cluster.user(&api, "acks").await["online"], false);
     }
@@ -125,13 +231,17 @@ impl Server {
 /// Lets the registry answer the next request to its `deliver_url`.
 pub(super) async fn pass_on(inbox: &mut Inbox, driver: &mut Driver) {
     let request = inbox.next().await;
-    let answer = driver.call("registry.deliver", json!([request.json()])).await;
+    let answer = driver
+        .call("registry.deliver", json!([request.json()]))
+        .await;
     request.answer(Json(answer));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_registry_writes_once_counts_only_acknowledgements_and_tells_of_missed_pushes() {
-    let Some([node, python, _]) = Driver::all().await else { return };
+    let Some([node, python, _]) = Driver::all().await else {
+        return;
+    };
     join_all([node, python].map(async |driver| {
         let mut server = Server::start(driver).await;
         server.write_once().await;
@@ -144,7 +254,9 @@ async fn the_registry_writes_once_counts_only_acknowledgements_and_tells_of_miss
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_served_user_is_found_by_every_push_or_learns_of_the_outage() {
-    let Some([node, python, _]) = Driver::all().await else { return };
+    let Some([node, python, _]) = Driver::all().await else {
+        return;
+    };
     join_all([node, python].map(async |driver| {
         let mut server = Server::start(driver).await;
         server.find_newcomers().await;

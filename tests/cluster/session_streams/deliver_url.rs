@@ -11,9 +11,15 @@ const SECRET: &str = "whsec_c2VjcmV0IG9mIGEgdGVzdA==";
 
 /// Body of a request, which must be signed and must not show the secret.
 fn verified(request: &Request) -> Value {
-    let (id, at) = (request.header("webhook-id"), request.header("webhook-timestamp").parse().unwrap());
+    let (id, at) = (
+        request.header("webhook-id"),
+        request.header("webhook-timestamp").parse().unwrap(),
+    );
     let signed = Signer::new(SECRET).unwrap().sign(id, at, &request.body);
-    assert_eq!(request.headers["webhook-signature"], signed["webhook-signature"]);
+    assert_eq!(
+        request.headers["webhook-signature"],
+        signed["webhook-signature"]
+    );
     assert!(!format!("{:?}", request.headers.keys().collect::<Vec<_>>()).contains("signing"));
     assert_eq!(request.header("authorization"), "Basic dTpw");
     request.json()
@@ -22,26 +28,42 @@ fn verified(request: &Request) -> Value {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn all_requests_are_signed_and_a_batch_is_one_request() {
     let (cluster, mut inbox) = (Cluster::start_secured(1, 1).await, Inbox::open().await);
-    let (api, url) = (cluster.gateway("gw-1").api(), inbox.url.replace("://", "://u:p@"));
+    let (api, url) = (
+        cluster.gateway("gw-1").api(),
+        inbox.url.replace("://", "://u:p@"),
+    );
     let mut sync = json!({ "gateway": "custom", "nonce": "n", "lease_ms": 60_000, "deliver_url": url, "deliver_secret": SECRET, "deliver_batches": true });
-    sync["session"] = cluster.begin(&api, "/v1/sessions:sync", sync.clone()).body().await["session"].take();
+    sync["session"] = cluster
+        .begin(&api, "/v1/sessions:sync", sync.clone())
+        .body()
+        .await["session"]
+        .take();
     let register = json!({ "ops": [{ "op": "register", "serial": 1, "user": "ann" }] });
     let path = format!("/v1/sessions/{}/batch", sync["session"].as_str().unwrap());
     let ann = cluster.begin(&api, &path, register).body().await["results"][0]["connection"].take();
 
-    let items: Vec<_> = (0..100).map(|n| json!({ "user": "ann", "data": n, "timeout_ms": LONG_MS })).collect();
+    let items: Vec<_> = (0..100)
+        .map(|n| json!({ "user": "ann", "data": n, "timeout_ms": LONG_MS }))
+        .collect();
     for api in cluster.apis() {
         let push = cluster.begin(&api, "/v1/push:batch", json!({ "items": items }));
         let request = inbox.next().await;
-        let data: Vec<_> =
-            verified(&request)["batch"].as_array().unwrap().iter().map(|push| push["data"].clone()).collect();
+        let data: Vec<_> = verified(&request)["batch"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|push| push["data"].clone())
+            .collect();
         assert_eq!(data, (0..100).map(Value::from).collect::<Vec<_>>());
-        let answer =
-            |n| json!({ "results": [{ "connection": ann, "status": if n == 7 { "slow" } else { "written" } }] });
+        let answer = |n| json!({ "results": [{ "connection": ann, "status": if n == 7 { "slow" } else { "written" } }] });
         request.answer(json!({ "batch": (0..99).map(answer).collect::<Vec<_>>() }).to_string());
         let results = push.body().await["results"].take();
         assert_eq!(
-            [&results[6]["outcome"], &results[7]["outcome"], &results[99]["error"]["code"]],
+            [
+                &results[6]["outcome"],
+                &results[7]["outcome"],
+                &results[99]["error"]["code"]
+            ],
             ["delivered", "failed", "timeout"]
         );
     }
@@ -59,27 +81,64 @@ async fn all_requests_are_signed_and_a_batch_is_one_request() {
             }
         };
         assert!(!request.json()[field].is_null(), "{path}");
-        request.answer(json!({ "results": [{ "connection": ann, "status": "written" }] }).to_string());
+        request
+            .answer(json!({ "results": [{ "connection": ann, "status": "written" }] }).to_string());
     }
     sync["deliver_secret"] = json!("whsec_!");
     sync["session"].take();
-    assert_eq!(cluster.http.post(&api, "/v1/sessions:sync", sync).await.status, 400);
+    assert_eq!(
+        cluster
+            .http
+            .post(&api, "/v1/sessions:sync", sync)
+            .await
+            .status,
+        400
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_live_sessions_with_one_url_are_named_in_the_response_and_by_check() {
     let (cluster, inbox) = (Cluster::start(1, 0).await, Inbox::open().await);
     let open = async |path: &str, name: &str, url: String| {
-        let body = json!({ "gateway": name, "nonce": name, "lease_ms": 60_000, "deliver_url": url });
-        cluster.http.post(&cluster.node(1).api(), path, body).await.body["warning"].take()
+        let body =
+            json!({ "gateway": name, "nonce": name, "lease_ms": 60_000, "deliver_url": url });
+        cluster
+            .http
+            .post(&cluster.node(1).api(), path, body)
+            .await
+            .body["warning"]
+            .take()
     };
-    assert_eq!(open("/v1/sessions:sync", "a", format!("{}/in", inbox.url)).await, Value::Null);
-    assert_eq!(open("/v1/sessions", "other", format!("{}/other", inbox.url)).await, Value::Null);
+    assert_eq!(
+        open("/v1/sessions:sync", "a", format!("{}/in", inbox.url)).await,
+        Value::Null
+    );
+    assert_eq!(
+        open("/v1/sessions", "other", format!("{}/other", inbox.url)).await,
+        Value::Null
+    );
     assert_eq!(cluster.check().await["warnings"], json!([]));
-    for (path, name, others) in [("/v1/sessions:sync", "b", "that of a,"), ("/v1/sessions", "c", "that of a, b,")] {
-        let warning = open(path, name, format!("{}/in", inbox.url.replace("://", &format!("://{name}:p@")))).await;
-        assert!(warning.as_str().is_some_and(|text| text.contains(others)), "{warning}");
+    for (path, name, others) in [
+        ("/v1/sessions:sync", "b", "that of a,"),
+        ("/v1/sessions", "c", "that of a, b,"),
+    ] {
+        let warning = open(
+            path,
+            name,
+            format!("{}/in", inbox.url.replace("://", &format!("://{name}:p@"))),
+        )
+        .await;
+        assert!(
+            warning.as_str().is_some_and(|text| text.contains(others)),
+            "{warning}"
+        );
     }
     let warnings = cluster.check().await["warnings"].take();
-    assert!(warnings[0].as_str().unwrap().starts_with("a, b, c share a deliver_url"), "{warnings}");
+    assert!(
+        warnings[0]
+            .as_str()
+            .unwrap()
+            .starts_with("a, b, c share a deliver_url"),
+        "{warnings}"
+    );
 }

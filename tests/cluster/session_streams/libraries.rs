@@ -26,7 +26,8 @@ const RELEASED_CASES: &str = "workers welcome session payloads filters repeats o
     empty-cluster rolling-restart killed-carrier lost-majority shutdown";
 
 /// Cases in which two servers push to each other, call each other, or contend for a user.
-const FLEET_CASES: &str = "payloads order newest-wins oldest-wins ban server-calls rolling-restart frozen-worker";
+const FLEET_CASES: &str =
+    "payloads order newest-wins oldest-wins ban server-calls rolling-restart frozen-worker";
 
 static SUITE: Packages = Packages::of("clients/conformance");
 
@@ -36,30 +37,46 @@ static PYTHON: Packages = Packages::of("clients/python");
 
 fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
-    command.current_dir(project_file("")).env("CARGO_TARGET_TMPDIR", env!("CARGO_TARGET_TMPDIR"));
+    command
+        .current_dir(project_file(""))
+        .env("CARGO_TARGET_TMPDIR", env!("CARGO_TARGET_TMPDIR"));
     command
 }
 
 async fn succeed(command: &mut Command) {
     run_program(command, LIMIT).await.unwrap_or_else(|output| {
         let lines: Vec<_> = output.lines().collect();
-        let failed: Vec<_> = lines.iter().filter(|line| line.to_lowercase().contains("fail")).take(10).collect();
+        let failed: Vec<_> = lines
+            .iter()
+            .filter(|line| line.to_lowercase().contains("fail"))
+            .take(10)
+            .collect();
         panic!("{failed:#?}\n{output}");
     });
 }
 
 /// Runs the suite with the server under test of a library, which needs this program.
 async fn pass_the_suite(needs: &str, server: &str) {
-    let (Some(_), Some(suite)) = (installed(needs), SUITE.folder().await) else { return };
+    let (Some(_), Some(suite)) = (installed(needs), SUITE.folder().await) else {
+        return;
+    };
     succeed(command(project_file(server)).arg("--build")).await;
-    succeed(command("node").arg(suite.join("run.js")).args(["--program", PROGRAM, "--server", server])).await;
+    succeed(command("node").arg(suite.join("run.js")).args([
+        "--program",
+        PROGRAM,
+        "--server",
+        server,
+    ]))
+    .await;
 }
 
 /// Unpacks the release, and returns the command of its server under test in a language. Node and
 /// Python use today's installed packages.
 async fn released_server(language: &str, folder: &Path) -> Option<String> {
     let mut git = command("git");
-    git.args(["archive", "--output"]).arg(folder.join("release.tar")).args([RELEASE, "clients", "examples"]);
+    git.args(["archive", "--output"])
+        .arg(folder.join("release.tar"))
+        .args([RELEASE, "clients", "examples"]);
     if run_program(&mut git, LIMIT).await.is_err() {
         skip_unsupported(&format!("the history lacks the release {RELEASE}"));
         return None;
@@ -76,10 +93,16 @@ async fn released_server(language: &str, folder: &Path) -> Option<String> {
         }
         "python" => {
             let python = PYTHON.folder().await?.join(".venv/bin/python");
-            Some(format!("env PYTHONPATH='{path}/src' '{}' '{path}/tests/conformance_server.py'", python.display()))
+            Some(format!(
+                "env PYTHONPATH='{path}/src' '{}' '{path}/tests/conformance_server.py'",
+                python.display()
+            ))
         }
         _ => {
-            let server = format!("env CARGO_TARGET_TMPDIR='{}' '{path}/conformance/run'", folder.display());
+            let server = format!(
+                "env CARGO_TARGET_TMPDIR='{}' '{path}/conformance/run'",
+                folder.display()
+            );
             run(&format!("{server} --build"), folder).await;
             Some(server)
         }
@@ -89,22 +112,39 @@ async fn released_server(language: &str, folder: &Path) -> Option<String> {
 /// Runs cases of the suite. `servers` are its arguments for the servers under test.
 async fn pass_cases(suite: &Path, servers: &[&str], cases: &str) {
     let mut node = command("node");
-    node.arg(suite.join("run.js")).args(["--program", PROGRAM]).args(servers).args(cases.split_whitespace());
+    node.arg(suite.join("run.js"))
+        .args(["--program", PROGRAM])
+        .args(servers)
+        .args(cases.split_whitespace());
     succeed(&mut node).await;
 }
 
 /// Runs cases with the released registry alone, and then in one fleet with today's `server`, where
 /// the two take both roles in turn.
 async fn pass_with_the_release(language: &str, needs: &str, cases: &str, server: Option<&str>) {
-    let (Some(_), Some(suite)) = (installed(needs), SUITE.folder().await) else { return };
+    let (Some(_), Some(suite)) = (installed(needs), SUITE.folder().await) else {
+        return;
+    };
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let Some(released) = released_server(language, folder.path()).await else { return };
+    let Some(released) = released_server(language, folder.path()).await else {
+        return;
+    };
     pass_cases(&suite, &["--server", &released], cases).await;
 
     let Some(server) = server else { return };
     succeed(command(project_file(server)).arg("--build")).await;
-    pass_cases(&suite, &["--server", &released, "--beside", server], FLEET_CASES).await;
-    pass_cases(&suite, &["--server", server, "--beside", &released], FLEET_CASES).await;
+    pass_cases(
+        &suite,
+        &["--server", &released, "--beside", server],
+        FLEET_CASES,
+    )
+    .await;
+    pass_cases(
+        &suite,
+        &["--server", server, "--beside", &released],
+        FLEET_CASES,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -117,15 +157,31 @@ async fn pass_its_tests(needs: &str, script: &str) {
     let Some(_) = installed(needs) else { return };
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_steady_gateways(2).await;
-    let apis = ["gw-1", "gw-2"].map(|gateway| cluster.gateway(gateway).api()).join(",");
-    succeed(command(project_file(script)).env("SWITCHBOARD_APIS", apis).env("SWITCHBOARD_PROGRAM", PROGRAM)).await;
+    let apis = ["gw-1", "gw-2"]
+        .map(|gateway| cluster.gateway(gateway).api())
+        .join(",");
+    succeed(
+        command(project_file(script))
+            .env("SWITCHBOARD_APIS", apis)
+            .env("SWITCHBOARD_PROGRAM", PROGRAM),
+    )
+    .await;
 }
 
 /// Compares the adapter of a framework with the one for Redis. The seeds are fixed, so that a run
 /// can be repeated.
 async fn equal_redis(framework: &str) {
-    let (Some(_), Some(_)) = (installed("redis-server"), SUITE.folder().await) else { return };
-    let arguments = ["--program", PROGRAM, framework, "transcripts", "--seed", "1"];
+    let (Some(_), Some(_)) = (installed("redis-server"), SUITE.folder().await) else {
+        return;
+    };
+    let arguments = [
+        "--program",
+        PROGRAM,
+        framework,
+        "transcripts",
+        "--seed",
+        "1",
+    ];
     succeed(command(project_file("clients/conformance/frameworks/run")).args(arguments)).await;
 }
 

@@ -23,7 +23,10 @@ struct OpenRequest(JoinSet<Answer>);
 
 impl OpenRequest {
     async fn response(mut self) -> Answer {
-        in_time("a response", self.0.join_next()).await.unwrap().unwrap()
+        in_time("a response", self.0.join_next())
+            .await
+            .unwrap()
+            .unwrap()
     }
 
     /// Body of a response with the status 200.
@@ -37,9 +40,18 @@ impl OpenRequest {
 impl Cluster {
     /// Starts a request: a POST with a body, otherwise a GET.
     fn begin(&self, api: &str, path: &str, body: Value) -> OpenRequest {
-        let (http, api, path, mut task) = (self.http.clone(), api.to_owned(), path.to_owned(), JoinSet::new());
+        let (http, api, path, mut task) = (
+            self.http.clone(),
+            api.to_owned(),
+            path.to_owned(),
+            JoinSet::new(),
+        );
         task.spawn(async move {
-            if body.is_null() { http.get(&api, &path).await } else { http.post(&api, &path, body).await }
+            if body.is_null() {
+                http.get(&api, &path).await
+            } else {
+                http.post(&api, &path, body).await
+            }
         });
         OpenRequest(task)
     }

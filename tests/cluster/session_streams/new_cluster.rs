@@ -7,20 +7,35 @@ use crate::harness::Cluster;
 
 /// Id that the next session of an idle cluster gets, after `others` entries of the log.
 async fn coming_session(cluster: &Cluster, others: u64) -> String {
-    let revision = cluster.user(&cluster.node(1).api(), "nobody").await["revision"].as_u64().unwrap();
+    let revision = cluster.user(&cluster.node(1).api(), "nobody").await["revision"]
+        .as_u64()
+        .unwrap();
     format!("s-{}", revision + others + 1)
 }
 
 async fn sync(cluster: &Cluster, gateway: &str, session: Option<&str>) -> Value {
-    let body = json!({ "gateway": gateway, "nonce": gateway, "session": session, "lease_ms": 60_000 });
-    let answer = cluster.http.post(&cluster.gateway("gw-1").api(), "/v1/sessions:sync", body).await;
+    let body =
+        json!({ "gateway": gateway, "nonce": gateway, "session": session, "lease_ms": 60_000 });
+    let answer = cluster
+        .http
+        .post(&cluster.gateway("gw-1").api(), "/v1/sessions:sync", body)
+        .await;
     assert_eq!(answer.status, 200, "{}", answer.body);
     answer.body["session"].clone()
 }
 
 async fn end(cluster: &Cluster, session: &Value) {
     let path = format!("/v1/sessions/{}", session.as_str().unwrap());
-    let ended = cluster.http.send("DELETE".parse().unwrap(), &cluster.gateway("gw-1").api(), &path, &[], None).await;
+    let ended = cluster
+        .http
+        .send(
+            "DELETE".parse().unwrap(),
+            &cluster.gateway("gw-1").api(),
+            &path,
+            &[],
+            None,
+        )
+        .await;
     assert_eq!(ended.unwrap().status, 204);
     cluster.user(&cluster.gateway("gw-1").api(), "nobody").await;
 }
@@ -31,16 +46,31 @@ async fn a_new_session_on_a_stream_never_has_the_id_that_its_process_names() {
     for others in 0..3 {
         let former = coming_session(&cluster, others).await;
         let name = format!("chat-{others}");
-        let mut stream = Stream::open(&cluster, "gw-1").await.attached(&name, 5, Some(&former)).await;
+        let mut stream = Stream::open(&cluster, "gw-1")
+            .await
+            .attached(&name, 5, Some(&former))
+            .await;
         assert_ne!(stream.session, former);
         stream.register(&["alice"], &["room"]).await;
-        stream.moved(&cluster, "gw-1", (&name, 6)).await.request("end", json!({})).await;
+        stream
+            .moved(&cluster, "gw-1", (&name, 6))
+            .await
+            .request("end", json!({}))
+            .await;
     }
 
     // An `attach` that its process has given up can leave a session with that id.
     let open = json!({ "gateway": "late", "nonce": "late", "attempt": 5, "lease_ms": 60_000 });
-    let left = cluster.http.post(&cluster.node(1).api(), "/v1/sessions", open).await.body["session"].take();
-    let stream = Stream::open(&cluster, "gw-1").await.attached("late", 6, left.as_str()).await;
+    let left = cluster
+        .http
+        .post(&cluster.node(1).api(), "/v1/sessions", open)
+        .await
+        .body["session"]
+        .take();
+    let stream = Stream::open(&cluster, "gw-1")
+        .await
+        .attached("late", 6, left.as_str())
+        .await;
     assert_ne!(stream.session, left);
 }
 

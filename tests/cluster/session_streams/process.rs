@@ -29,37 +29,65 @@ impl Stream {
     /// Opens a stream, and reads the greeting. The error is the status and the body of a refusal.
     pub async fn try_open(api: &str, key: Option<&str>) -> Result<Self, (u16, String)> {
         let address = api.trim_start_matches("http://");
-        let mut request = format!("ws://{address}/v1/sessions:stream").into_client_request().unwrap();
+        let mut request = format!("ws://{address}/v1/sessions:stream")
+            .into_client_request()
+            .unwrap();
         if let Some(key) = key {
-            request.headers_mut().insert("authorization", format!("Bearer {key}").parse().unwrap());
+            request
+                .headers_mut()
+                .insert("authorization", format!("Bearer {key}").parse().unwrap());
         }
-        let socket =
-            match in_time("an upgrade", client_async(request, TcpStream::connect(address).await.unwrap())).await {
-                Ok((socket, _)) => socket,
-                Err(Error::Http(refusal)) => {
-                    let body = String::from_utf8_lossy(refusal.body().as_deref().unwrap_or_default()).into_owned();
-                    return Err((refusal.status().as_u16(), body));
-                }
-                Err(error) => panic!("{error}"),
-            };
-        let mut stream =
-            Self { socket, unread: [].into(), rest: [].into(), arrays: None, last_id: 0, session: String::new() };
+        let socket = match in_time(
+            "an upgrade",
+            client_async(request, TcpStream::connect(address).await.unwrap()),
+        )
+        .await
+        {
+            Ok((socket, _)) => socket,
+            Err(Error::Http(refusal)) => {
+                let body = String::from_utf8_lossy(refusal.body().as_deref().unwrap_or_default())
+                    .into_owned();
+                return Err((refusal.status().as_u16(), body));
+            }
+            Err(error) => panic!("{error}"),
+        };
+        let mut stream = Self {
+            socket,
+            unread: [].into(),
+            rest: [].into(),
+            arrays: None,
+            last_id: 0,
+            session: String::new(),
+        };
         stream.frame("hello").await;
         Ok(stream)
     }
 
     pub async fn open(cluster: &Cluster, gateway: &str) -> Self {
-        Self::try_open(&cluster.gateway(gateway).api(), cluster.http.key()).await.unwrap()
+        Self::try_open(&cluster.gateway(gateway).api(), cluster.http.key())
+            .await
+            .unwrap()
     }
 
     /// Opens a stream, and attaches a new session of the process `name`.
     pub async fn start(cluster: &Cluster, gateway: &str, name: &str) -> Self {
-        Self::open(cluster, gateway).await.attached(name, 1, None).await
+        Self::open(cluster, gateway)
+            .await
+            .attached(name, 1, None)
+            .await
     }
 
     /// Attaches the session of this stream of the process `name` at a gateway.
-    pub async fn moved(&self, cluster: &Cluster, gateway: &str, (name, number): (&str, u64)) -> Self {
-        let next = Self::open(cluster, gateway).await.attached(name, number, Some(&self.session)).await;
+    pub async fn moved(
+        &self,
+        cluster: &Cluster,
+        gateway: &str,
+        (name, number): (&str, u64),
+    ) -> Self {
+        let next = Self::open(cluster, gateway)
+            .await
+            .attached(name, number, Some(&self.session))
+            .await;
         assert_eq!(next.session, self.session);
         next
     }
@@ -98,12 +126,20 @@ impl Stream {
     /// Registers users from the serial 1 on, and joins topics, as the first batch of the session.
     pub async fn register(&mut self, users: &[&str], topics: &[&str]) -> Vec<Value> {
         let register = |(serial, user)| json!({ "op": "register", "serial": serial, "user": user });
-        let joins = topics.iter().map(|topic| json!({ "op": "join", "topics": [topic] }));
+        let joins = topics
+            .iter()
+            .map(|topic| json!({ "op": "join", "topics": [topic] }));
         let ops: Vec<_> = (1..).zip(users).map(register).chain(joins).collect();
         let answer = self.sync(json!({ "seq": 1, "ops": ops })).await;
         let results = answer["results"].as_array().unwrap();
-        assert!(results.iter().all(|result| result["ok"] == true), "{answer}");
-        results[..users.len()].iter().map(|result| result["connection"].clone()).collect()
+        assert!(
+            results.iter().all(|result| result["ok"] == true),
+            "{answer}"
+        );
+        results[..users.len()]
+            .iter()
+            .map(|result| result["connection"].clone())
+            .collect()
     }
 
     /// Sends a request, and returns its id.
@@ -116,14 +152,20 @@ impl Stream {
     pub async fn try_begin(&mut self, kind: &str, body: Value) -> bool {
         self.last_id += 1;
         let request = json!({ "type": kind, "id": self.last_id, "body": body });
-        self.socket.send(Message::text(request.to_string())).await.is_ok()
+        self.socket
+            .send(Message::text(request.to_string()))
+            .await
+            .is_ok()
     }
 
     /// Sends a request, and returns the status and the body of its response.
     pub async fn request(&mut self, kind: &str, body: Value) -> (u64, Value) {
         let id = self.begin(kind, body).await;
         loop {
-            let mut frame = self.read().await.unwrap_or_else(|code| panic!("closed with {code:?}"));
+            let mut frame = self
+                .read()
+                .await
+                .unwrap_or_else(|code| panic!("closed with {code:?}"));
             if frame["type"] == "response" && frame["re"] == id {
                 return (frame["status"].as_u64().unwrap(), frame["body"].take());
             }
@@ -139,42 +181,67 @@ impl Stream {
     pub async fn frame(&mut self, kind: &str) -> Value {
         let frame = match self.unread.pop_front() {
             Some(frame) => frame,
-            None => self.read().await.unwrap_or_else(|code| panic!("closed with {code:?} instead of a {kind}")),
+            None => self
+                .read()
+                .await
+                .unwrap_or_else(|code| panic!("closed with {code:?} instead of a {kind}")),
         };
         assert_eq!(frame["type"], kind, "{frame}");
         frame
     }
 
     pub async fn answer(&mut self, frame: &Value, body: Value) {
-        self.send(Message::text(json!({ "type": "result", "re": frame["seq"], "body": body }).to_string())).await;
+        self.send(Message::text(
+            json!({ "type": "result", "re": frame["seq"], "body": body }).to_string(),
+        ))
+        .await;
     }
 
     /// Answers queries for members, from this one on, until a gateway waits for a change of this
     /// version. Returns that query, which is acknowledged, so that the process does not stall.
-    pub async fn report_members(&mut self, mut query: Value, members: &[Value], version: u64) -> Value {
+    pub async fn report_members(
+        &mut self,
+        mut query: Value,
+        members: &[Value],
+        version: u64,
+    ) -> Value {
         while query["body"]["known"] != version {
             let body = json!({ "members": members, "more": false, "count": members.len(), "version": version });
             self.answer(&query, body).await;
             query = self.frame("query").await;
         }
-        self.send(Message::text(json!({ "type": "ack", "seq": query["seq"] }).to_string())).await;
+        self.send(Message::text(
+            json!({ "type": "ack", "seq": query["seq"] }).to_string(),
+        ))
+        .await;
         query
     }
 
     /// Reads the next delivery, reports it as written, and returns its body.
     pub async fn take(&mut self) -> Value {
         let mut frame = self.frame("deliver").await;
-        let connections = frame["body"]["connections"].as_array().into_iter().flatten();
-        let results: Vec<_> = connections.map(|id| json!({ "connection": id, "status": "written" })).collect();
-        self.answer(&frame, json!({ "results": results, "delivered": 1 })).await;
+        let connections = frame["body"]["connections"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        let results: Vec<_> = connections
+            .map(|id| json!({ "connection": id, "status": "written" }))
+            .collect();
+        self.answer(&frame, json!({ "results": results, "delivered": 1 }))
+            .await;
         frame["body"].take()
     }
 
     /// Reads a frame, and acknowledges it without a result. Returns whether the stream is open.
     pub async fn acknowledge_next(&mut self) -> bool {
-        let Ok(frame) = self.read().await else { return false };
+        let Ok(frame) = self.read().await else {
+            return false;
+        };
         let ack = json!({ "type": "ack", "seq": frame["seq"].as_u64().unwrap_or(0) });
-        self.socket.send(Message::text(ack.to_string())).await.is_ok()
+        self.socket
+            .send(Message::text(ack.to_string()))
+            .await
+            .is_ok()
     }
 
     /// Reads up to the close frame, and returns its code.
@@ -205,7 +272,10 @@ impl Stream {
                 }
                 self.rest = match self.socket.next().await {
                     Some(Ok(Message::Text(text))) if text.starts_with('[') => {
-                        self.arrays.as_mut().expect("the process takes arrays").push(text.len());
+                        self.arrays
+                            .as_mut()
+                            .expect("the process takes arrays")
+                            .push(text.len());
                         serde_json::from_str(&text).unwrap()
                     }
                     Some(Ok(Message::Text(text))) => [serde_json::from_str(&text).unwrap()].into(),
@@ -216,7 +286,9 @@ impl Stream {
                         frame["body"]["bytes"] = json!(payload);
                         [frame].into()
                     }
-                    Some(Ok(Message::Close(frame))) => return Err(frame.map(|frame| frame.code.into())),
+                    Some(Ok(Message::Close(frame))) => {
+                        return Err(frame.map(|frame| frame.code.into()));
+                    }
                     _ => return Err(None),
                 };
             }

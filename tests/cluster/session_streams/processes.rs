@@ -25,13 +25,18 @@ async fn each_other_process_with_a_topic_gets_one_copy_and_no_client_does() {
     let mut both = start(&cluster, ("gw-2", "both"), &["a", "b"]).await;
     let mut deaf = start(&cluster, ("gw-1", "deaf"), &["b"]).await;
     let mut client = cluster.connect("gw-2", "ann&topics=a,native").await;
-    let no_fallback = |topics: &[&str]| json!({ "sessions_of": topics, "data": 1, "timeout_ms": LONG_MS });
+    let no_fallback =
+        |topics: &[&str]| json!({ "sessions_of": topics, "data": 1, "timeout_ms": LONG_MS });
 
     sender.begin("push", no_fallback(&["a", "b", "none"])).await;
     let got = both.take().await;
-    assert_eq!((&got["session"], &got["data"], &got["topic"]), (&json!(both.session), &json!(1), &Value::Null));
+    assert_eq!(
+        (&got["session"], &got["data"], &got["topic"]),
+        (&json!(both.session), &json!(1), &Value::Null)
+    );
     let frame = deaf.frame("deliver").await;
-    deaf.answer(&frame, json!({ "delivered": 0, "failed": 1 })).await;
+    deaf.answer(&frame, json!({ "delivered": 0, "failed": 1 }))
+        .await;
     let body = sender.frame("response").await["body"].take();
     assert_eq!(
         (&body["delivered"], &body["failed"], &body["sessions"]),
@@ -39,13 +44,24 @@ async fn each_other_process_with_a_topic_gets_one_copy_and_no_client_does() {
     );
 
     let (status, body) = sender.request("push", no_fallback(&["own"])).await;
-    assert_eq!((status, &body["delivered"], &body["sessions"]), (200, &json!(0), &json!([])));
-    assert_eq!(sender.request("push", no_fallback(&["native"])).await.0, 404);
-    for wrong in
-        [json!({ "sessions_of": [] }), json!({ "user": "ann" }), json!({ "ack": "client" }), json!({ "store": true })]
-    {
+    assert_eq!(
+        (status, &body["delivered"], &body["sessions"]),
+        (200, &json!(0), &json!([]))
+    );
+    assert_eq!(
+        sender.request("push", no_fallback(&["native"])).await.0,
+        404
+    );
+    for wrong in [
+        json!({ "sessions_of": [] }),
+        json!({ "user": "ann" }),
+        json!({ "ack": "client" }),
+        json!({ "store": true }),
+    ] {
         let mut body = no_fallback(&["a"]);
-        body.as_object_mut().unwrap().extend(wrong.as_object().unwrap().clone());
+        body.as_object_mut()
+            .unwrap()
+            .extend(wrong.as_object().unwrap().clone());
         assert_eq!(sender.request("push", body).await.0, 400, "{wrong}");
     }
 
@@ -62,7 +78,8 @@ async fn pushes_follow_each_other_in_order_without_results_and_a_loss_names_thei
     let mut sender = start(&cluster, ("gw-1", "sender"), &[]).await;
     let mut receiver = start(&cluster, ("gw-2", "receiver"), &["a"]).await;
     for n in 0..300 {
-        let mut body = json!({ "sessions_of": ["a"], "data": n, "ack": "none", "timeout_ms": LONG_MS });
+        let mut body =
+            json!({ "sessions_of": ["a"], "data": n, "ack": "none", "timeout_ms": LONG_MS });
         if n % 7 == 0 {
             body["sessions_of"] = json!(["none", "a"]);
         }
@@ -75,7 +92,11 @@ async fn pushes_follow_each_other_in_order_without_results_and_a_loss_names_thei
     drop(receiver);
     for _ in 0..300 {
         let body = sender.frame("response").await["body"].take();
-        assert_eq!((&body["unanswered"], &body["sessions"]), (&json!(["receiver"]), &json!([next.session])), "{body}");
+        assert_eq!(
+            (&body["unanswered"], &body["sessions"]),
+            (&json!(["receiver"]), &json!([next.session])),
+            "{body}"
+        );
     }
     assert_eq!(next.take().await["missed"]["topics"][0], "a");
 }
@@ -93,7 +114,9 @@ async fn a_split_push_gives_each_process_the_elements_of_its_topics() {
     let mut near = start(&cluster, ("gw-1", "near"), &["a"]).await;
     let mut far = start(&cluster, ("gw-2", "far"), &["a", "b"]).await;
     let data = json!([{ "text": "],\"" }, [1, 2], null, 3, "é"]);
-    sender.begin("push", split(&["a", "b", "own", "none", "a"], &data)).await;
+    sender
+        .begin("push", split(&["a", "b", "own", "none", "a"], &data))
+        .await;
     assert_eq!(near.take().await["data"], json!([data[0], "é"]));
     assert_eq!(far.take().await["data"], json!([data[0], [1, 2], "é"]));
     assert_eq!(sender.frame("response").await["body"]["delivered"], 2);
@@ -110,19 +133,26 @@ async fn a_split_push_gives_each_process_the_elements_of_its_topics() {
         json!({ "sessions_of": null, "topics": ["a", "b"] }),
     ] {
         let mut body = split(&["a", "b"], &json!([1, 2]));
-        body.as_object_mut().unwrap().extend(wrong.as_object().unwrap().clone());
+        body.as_object_mut()
+            .unwrap()
+            .extend(wrong.as_object().unwrap().clone());
         assert_eq!(sender.request("push", body).await.0, 400, "{wrong}");
     }
     sender.begin("push", split(&["b"; 256], &longest)).await;
     assert_eq!(far.take().await["data"], longest);
     sender.frame("response").await;
 
-    sender.begin("push", split(&["b", "a"], &json!([1, 2]))).await;
+    sender
+        .begin("push", split(&["b", "a"], &json!([1, 2])))
+        .await;
     assert_eq!(far.take().await["data"], json!([1, 2]));
     assert_eq!(near.frame("deliver").await["body"]["data"], json!([2]));
     let mut next = near.moved(&cluster, "gw-2", ("near", 2)).await;
     drop(near);
-    assert_eq!(sender.frame("response").await["body"]["unanswered"], json!(["near"]));
+    assert_eq!(
+        sender.frame("response").await["body"]["unanswered"],
+        json!(["near"])
+    );
     assert_eq!(next.take().await["missed"]["topics"], json!(["a"]));
 }
 
@@ -140,23 +170,38 @@ async fn without_a_majority_the_processes_of_the_fallback_get_the_push() {
     sender.begin("push", push(&["new"], 1)).await;
     assert_eq!(receiver.take().await["data"], 1);
     let body = sender.frame("response").await["body"].take();
-    assert_eq!((&body["delivered"], &body["stale"]), (&json!(1), &json!(true)));
-    sender.begin("push", split(&["base", "new"], &json!([1, 2]))).await;
+    assert_eq!(
+        (&body["delivered"], &body["stale"]),
+        (&json!(1), &json!(true))
+    );
+    sender
+        .begin("push", split(&["base", "new"], &json!([1, 2])))
+        .await;
     assert_eq!(receiver.take().await["data"], json!([1, 2]));
     sender.frame("response").await;
-    assert_eq!(sender.request("push", json!({ "sessions_of": ["new"], "data": 2 })).await.0, 503);
+    assert_eq!(
+        sender
+            .request("push", json!({ "sessions_of": ["new"], "data": 2 }))
+            .await
+            .0,
+        503
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_partial_replica_that_lacks_a_topic_gives_a_push_without_a_fallback_to_nobody() {
     let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_gateway_with("gw-1", &["--replica", "lru:10"]).await;
+    cluster
+        .start_gateway_with("gw-1", &["--replica", "lru:10"])
+        .await;
     cluster.wait_ready().await;
     let mut sender = start(&cluster, ("gw-1", "sender"), &[]).await;
     let mut bystander = start(&cluster, ("gw-1", "bystander"), &[]).await;
 
     cluster.nodes.get_mut(&1).unwrap().kill();
-    let (status, body) = sender.request("push", json!({ "sessions_of": ["unknown"], "data": 1 })).await;
+    let (status, body) = sender
+        .request("push", json!({ "sessions_of": ["unknown"], "data": 1 }))
+        .await;
     assert_eq!(status, 503, "{body}");
 
     sender.begin("push", push(&["unknown"], 2)).await;
@@ -171,9 +216,16 @@ async fn a_push_on_the_stream_of_a_former_session_does_not_return_to_its_process
     // A push without a result keeps the old stream open.
     old.begin("push", push(&["base"], 0)).await;
     let seq = other.frame("deliver").await["seq"].take();
-    other.send(Message::text(json!({ "type": "ack", "seq": seq }).to_string())).await;
+    other
+        .send(Message::text(
+            json!({ "type": "ack", "seq": seq }).to_string(),
+        ))
+        .await;
     assert_eq!(old.request("end", json!({ "fenced": true })).await.0, 204);
-    let mut new = Stream::open(&cluster, "gw-1").await.attached("sender", 2, None).await;
+    let mut new = Stream::open(&cluster, "gw-1")
+        .await
+        .attached("sender", 2, None)
+        .await;
     new.register(&[], &["base", "own"]).await;
 
     old.begin("push", push(&["own"], 1)).await;

@@ -13,22 +13,55 @@ async fn a_wrong_request_fails_alone_and_names_its_cause() {
     let Err((status, why)) = Stream::try_open(&cluster.node(1).api(), None).await else {
         panic!("a node has accepted")
     };
-    assert!(status == 503 && (why.is_empty() || why.contains("API of a gateway")), "{status} {why}");
-    let (mut stream, mut receiver) =
-        (Stream::start(&cluster, "gw-1", "a").await, Stream::start(&cluster, "gw-1", "b").await);
+    assert!(
+        status == 503 && (why.is_empty() || why.contains("API of a gateway")),
+        "{status} {why}"
+    );
+    let (mut stream, mut receiver) = (
+        Stream::start(&cluster, "gw-1", "a").await,
+        Stream::start(&cluster, "gw-1", "b").await,
+    );
     for (kind, body, status, cause) in [
         ("push", json!({ "data": 1 }), 400, "exactly one"),
-        ("push", json!({ "user": "ann", "topic": "room", "data": 1 }), 400, "exactly one"),
-        ("push", json!({ "user": "ann", "data": 1, "device": "web" }), 400, "devices"),
-        ("push", json!({ "topic": "x".repeat(129), "data": 1 }), 400, "topic"),
-        ("push", json!({ "user": "ann", "data": "x".repeat(1 << 20) }), 413, "data"),
-        ("push", json!({ "session": receiver.session, "data": 1, "ack": "client" }), 400, "ack"),
+        (
+            "push",
+            json!({ "user": "ann", "topic": "room", "data": 1 }),
+            400,
+            "exactly one",
+        ),
+        (
+            "push",
+            json!({ "user": "ann", "data": 1, "device": "web" }),
+            400,
+            "devices",
+        ),
+        (
+            "push",
+            json!({ "topic": "x".repeat(129), "data": 1 }),
+            400,
+            "topic",
+        ),
+        (
+            "push",
+            json!({ "user": "ann", "data": "x".repeat(1 << 20) }),
+            413,
+            "data",
+        ),
+        (
+            "push",
+            json!({ "session": receiver.session, "data": 1, "ack": "client" }),
+            400,
+            "ack",
+        ),
         ("push", json!({ "user": "ann", "data": 1 }), 404, "offline"),
         ("sync", json!({ "ops": [{ "op": "jump" }] }), 400, "jump"),
         ("attach", json!({}), 400, "attach"),
     ] {
         let (got, answer) = stream.request(kind, body).await;
-        assert!(got == status && answer.to_string().contains(cause), "{kind} {cause}: {got} {answer}");
+        assert!(
+            got == status && answer.to_string().contains(cause),
+            "{kind} {cause}: {got} {answer}"
+        );
     }
 
     receiver.register(&["ann"], &[]).await;
@@ -38,7 +71,11 @@ async fn a_wrong_request_fails_alone_and_names_its_cause() {
     }
     for _ in 0..1024 {
         let seq = receiver.frame("deliver").await["seq"].take();
-        receiver.send(Message::text(json!({ "type": "ack", "seq": seq }).to_string())).await;
+        receiver
+            .send(Message::text(
+                json!({ "type": "ack", "seq": seq }).to_string(),
+            ))
+            .await;
     }
     assert_eq!(stream.request("push", push).await.0, 429);
     stream.sync(json!({})).await;
@@ -67,10 +104,21 @@ async fn a_malformed_frame_closes_its_stream_and_leaves_the_session() {
 async fn a_sync_takes_as_many_short_operations_as_over_http() {
     let cluster = Cluster::start(1, 1).await;
     let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
-    let unregister =
-        |count| (0..count).map(|serial| json!({ "op": "unregister", "serial": serial })).collect::<Vec<_>>();
+    let unregister = |count| {
+        (0..count)
+            .map(|serial| json!({ "op": "unregister", "serial": serial }))
+            .collect::<Vec<_>>()
+    };
 
-    let answer = stream.sync(json!({ "seq": 1, "ops": unregister(4096) })).await;
+    let answer = stream
+        .sync(json!({ "seq": 1, "ops": unregister(4096) }))
+        .await;
     assert_eq!(answer["results"].as_array().unwrap().len(), 4096);
-    assert_eq!(stream.request("sync", json!({ "seq": 2, "ops": unregister(4097) })).await.0, 413);
+    assert_eq!(
+        stream
+            .request("sync", json!({ "seq": 2, "ops": unregister(4097) }))
+            .await
+            .0,
+        413
+    );
 }

@@ -15,20 +15,34 @@ async fn a_native_client_sees_the_members_of_a_process_come_and_go() {
     let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
     let ann = stream.register(&["ann"], &["room"]).await;
     let mut viewer = cluster.connect("gw-2", "bob").await;
-    viewer.send(json!({ "type": "subscribe", "id": 1, "topics": ["room"], "presence": true })).await;
+    viewer
+        .send(json!({ "type": "subscribe", "id": 1, "topics": ["room"], "presence": true }))
+        .await;
     viewer.frame("ok").await;
-    let members =
-        json!([{ "serial": 1, "user": "ann", "meta": { "mood": "fine" } }, { "serial": 2, "user": "\u{1f}x" }]);
+    let members = json!([{ "serial": 1, "user": "ann", "meta": { "mood": "fine" } }, { "serial": 2, "user": "\u{1f}x" }]);
     let mut query = stream.frame("query").await;
     // The gateway repeats a query that was not answered in time.
     while query["body"]["known"] != 7 {
-        stream.answer(&query, json!({ "members": members, "more": false, "count": 2, "version": 7 })).await;
+        stream
+            .answer(
+                &query,
+                json!({ "members": members, "more": false, "count": 2, "version": 7 }),
+            )
+            .await;
         query = stream.frame("query").await;
     }
     let id = ann[0].as_str().unwrap();
     let shown = presence_with(&mut viewer, &["state", "joins"], id).await;
-    assert_eq!((&shown["user"], &shown["meta"]), (&json!("ann"), &json!({ "mood": "fine" })));
-    stream.answer(&query, json!({ "members": [], "more": false, "count": 0, "version": 0 })).await;
+    assert_eq!(
+        (&shown["user"], &shown["meta"]),
+        (&json!("ann"), &json!({ "mood": "fine" }))
+    );
+    stream
+        .answer(
+            &query,
+            json!({ "members": [], "more": false, "count": 0, "version": 0 }),
+        )
+        .await;
     presence_with(&mut viewer, &["leaves"], id).await;
 }
 
@@ -36,27 +50,40 @@ async fn a_native_client_sees_the_members_of_a_process_come_and_go() {
 /// its gateway waits for a change.
 async fn watch(cluster: &Cluster, gateway: &str, stream: &mut Stream) -> Socket {
     let mut viewer = cluster.connect(gateway, "bob").await;
-    viewer.send(json!({ "type": "subscribe", "topics": ["room"], "presence": true })).await;
+    viewer
+        .send(json!({ "type": "subscribe", "topics": ["room"], "presence": true }))
+        .await;
     report_ann(stream).await;
     viewer
 }
 
 async fn report_ann(stream: &mut Stream) {
     let query = stream.frame("query").await;
-    stream.report_members(query, &[json!({ "serial": 1, "user": "ann", "meta": { "mood": "fine" } })], 7).await;
+    stream
+        .report_members(
+            query,
+            &[json!({ "serial": 1, "user": "ann", "meta": { "mood": "fine" } })],
+            7,
+        )
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn metadata_of_a_service_reaches_the_presence_of_a_client_of_a_process() {
     let mut cluster = Cluster::start(1, 1).await;
-    cluster.start_gateway_with("gw-2", &["--replica", "lru:1"]).await;
+    cluster
+        .start_gateway_with("gw-2", &["--replica", "lru:1"])
+        .await;
     cluster.wait_ready().await;
     let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
     let ann = stream.register(&["ann"], &["room"]).await;
     let id = ann[0].as_str().unwrap();
     let set_meta = async |meta: &Value| {
         let path = format!("/v1/connections/{id}/meta");
-        let answer = cluster.http.send(Method::PUT, &cluster.node(1).api(), &path, &[], Some(meta)).await;
+        let answer = cluster
+            .http
+            .send(Method::PUT, &cluster.node(1).api(), &path, &[], Some(meta))
+            .await;
         assert_eq!(answer.unwrap().status, 200);
     };
 
@@ -72,7 +99,10 @@ async fn metadata_of_a_service_reaches_the_presence_of_a_client_of_a_process() {
     // Another user takes the one place of the partial replica.
     cluster.user(&cluster.gateway("gw-2").api(), "bob").await;
     let late = json!({ "mood": "late" });
-    for (meta, shown) in [(&late, &late), (&json!({ "mood": "x".repeat(600) }), &Value::Null)] {
+    for (meta, shown) in [
+        (&late, &late),
+        (&json!({ "mood": "x".repeat(600) }), &Value::Null),
+    ] {
         set_meta(meta).await;
         for viewer in &mut viewers {
             assert_eq!(&presence_with(viewer, &["joins"], id).await["meta"], shown);
@@ -110,80 +140,167 @@ async fn presence_with(viewer: &mut Socket, fields: &[&str], id: &str) -> Value 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_subscriber_of_a_list_of_topics_gets_one_copy_at_every_kind_of_gateway() {
     let (cluster, mut inbox) = (Cluster::start(1, 1).await, Inbox::open().await);
-    let (api, mut stream) = (cluster.node(1).api(), Stream::start(&cluster, "gw-1", "chat").await);
+    let (api, mut stream) = (
+        cluster.node(1).api(),
+        Stream::start(&cluster, "gw-1", "chat").await,
+    );
     stream.register(&["ann"], &["c", "a"]).await;
     let custom = json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": inbox.url });
     let session = cluster.http.post(&api, "/v1/sessions", custom).await.body["session"].take();
     let join = json!({ "seq": 1, "ops": [{ "op": "join", "topics": ["b", "c"] }] });
-    cluster.http.post(&api, &format!("/v1/sessions/{}/batch", session.as_str().unwrap()), join).await;
+    cluster
+        .http
+        .post(
+            &api,
+            &format!("/v1/sessions/{}/batch", session.as_str().unwrap()),
+            join,
+        )
+        .await;
     let mut clients = Vec::new();
     for (topics, first) in [("a,b,c", "a"), ("c,b", "b"), ("c", "c")] {
-        clients.push((cluster.connect("gw-1", &format!("{first}&topics={topics}")).await, first));
+        clients.push((
+            cluster
+                .connect("gw-1", &format!("{first}&topics={topics}"))
+                .await,
+            first,
+        ));
     }
 
     for n in 0..2 {
-        let body = json!({ "topics": ["a", "b", "none", "a", "c"], "data": n, "timeout_ms": LONG_MS });
+        let body =
+            json!({ "topics": ["a", "b", "none", "a", "c"], "data": n, "timeout_ms": LONG_MS });
         let push = cluster.begin(&api, "/v1/topics:push", body);
         assert_eq!(stream.take().await["topics"], json!(["a", "c"]));
         for (topic, except) in [("b", Value::Null), ("c", json!(["b"]))] {
             let request = inbox.next().await;
-            assert_eq!((&request.json()["topic"], &request.json()["except_topics"]), (&json!(topic), &except));
+            assert_eq!(
+                (&request.json()["topic"], &request.json()["except_topics"]),
+                (&json!(topic), &except)
+            );
             request.answer(r#"{"delivered":10}"#);
         }
         let response = push.body().await;
         assert_eq!(response["delivered"], 24);
         for (client, first) in &mut clients {
             let frame = client.frame("push").await;
-            assert_eq!((&frame["topic"], &frame["data"]), (&json!(first), &json!(n)));
+            assert_eq!(
+                (&frame["topic"], &frame["data"]),
+                (&json!(first), &json!(n))
+            );
             assert_eq!(frame["id"], response["id"]);
         }
     }
     let many: Vec<_> = (0..257).map(|n| n.to_string()).collect();
-    for (topics, store, status) in
-        [(json!(["none"]), false, 404), (json!([]), false, 400), (json!(many), false, 400), (json!(["a"]), true, 400)]
-    {
+    for (topics, store, status) in [
+        (json!(["none"]), false, 404),
+        (json!([]), false, 400),
+        (json!(many), false, 400),
+        (json!(["a"]), true, 400),
+    ] {
         let body = json!({ "topics": topics, "data": 1, "store": store });
-        assert_eq!(cluster.http.post(&api, "/v1/topics:push", body).await.status, status, "{topics}");
+        assert_eq!(
+            cluster
+                .http
+                .post(&api, "/v1/topics:push", body)
+                .await
+                .status,
+            status,
+            "{topics}"
+        );
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_process_of_an_app_has_only_its_names_and_ends_with_its_key() {
     let cluster = Cluster::start_secured(1, 1).await;
-    let (api, carrier, shop) =
-        (cluster.node(1).api(), cluster.gateway("gw-1").api(), create_app(&cluster, "shop").await);
+    let (api, carrier, shop) = (
+        cluster.node(1).api(),
+        cluster.gateway("gw-1").api(),
+        create_app(&cluster, "shop").await,
+    );
     let key = json!({ "name": "server", "roles": ["gateway"], "app": "shop" });
     let key = cluster.http.post(&api, "/v1/keys", key).await.body["key"].take();
     cluster.user(&carrier, "nobody").await;
-    let mut of_shop = Stream::try_open(&carrier, key.as_str()).await.unwrap().attached("chat", 1, None).await;
+    let mut of_shop = Stream::try_open(&carrier, key.as_str())
+        .await
+        .unwrap()
+        .attached("chat", 1, None)
+        .await;
     let mut of_default = Stream::start(&cluster, "gw-1", "chat").await;
     of_shop.register(&["ann"], &["room"]).await;
     of_default.register(&["ann"], &["room"]).await;
     let foreign = json!({ "seq": 2, "ops": [{ "op": "register", "serial": 2, "user": "\u{1f}shop\u{1f}bob" }, { "op": "join", "topics": [""] }] });
     for stream in [&mut of_shop, &mut of_default] {
         let results = stream.sync(foreign.clone()).await["results"].take();
-        assert!(results.as_array().unwrap().iter().all(|result| result["error"]["code"] == "bad_request"), "{results}");
+        assert!(
+            results
+                .as_array()
+                .unwrap()
+                .iter()
+                .all(|result| result["error"]["code"] == "bad_request"),
+            "{results}"
+        );
     }
-    assert_eq!(of_shop.request("push", json!({ "user": "ann", "data": 1 })).await.0, 403);
+    assert_eq!(
+        of_shop
+            .request("push", json!({ "user": "ann", "data": 1 }))
+            .await
+            .0,
+        403
+    );
 
-    let to_sessions = [&of_shop, &of_default].map(|stream| format!("/v1/sessions/{}/push", stream.session));
-    for (n, (http, stream)) in [(&shop, &mut of_shop), (&cluster.http, &mut of_default)].into_iter().enumerate() {
+    let to_sessions =
+        [&of_shop, &of_default].map(|stream| format!("/v1/sessions/{}/push", stream.session));
+    for (n, (http, stream)) in [(&shop, &mut of_shop), (&cluster.http, &mut of_default)]
+        .into_iter()
+        .enumerate()
+    {
         let body = json!({ "data": n, "timeout_ms": LONG_MS });
-        assert_eq!(http.post(&api, &to_sessions[1 - n], body.clone()).await.status, 404);
-        for path in ["/v1/users/ann/push", "/v1/topics/room/push", "/v1/broadcast", &to_sessions[n]] {
+        assert_eq!(
+            http.post(&api, &to_sessions[1 - n], body.clone())
+                .await
+                .status,
+            404
+        );
+        for path in [
+            "/v1/users/ann/push",
+            "/v1/topics/room/push",
+            "/v1/broadcast",
+            &to_sessions[n],
+        ] {
             let (pushed, got) = tokio::join!(http.post(&api, path, body.clone()), stream.take());
-            assert_eq!((&pushed.body["delivered"], &got["data"]), (&json!(1), &json!(n)), "{path}");
+            assert_eq!(
+                (&pushed.body["delivered"], &got["data"]),
+                (&json!(1), &json!(n)),
+                "{path}"
+            );
             assert!(!got.to_string().contains("shop"), "{got}");
         }
     }
     let gateways = shop.get(&api, "/v1/gateways").await.body["gateways"].take();
-    let names: Vec<_> = gateways.as_array().unwrap().iter().map(|gateway| gateway["id"].as_str().unwrap()).collect();
+    let names: Vec<_> = gateways
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|gateway| gateway["id"].as_str().unwrap())
+        .collect();
     assert_eq!(names, ["gw-1", "shop:chat"]);
 
-    let revoked = cluster.http.send(Method::DELETE, &api, "/v1/keys/server?app=shop", &[], None).await;
+    let revoked = cluster
+        .http
+        .send(Method::DELETE, &api, "/v1/keys/server?app=shop", &[], None)
+        .await;
     assert!(revoked.unwrap().status < 300);
     assert_eq!(of_shop.closed().await, Some(4401));
-    let is_offline = async || (shop.get(&api, "/v1/users/ann").await.body["online"] == false).then_some(());
+    let is_offline =
+        async || (shop.get(&api, "/v1/users/ann").await.body["online"] == false).then_some(());
     eventually("the user of the app is offline", is_offline).await;
-    assert_eq!(Stream::try_open(&carrier, key.as_str()).await.err().unwrap().0, 401);
+    assert_eq!(
+        Stream::try_open(&carrier, key.as_str())
+            .await
+            .err()
+            .unwrap()
+            .0,
+        401
+    );
 }

@@ -14,7 +14,9 @@ use crate::harness::{Cluster, Events};
 async fn start(flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(1, 0).await;
     for gateway in ["gw-1", "gw-2"] {
-        cluster.start_gateway_with(gateway, &[&["--lease", "30s"], flags].concat()).await;
+        cluster
+            .start_gateway_with(gateway, &[&["--lease", "30s"], flags].concat())
+            .await;
     }
     cluster.wait_ready().await;
     cluster
@@ -30,7 +32,10 @@ async fn enter(cluster: &Cluster, gateway: &str, query: &str) -> Events {
 /// Pushes to a target such as `users/alice`, and returns the answer.
 async fn push(cluster: &Cluster, target: &str, body: Value) -> Value {
     let path = format!("/v1/{target}/push?consistency=linearizable");
-    let answer = cluster.http.post(&cluster.gateway("gw-2").api(), &path, body).await;
+    let answer = cluster
+        .http
+        .post(&cluster.gateway("gw-2").api(), &path, body)
+        .await;
     assert!(answer.status < 300, "{answer:?}");
     answer.body
 }

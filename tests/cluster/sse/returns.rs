@@ -14,16 +14,28 @@ const ROOM: &str = "topics/room:7";
 
 /// Subscribes or unsubscribes `ann` as her service does, until her only connection has the change.
 async fn change(cluster: &Cluster, verb: &str, topics: &[&str]) {
-    let (api, path) = (cluster.gateway("gw-2").api(), format!("/v1/users/ann/{verb}"));
+    let (api, path) = (
+        cluster.gateway("gw-2").api(),
+        format!("/v1/users/ann/{verb}"),
+    );
     eventually("the service reaches her", async || {
-        let answer = cluster.http.post(&api, &path, json!({ "topics": topics })).await;
+        let answer = cluster
+            .http
+            .post(&api, &path, json!({ "topics": topics }))
+            .await;
         (answer.body["connections"].as_u64() > Some(0)).then_some(())
     })
     .await;
 }
 
 /// Reconnects at a gateway, and checks whether the client has resumed.
-async fn return_to(cluster: &Cluster, gateway: &str, events: Events, query: &str, resumes: bool) -> Events {
+async fn return_to(
+    cluster: &Cluster,
+    gateway: &str,
+    events: Events,
+    query: &str,
+    resumes: bool,
+) -> Events {
     let mut events = events.reopen(cluster.gateway(gateway), query).await;
     assert_eq!(events.frame("welcome").await["resumed"], resumes);
     events
@@ -75,12 +87,18 @@ async fn a_topic_from_a_service_continues_after_the_death_of_the_gateway() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_position_outlasts_connections_without_the_topic_also_from_the_last_release() {
-    let Some(released) = released_program("ab09c496") else { return };
+    let Some(released) = released_program("ab09c496") else {
+        return;
+    };
     let mut cluster = Cluster::start(1, 0).await;
     let program = std::mem::replace(&mut cluster.program, released);
-    cluster.start_gateway_with("gw-1", &["--lease", "30s"]).await;
+    cluster
+        .start_gateway_with("gw-1", &["--lease", "30s"])
+        .await;
     cluster.program = program;
-    cluster.start_gateway_with("gw-2", &["--lease", "30s"]).await;
+    cluster
+        .start_gateway_with("gw-2", &["--lease", "30s"])
+        .await;
     cluster.wait_ready().await;
     add_rule(&cluster).await;
     let mut events = miss_a_message(&mut cluster).await;
@@ -96,14 +114,22 @@ async fn a_client_that_has_read_only_its_welcome_misses_nothing() {
     let events = enter(&cluster, "gw-1", query).await;
     change(&cluster, "subscribe", &["room:8"]).await;
     kill_first_gateway(&mut cluster);
-    for (number, target) in [(1, ROOM), (2, "users/ann"), (3, "users/ann"), (4, "topics/room:8")] {
+    for (number, target) in [
+        (1, ROOM),
+        (2, "users/ann"),
+        (3, "users/ann"),
+        (4, "topics/room:8"),
+    ] {
         store(&cluster, target, number).await;
     }
     let events = return_to(&cluster, "gw-2", events, query, false).await;
     // Neither the id nor this connection knows of the topic from the service.
     let mut events = return_to(&cluster, "gw-2", events, query, true).await;
     change(&cluster, "subscribe", &["room:8"]).await;
-    assert_eq!(caught_up(&mut events, 3).await, json!({ "inbox": [2, 3], "room:7": [1], "room:8": ["no_position"] }));
+    assert_eq!(
+        caught_up(&mut events, 3).await,
+        json!({ "inbox": [2, 3], "room:7": [1], "room:8": ["no_position"] })
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -119,7 +145,10 @@ async fn a_rule_that_came_while_the_client_was_away_is_a_gap() {
     let mut events = return_to(&cluster, "gw-2", events, query, false).await;
     change(&cluster, "subscribe", &["room:8"]).await;
     let gap = ["no_position"];
-    assert_eq!(caught_up(&mut events, 3).await, json!({ "inbox": gap, "room:7": gap, "room:8": gap }));
+    assert_eq!(
+        caught_up(&mut events, 3).await,
+        json!({ "inbox": gap, "room:7": gap, "room:8": gap })
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -127,7 +156,10 @@ async fn a_new_rule_gives_a_connected_client_its_position_within_a_heartbeat() {
     let (mut cluster, query) = (start(&[]).await, "user=ann&topics=room:7&heartbeat_ms=1000");
     let mut events = enter(&cluster, "gw-1", query).await;
     add_rule(&cluster).await;
-    assert_eq!(caught_up(&mut events, 2).await, json!({ "inbox": ["no_position"], "room:7": ["no_position"] }));
+    assert_eq!(
+        caught_up(&mut events, 2).await,
+        json!({ "inbox": ["no_position"], "room:7": ["no_position"] })
+    );
     kill_first_gateway(&mut cluster);
     store(&cluster, ROOM, 1).await;
     let mut events = return_to(&cluster, "gw-2", events, query, false).await;
@@ -138,13 +170,24 @@ async fn a_new_rule_gives_a_connected_client_its_position_within_a_heartbeat() {
 async fn a_store_that_was_away_at_the_start_is_a_gap_also_before_the_last_messages() {
     let mut cluster = Cluster::start(3, 0).await;
     for gateway in ["gw-1", "gw-2"] {
-        cluster.start_gateway_with(gateway, &["--lease", "30s"]).await;
+        cluster
+            .start_gateway_with(gateway, &["--lease", "30s"])
+            .await;
     }
     cluster.wait_ready().await;
     add_rule(&cluster).await;
     let api = cluster.gateway("gw-2").api();
-    let host = cluster.http.send(Method::GET, &api, "/v1/message-store", &[], None).await.unwrap().body["node"].clone();
-    let (host, query) = (host.as_u64().unwrap(), "user=ann&topics=room:7&inbox_last=1");
+    let host = cluster
+        .http
+        .send(Method::GET, &api, "/v1/message-store", &[], None)
+        .await
+        .unwrap()
+        .body["node"]
+        .clone();
+    let (host, query) = (
+        host.as_u64().unwrap(),
+        "user=ann&topics=room:7&inbox_last=1",
+    );
     cluster.transfer_leader(host % 3 + 1).await;
     cluster.nodes.get_mut(&host).unwrap().kill();
     let events = enter(&cluster, "gw-1", query).await;
@@ -155,7 +198,10 @@ async fn a_store_that_was_away_at_the_start_is_a_gap_also_before_the_last_messag
         store(&cluster, target, number).await;
     }
     let mut events = return_to(&cluster, "gw-2", events, query, false).await;
-    assert_eq!(caught_up(&mut events, 2).await, json!({ "inbox": ["no_position", 3], "room:7": ["no_position"] }));
+    assert_eq!(
+        caught_up(&mut events, 2).await,
+        json!({ "inbox": ["no_position", 3], "room:7": ["no_position"] })
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -174,7 +220,11 @@ async fn topics_from_a_service_without_a_place_in_the_id_get_a_gap() {
     change(&cluster, "subscribe", &rooms).await;
     let got = catch_up(&mut events, 21).await;
     let count = |only: Value| got.values().filter(|all| **all == [only.clone()]).count();
-    assert_eq!((count(json!(1)), count(json!("no_position")), got.len()), (16, 4, 20), "{got:?}");
+    assert_eq!(
+        (count(json!(1)), count(json!("no_position")), got.len()),
+        (16, 4, 20),
+        "{got:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

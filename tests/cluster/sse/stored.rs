@@ -20,13 +20,26 @@ pub(super) async fn add_rule(cluster: &Cluster) {
     let rule = json!({ "users": ["*"], "topics": ["room:*"] });
     eventually("the rule is accepted", async || {
         let api = cluster.node(1).api();
-        let put = cluster.http.send(Method::PUT, &api, "/v1/message-rules/all", &[], Some(&rule)).await.unwrap();
+        let put = cluster
+            .http
+            .send(Method::PUT, &api, "/v1/message-rules/all", &[], Some(&rule))
+            .await
+            .unwrap();
         (put.status < 300).then_some(())
     })
     .await;
     eventually("the store works", async || {
-        let (api, body) = (cluster.gateway("gw-2").api(), json!({ "data": 0, "store": true }));
-        (cluster.http.post(&api, "/v1/users/nobody/push", body).await.status == 202).then_some(())
+        let (api, body) = (
+            cluster.gateway("gw-2").api(),
+            json!({ "data": 0, "store": true }),
+        );
+        (cluster
+            .http
+            .post(&api, "/v1/users/nobody/push", body)
+            .await
+            .status
+            == 202)
+            .then_some(())
     })
     .await;
 }
@@ -54,12 +67,18 @@ pub(super) async fn catch_up(events: &mut Events, streams: usize) -> BTreeMap<St
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stored_messages_come_once_after_a_kill_and_after_a_cut_at_any_event() {
     // The name of the topic would fit into no header.
-    let (query, room) = ("user=alice&topics=room:%E2%98%83.~&last=5&inbox_last=5", "topics/room:%E2%98%83.~");
+    let (query, room) = (
+        "user=alice&topics=room:%E2%98%83.~&last=5&inbox_last=5",
+        "topics/room:%E2%98%83.~",
+    );
     let mut cluster = start_storing().await;
     store(&cluster, room, 1).await;
     store(&cluster, "users/alice", 1).await;
     let mut events = enter(&cluster, "gw-1", query).await;
-    assert_eq!(json!(catch_up(&mut events, 2).await), json!({ "inbox": [1], "room:☃.~": [1] }));
+    assert_eq!(
+        json!(catch_up(&mut events, 2).await),
+        json!({ "inbox": [1], "room:☃.~": [1] })
+    );
     cluster.gateways.get_mut("gw-1").unwrap().kill();
     for number in 2..=4 {
         store(&cluster, room, number).await;
@@ -77,9 +96,14 @@ async fn stored_messages_come_once_after_a_kill_and_after_a_cut_at_any_event() {
             frame = events.next().await.unwrap();
         }
         assert_eq!(frame["type"], "push", "{frame}");
-        got.entry(frame["topic"].as_str().unwrap_or("inbox").to_owned()).or_default().push(frame["data"].clone());
+        got.entry(frame["topic"].as_str().unwrap_or("inbox").to_owned())
+            .or_default()
+            .push(frame["data"].clone());
     }
-    assert_eq!(json!(got), json!({ "inbox": [2, 3, 4], "room:☃.~": [2, 3, 4] }));
+    assert_eq!(
+        json!(got),
+        json!({ "inbox": [2, 3, 4], "room:☃.~": [2, 3, 4] })
+    );
     events = events.reopen(cluster.gateway("gw-2"), query).await;
     events.frame("welcome").await;
     assert_eq!(json!(catch_up(&mut events, 2).await), json!({}));
@@ -100,5 +124,9 @@ async fn a_stream_without_a_place_in_the_id_gets_a_gap() {
     events.frame("welcome").await;
     let got = catch_up(&mut events, 21).await;
     let count = |only: Value| got.values().filter(|all| **all == [only.clone()]).count();
-    assert_eq!((count(json!(1)), count(json!("invalid_position")), got.len()), (16, 4, 20), "{got:?}");
+    assert_eq!(
+        (count(json!(1)), count(json!("invalid_position")), got.len()),
+        (16, 4, 20),
+        "{got:?}"
+    );
 }

@@ -11,7 +11,9 @@ use crate::harness::{Cluster, eventually};
 async fn repeat_after_eviction(policy: &str) {
     let mut cluster = Cluster::found(1);
     let lines = format!("maxmemory 6mb\nmaxmemory-policy {policy}");
-    let Some(redis) = Redis::start(&cluster, PORT, &lines, None).await else { return };
+    let Some(redis) = Redis::start(&cluster, PORT, &lines, None).await else {
+        return;
+    };
     cluster.environment.push(redis.setting("sender"));
     cluster.start_all(&[], 1).await;
     open_store(&cluster).await;
@@ -21,7 +23,14 @@ async fn repeat_after_eviction(policy: &str) {
     let first = store(&cluster, &api, "ann", "k1").await;
     for round in 0..20 {
         let users: Vec<_> = (0..20).map(|nth| format!("other-{round}-{nth}")).collect();
-        cluster.http.post(&api, "/v1/users:push", json!({ "users": users, "data": large, "store": true })).await;
+        cluster
+            .http
+            .post(
+                &api,
+                "/v1/users:push",
+                json!({ "users": users, "data": large, "store": true }),
+            )
+            .await;
         store(&cluster, &api, "ann", &round.to_string()).await;
     }
     assert!(redis.figure("evicted_keys").await > Some(0), "{policy}");
@@ -41,10 +50,16 @@ async fn repeat_after_eviction(policy: &str) {
     }
     // Other policies may take the head of a stream before the messages of others.
     let may_repeat = has_gap && policy != "volatile-ttl";
-    assert!(may_repeat || (copies, &again) == (1, &first), "{policy}: {copies} copies, at {first} and {again}");
+    assert!(
+        may_repeat || (copies, &again) == (1, &first),
+        "{policy}: {copies} copies, at {first} and {again}"
+    );
     for process in [cluster.node(1), cluster.gateway("gw-1")] {
         let warns = |line: &str| line.contains("maxmemory-policy") && line.contains(policy);
-        eventually("the log warns", async || process.log().lines().any(warns).then_some(())).await;
+        eventually("the log warns", async || {
+            process.log().lines().any(warns).then_some(())
+        })
+        .await;
     }
 }
 

@@ -19,7 +19,8 @@ async fn start(lines: &str) -> Option<(Cluster, Redis)> {
 
 /// Gives the address to another master. Open connections stay, except that of the reader.
 async fn hand_over(from: &Redis, spare_port: u16, to: &Redis) {
-    from.ask::<()>(&format!("CONFIG SET port {spare_port}")).await;
+    from.ask::<()>(&format!("CONFIG SET port {spare_port}"))
+        .await;
     to.ask::<()>(&format!("CONFIG SET port {PORT}")).await;
     from.ask::<()>("CLIENT KILL USER reader").await;
 }
@@ -38,10 +39,20 @@ async fn expect_message_or_gap(cluster: &Cluster, since: &str, text: &str) {
 /// Returns the new master, and a position that the reader had there before the push.
 async fn push_during_failover(cluster: &Cluster, former: &Redis) -> (Redis, String) {
     let [sender, reader] = ["gw-1", "gw-2"].map(|name| cluster.gateway(name).api());
-    let next = Redis::start(cluster, PORT + 1, &format!("replicaof {} {PORT}", former.ip), None).await.unwrap();
+    let next = Redis::start(
+        cluster,
+        PORT + 1,
+        &format!("replicaof {} {PORT}", former.ip),
+        None,
+    )
+    .await
+    .unwrap();
     store(cluster, &sender, "ann", "kept").await;
     let has_all = async || next.try_count("*:list").await == Some(1);
-    eventually("the replica has the message", async || has_all().await.then_some(())).await;
+    eventually("the replica has the message", async || {
+        has_all().await.then_some(())
+    })
+    .await;
     next.ask::<()>("REPLICAOF NO ONE").await;
     hand_over(former, PORT + 2, &next).await;
     let since = position(&read(cluster, &reader, "last=0").await);
@@ -51,19 +62,38 @@ async fn push_during_failover(cluster: &Cluster, former: &Redis) -> (Redis, Stri
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_push_to_a_master_that_is_demoted_afterwards_ends_in_a_gap() {
-    let Some((cluster, former)) = start("").await else { return };
+    let Some((cluster, former)) = start("").await else {
+        return;
+    };
     let (next, since) = push_during_failover(&cluster, &former).await;
-    former.ask::<()>(&format!("REPLICAOF {} {PORT}", next.ip)).await;
+    former
+        .ask::<()>(&format!("REPLICAOF {} {PORT}", next.ip))
+        .await;
     expect_message_or_gap(&cluster, &since, "late").await;
-    assert_eq!(texts(&read(&cluster, &cluster.gateway("gw-2").api(), "last=9").await)[0], "kept");
+    assert_eq!(
+        texts(&read(&cluster, &cluster.gateway("gw-2").api(), "last=9").await)[0],
+        "kept"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_push_to_a_former_master_ends_in_a_gap_although_its_sender_has_died() {
-    let Some((mut cluster, former)) = start("").await else { return };
+    let Some((mut cluster, former)) = start("").await else {
+        return;
+    };
     // The node has stored and read nothing, and is the only witness that survives.
-    let is_connected = async || former.ask::<String>("CLIENT LIST").await.matches("user=sender").count() >= 2;
-    eventually("the idle node is connected", async || is_connected().await.then_some(())).await;
+    let is_connected = async || {
+        former
+            .ask::<String>("CLIENT LIST")
+            .await
+            .matches("user=sender")
+            .count()
+            >= 2
+    };
+    eventually("the idle node is connected", async || {
+        is_connected().await.then_some(())
+    })
+    .await;
     let (_next, since) = push_during_failover(&cluster, &former).await;
     cluster.gateways.get_mut("gw-1").unwrap().kill();
     drop(former);
@@ -72,7 +102,9 @@ async fn a_push_to_a_former_master_ends_in_a_gap_although_its_sender_has_died() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn processes_that_are_split_between_two_masters_follow_the_address_there_and_back() {
-    let Some((cluster, former)) = start("").await else { return };
+    let Some((cluster, former)) = start("").await else {
+        return;
+    };
     let [sender, reader] = ["gw-1", "gw-2"].map(|name| cluster.gateway(name).api());
     let (next, since) = push_during_failover(&cluster, &former).await;
     expect_message_or_gap(&cluster, &since, "late").await;
@@ -89,7 +121,9 @@ async fn processes_that_are_split_between_two_masters_follow_the_address_there_a
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rollback_of_a_running_server_shows_as_a_gap() {
-    let Some((cluster, redis)) = start("enable-debug-command yes").await else { return };
+    let Some((cluster, redis)) = start("enable-debug-command yes").await else {
+        return;
+    };
     let sender = cluster.gateway("gw-1").api();
     let since = store(&cluster, &sender, "ann", "kept").await;
     redis.ask::<()>("SAVE").await;
@@ -97,13 +131,18 @@ async fn a_rollback_of_a_running_server_shows_as_a_gap() {
     redis.ask::<()>("DEBUG RELOAD NOSAVE").await;
     expect_message_or_gap(&cluster, &since, "lost").await;
 
-    let (since, mut dumps) = (store(&cluster, &sender, "ann", "kept, too").await, Vec::new());
+    let (since, mut dumps) = (
+        store(&cluster, &sender, "ann", "kept, too").await,
+        Vec::new(),
+    );
     for key in redis.ask::<Vec<String>>("KEYS *").await {
         dumps.push((redis.ask::<Vec<u8>>(&format!("DUMP {key}")).await, key));
     }
     store(&cluster, &sender, "ann", "lost, too").await;
     for (dump, key) in dumps {
-        redis.send::<()>(&[b"RESTORE", key.as_bytes(), b"0", &dump, b"REPLACE"]).await;
+        redis
+            .send::<()>(&[b"RESTORE", key.as_bytes(), b"0", &dump, b"REPLACE"])
+            .await;
     }
     expect_message_or_gap(&cluster, &since, "lost, too").await;
 }

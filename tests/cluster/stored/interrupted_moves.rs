@@ -19,28 +19,55 @@ const MESSAGES: usize = 20;
 
 async fn fill(cluster: &Cluster) {
     for _ in 0..MESSAGES {
-        push(&cluster.http, &cluster.gateway("gw-1").api(), "x".repeat(400_000)).await;
+        push(
+            &cluster.http,
+            &cluster.gateway("gw-1").api(),
+            "x".repeat(400_000),
+        )
+        .await;
     }
 }
 
 async fn assert_whole(cluster: &Cluster) {
     let api = cluster.gateway("gw-1").api();
-    let list = async || Some(cluster.verb(&["messages", "streams", "-ojson", "--api", &api]).await);
+    let list = async || {
+        Some(
+            cluster
+                .verb(&["messages", "streams", "-ojson", "--api", &api])
+                .await,
+        )
+    };
 
-    let listed = eventually("the store answers", async || list().await.filter(|listed| listed.code == 0)).await;
-    assert_eq!(listed.json()["streams"][0]["messages"], MESSAGES, "{listed:?}");
+    let listed = eventually("the store answers", async || {
+        list().await.filter(|listed| listed.code == 0)
+    })
+    .await;
+    assert_eq!(
+        listed.json()["streams"][0]["messages"],
+        MESSAGES,
+        "{listed:?}"
+    );
 }
 
 /// Starts a command at the gateway, and waits until this node copies its store once more.
 async fn begin(cluster: &Cluster, node: u64, line: &str) -> JoinSet<CommandOutput> {
-    let copies = || cluster.node(node).log().matches("copying the message store").count();
+    let copies = || {
+        cluster
+            .node(node)
+            .log()
+            .matches("copying the message store")
+            .count()
+    };
     let before = copies();
 
     let line = format!("{line} --api {}", cluster.gateway("gw-1").api());
     let mut command = JoinSet::new();
     command.spawn(async move { verb(&line.split(' ').collect::<Vec<_>>(), &[]).await });
 
-    eventually("the copy begins", async || (copies() > before).then_some(())).await;
+    eventually("the copy begins", async || {
+        (copies() > before).then_some(())
+    })
+    .await;
     command
 }
 
@@ -48,7 +75,9 @@ async fn begin(cluster: &Cluster, node: u64, line: &str) -> JoinSet<CommandOutpu
 async fn pause_during(cluster: &Cluster, node: u64, line: &str) {
     let mut command = begin(cluster, node, line).await;
     cluster.node(node).freeze();
-    let early = tokio::time::timeout(GIVEN_UP_AFTER, command.join_next()).await.ok();
+    let early = tokio::time::timeout(GIVEN_UP_AFTER, command.join_next())
+        .await
+        .ok();
     cluster.node(node).thaw();
 
     let done = match early {
@@ -57,19 +86,32 @@ async fn pause_during(cluster: &Cluster, node: u64, line: &str) {
     };
     let done = done.unwrap().unwrap();
     assert_whole(cluster).await;
-    assert!(done.code != 0 || store_node(cluster).await != node, "{done:?}");
+    assert!(
+        done.code != 0 || store_node(cluster).await != node,
+        "{done:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_keeps_a_store_that_pauses_also_for_a_gateway_of_0_4_0() {
-    let Some(released) = released_program("bd4421c0") else { return };
+    let Some(released) = released_program("bd4421c0") else {
+        return;
+    };
     let (mut cluster, node) = three_nodes().await;
-    replace(cluster.gateways.get_mut("gw-1").unwrap(), |launch| launch.program = released).await;
+    replace(cluster.gateways.get_mut("gw-1").unwrap(), |launch| {
+        launch.program = released
+    })
+    .await;
     cluster.wait_ready().await;
     fill(&cluster).await;
     cluster.transfer_leader(node % 3 + 1).await;
 
-    pause_during(&cluster, node, &format!("messages store --node {}", node % 3 + 1)).await;
+    pause_during(
+        &cluster,
+        node,
+        &format!("messages store --node {}", node % 3 + 1),
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -95,7 +137,11 @@ async fn commands_fail_if_the_store_dies_during_its_move_and_stays_away() {
     cluster.node(4).thaw();
 
     // The leader waits 20 s for the store.
-    let done = tokio::time::timeout(2 * patience(), command.join_next()).await.unwrap().unwrap().unwrap();
+    let done = tokio::time::timeout(2 * patience(), command.join_next())
+        .await
+        .unwrap()
+        .unwrap()
+        .unwrap();
     assert_ne!(done.code, 0, "{done:?}");
     cluster.nodes.get_mut(&node).unwrap().restart().await;
     cluster.wait_ready().await;
@@ -107,7 +153,9 @@ async fn commands_fail_if_the_store_dies_during_its_move_and_stays_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_of_0_4_0_move_the_store_for_a_later_gateway() {
-    let Some(released) = released_program("bd4421c0") else { return };
+    let Some(released) = released_program("bd4421c0") else {
+        return;
+    };
     let mut cluster = Cluster::found(3);
     cluster.program = released;
     cluster.start_all(&[], 0).await;
@@ -117,7 +165,11 @@ async fn nodes_of_0_4_0_move_the_store_for_a_later_gateway() {
     fill(&cluster).await;
 
     run(&cluster, &format!("messages store --node {other}")).await;
-    assert!(run(&cluster, &format!("members remove {other}")).await.contains("with all its messages"));
+    assert!(
+        run(&cluster, &format!("members remove {other}"))
+            .await
+            .contains("with all its messages")
+    );
     assert_whole(&cluster).await;
 }
 
@@ -126,14 +178,26 @@ async fn a_node_stays_a_member_if_no_other_takes_its_store() {
     let (cluster, node) = three_nodes().await;
     fill(&cluster).await;
     for other in (1..=3).filter(|other| *other != node) {
-        std::fs::write(cluster.data_dir(other).join("messages"), "a file in the place of the folder").unwrap();
+        std::fs::write(
+            cluster.data_dir(other).join("messages"),
+            "a file in the place of the folder",
+        )
+        .unwrap();
     }
 
     let api = cluster.gateway("gw-1").api();
     let path = format!("/v1/cluster/members/{node}");
-    let refused = cluster.http.send(Method::DELETE, &api, &path, &[], None).await.unwrap();
+    let refused = cluster
+        .http
+        .send(Method::DELETE, &api, &path, &[], None)
+        .await
+        .unwrap();
     let error = &refused.body["error"];
-    assert_eq!(json!([refused.status, error["temporary"], error["applied"]]), json!([409, false, "no"]), "{error}");
+    assert_eq!(
+        json!([refused.status, error["temporary"], error["applied"]]),
+        json!([409, false, "no"]),
+        "{error}"
+    );
     assert_eq!(store_node(&cluster).await, node);
     assert_whole(&cluster).await;
 }
@@ -147,8 +211,16 @@ async fn a_caller_that_has_seen_the_store_alive_waits_for_its_return() {
     let http = cluster.http.clone();
     let api = cluster.gateway("gw-1").api();
     let path = format!("/v1/cluster/members/{node}");
-    let remove =
-        async |keeps| http.send(Method::DELETE, &api, &path, &[("switchboard-keep-messages", keeps)], None).await;
+    let remove = async |keeps| {
+        http.send(
+            Method::DELETE,
+            &api,
+            &path,
+            &[("switchboard-keep-messages", keeps)],
+            None,
+        )
+        .await
+    };
     assert_eq!(remove("perhaps").await.unwrap().status, 400);
 
     let early = tokio::time::timeout(GIVEN_UP_AFTER, remove("true")).await;

@@ -28,7 +28,12 @@ pub struct Redis {
 impl Redis {
     /// Starts a server with these lines of configuration, and with the data of a file; `None` if
     /// Redis is not installed.
-    pub async fn start(cluster: &Cluster, port: u16, lines: &str, data: Option<&Path>) -> Option<Self> {
+    pub async fn start(
+        cluster: &Cluster,
+        port: u16,
+        lines: &str,
+        data: Option<&Path>,
+    ) -> Option<Self> {
         let users = format!("user sender on >hush {RIGHTS}\nuser reader on >hush {RIGHTS}");
         Self::launch(cluster, port, &format!("{users}\n{lines}"), data).await
     }
@@ -38,8 +43,16 @@ impl Redis {
         Self::launch(cluster, port, lines, None).await
     }
 
-    async fn launch(cluster: &Cluster, port: u16, lines: &str, data: Option<&Path>) -> Option<Self> {
-        let (ip, folder) = (cluster.gateway_ip("redis-102"), cluster.file(&format!("redis-{port}")));
+    async fn launch(
+        cluster: &Cluster,
+        port: u16,
+        lines: &str,
+        data: Option<&Path>,
+    ) -> Option<Self> {
+        let (ip, folder) = (
+            cluster.gateway_ip("redis-102"),
+            cluster.file(&format!("redis-{port}")),
+        );
         let lines = format!("unixsocket socket\nuser admin on >root ~* &* +@all\n{lines}");
         let mut server = RedisServer::new(&folder, Some(&format!("{ip}:{port}")), &lines)?;
         if let Some(data) = data {
@@ -47,21 +60,38 @@ impl Redis {
         }
         // The port may be closed, or take only TLS.
         server.process.spawn().unwrap();
-        let redis = Self { ip, folder, _server: server };
-        eventually("Redis answers at its socket", async || redis.try_send::<()>(&[b"PING"]).await.ok()).await;
+        let redis = Self {
+            ip,
+            folder,
+            _server: server,
+        };
+        eventually("Redis answers at its socket", async || {
+            redis.try_send::<()>(&[b"PING"]).await.ok()
+        })
+        .await;
         Some(redis)
     }
 
     /// Variable that makes a process use the address as this user.
     pub fn setting(&self, user: &str) -> (String, String) {
-        ("SWITCHBOARD_MESSAGE_STORE".to_owned(), format!("redis://{user}:hush@{}:{PORT}", self.ip))
+        (
+            "SWITCHBOARD_MESSAGE_STORE".to_owned(),
+            format!("redis://{user}:hush@{}:{PORT}", self.ip),
+        )
     }
 
     async fn try_send<T: FromRedisValue>(&self, words: &[&[u8]]) -> RedisResult<T> {
         let limit = Some(patience());
-        let limits = AsyncConnectionConfig::new().set_connection_timeout(limit).set_response_timeout(limit);
-        let client = redis::Client::open(format!("unix://{}/socket?user=admin&pass=root", self.folder.display()))?;
-        let mut connection = client.get_multiplexed_async_connection_with_config(&limits).await?;
+        let limits = AsyncConnectionConfig::new()
+            .set_connection_timeout(limit)
+            .set_response_timeout(limit);
+        let client = redis::Client::open(format!(
+            "unix://{}/socket?user=admin&pass=root",
+            self.folder.display()
+        ))?;
+        let mut connection = client
+            .get_multiplexed_async_connection_with_config(&limits)
+            .await?;
         Cmd::new().arg(words).query_async(&mut connection).await
     }
 
@@ -71,7 +101,8 @@ impl Redis {
 
     /// Sends a command whose words are separated by spaces.
     pub async fn ask<T: FromRedisValue>(&self, command: &str) -> T {
-        self.send(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>()).await
+        self.send(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+            .await
     }
 
     /// Waits until the answer to a command contains a text. A Sentinel that promotes a server ends
@@ -82,26 +113,45 @@ impl Redis {
             Err(error) if error.is_io_error() => false,
             answer => format!("{:?}", answer.unwrap()).contains(text),
         };
-        eventually(&format!("{command} shows {text}"), async || contains().await.then_some(())).await;
+        eventually(&format!("{command} shows {text}"), async || {
+            contains().await.then_some(())
+        })
+        .await;
     }
 
     /// Number of keys that match a pattern; `None` while the server loads its data.
     pub async fn try_count(&self, pattern: &str) -> Option<usize> {
-        self.try_send::<Vec<String>>(&[b"KEYS", pattern.as_bytes()]).await.ok().map(|keys| keys.len())
+        self.try_send::<Vec<String>>(&[b"KEYS", pattern.as_bytes()])
+            .await
+            .ok()
+            .map(|keys| keys.len())
     }
 
     /// Number in the answer to `INFO`.
     pub async fn figure(&self, name: &str) -> Option<u64> {
         let info: String = self.ask("INFO").await;
-        info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+        info.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
     }
 }
 
 /// Stores a rule for all users, and waits until the store answers at each gateway.
 pub async fn open_store(cluster: &Cluster) {
-    let (api, rule) = (cluster.node(1).api(), json!({ "users": ["*"], "count": 10_000 }));
-    let put = async || cluster.http.send(Method::PUT, &api, "/v1/message-rules/all", &[], Some(&rule)).await.ok();
-    eventually("the rule is stored", async || put().await.filter(|answer| answer.status < 300)).await;
+    let (api, rule) = (
+        cluster.node(1).api(),
+        json!({ "users": ["*"], "count": 10_000 }),
+    );
+    let put = async || {
+        cluster
+            .http
+            .send(Method::PUT, &api, "/v1/message-rules/all", &[], Some(&rule))
+            .await
+            .ok()
+    };
+    eventually("the rule is stored", async || {
+        put().await.filter(|answer| answer.status < 300)
+    })
+    .await;
     for gateway in cluster.gateways.values() {
         read(cluster, &gateway.api(), "last=0").await;
     }
@@ -109,24 +159,50 @@ pub async fn open_store(cluster: &Cluster) {
 
 /// Pushes a message for a user, with its text as its key. Returns its position if it is stored.
 pub async fn try_store(http: &Http, api: &str, user: &str, text: &str) -> Option<String> {
-    let (path, body) = (format!("/v1/users/{user}/push"), json!({ "data": text, "store": true }));
-    let answer = http.send(Method::POST, api, &path, &[("idempotency-key", text)], Some(&body)).await.ok()?;
+    let (path, body) = (
+        format!("/v1/users/{user}/push"),
+        json!({ "data": text, "store": true }),
+    );
+    let answer = http
+        .send(
+            Method::POST,
+            api,
+            &path,
+            &[("idempotency-key", text)],
+            Some(&body),
+        )
+        .await
+        .ok()?;
     answer.body["position"].as_str().map(str::to_owned)
 }
 
 /// Repeats that push until the message is stored.
 pub async fn store(cluster: &Cluster, api: &str, user: &str, text: &str) -> String {
-    eventually("the message is stored", async || try_store(&cluster.http, api, user, text).await).await
+    eventually("the message is stored", async || {
+        try_store(&cluster.http, api, user, text).await
+    })
+    .await
 }
 
 /// Page of the inbox of `ann`.
 pub async fn read(cluster: &Cluster, api: &str, query: &str) -> Value {
     let path = format!("/v1/users/ann/messages?{query}");
-    let get = async || cluster.http.try_get(api, &path).await.filter(|answer| answer.status == 200);
+    let get = async || {
+        cluster
+            .http
+            .try_get(api, &path)
+            .await
+            .filter(|answer| answer.status == 200)
+    };
     eventually("the store answers", get).await.body
 }
 
 /// Data of the messages on a page.
 pub fn texts(page: &Value) -> Vec<&str> {
-    page["messages"].as_array().unwrap().iter().map(|message| message["data"].as_str().unwrap()).collect()
+    page["messages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|message| message["data"].as_str().unwrap())
+        .collect()
 }

@@ -11,24 +11,42 @@ const STORE: &str = "/v1/message-store";
 
 /// Waits until a process reports this state, and returns the report.
 async fn report(cluster: &Cluster, api: &str, state: &str) -> Value {
-    let get = async || Some(cluster.http.try_get(api, STORE).await?.body).filter(|report| report["state"] == state);
+    let get = async || {
+        Some(cluster.http.try_get(api, STORE).await?.body).filter(|report| report["state"] == state)
+    };
     eventually(&format!("the store is {state}"), get).await
 }
 
 /// Like [`report`], and waits for the gauge, too.
 async fn shown(cluster: &Cluster, api: &str, state: &str) -> String {
     let series = format!("switchboard_store_state{{state=\"{state}\"}}");
-    eventually(&series, async || (cluster.metric(api, &series).await == 1.0).then_some(())).await;
-    report(cluster, api, state).await["message"].as_str().unwrap_or_default().to_owned()
+    eventually(&series, async || {
+        (cluster.metric(api, &series).await == 1.0).then_some(())
+    })
+    .await;
+    report(cluster, api, state).await["message"]
+        .as_str()
+        .unwrap_or_default()
+        .to_owned()
 }
 
 /// Expects that all three commands succeed and show these texts, and this state as JSON.
 async fn assert_commands_show(cluster: &Cluster, api: &str, state: &str, texts: &[&str]) {
     for command in [&["status"][..], &["members"], &["messages", "store"]] {
         let text = cluster.verb(&[command, &["--api", api]].concat()).await;
-        assert!(text.code == 0 && texts.iter().all(|part| text.out.contains(part)), "{command:?}: {text:?}");
-        let json = cluster.verb(&[command, &["--api", api, "-o", "json"]].concat()).await.json();
-        assert_eq!(json.get("message_store").unwrap_or(&json)["state"], state, "{command:?}: {json}");
+        assert!(
+            text.code == 0 && texts.iter().all(|part| text.out.contains(part)),
+            "{command:?}: {text:?}"
+        );
+        let json = cluster
+            .verb(&[command, &["--api", api, "-o", "json"]].concat())
+            .await
+            .json();
+        assert_eq!(
+            json.get("message_store").unwrap_or(&json)["state"],
+            state,
+            "{command:?}: {json}"
+        );
     }
 }
 
@@ -41,69 +59,146 @@ async fn a_reader_learns_that_the_node_of_the_store_is_down_also_without_a_major
     let admin = std::mem::replace(&mut cluster.http, reader);
     let ready = report(&cluster, &api, "ready").await;
     let node = ready["node"].as_u64().unwrap();
-    assert!(ready["bytes"].is_u64() && ready["bytes_max"] == 1 << 30 && ready["in_use"] == true, "{ready}");
-    assert_commands_show(&cluster, &api, "ready", &[&format!("node {node}"), ": ready", "of 1.0 GiB used"]).await;
+    assert!(
+        ready["bytes"].is_u64() && ready["bytes_max"] == 1 << 30 && ready["in_use"] == true,
+        "{ready}"
+    );
+    assert_commands_show(
+        &cluster,
+        &api,
+        "ready",
+        &[&format!("node {node}"), ": ready", "of 1.0 GiB used"],
+    )
+    .await;
 
     cluster.nodes.get_mut(&node).unwrap().kill();
     let remedy = format!("start node {node}");
     assert!(shown(&cluster, &api, "unavailable").await.contains(&remedy));
     let other = cluster.follower().await;
-    assert!(shown(&cluster, &cluster.node(other).api(), "unavailable").await.contains(&remedy));
+    assert!(
+        shown(&cluster, &cluster.node(other).api(), "unavailable")
+            .await
+            .contains(&remedy)
+    );
     assert_commands_show(&cluster, &api, "unavailable", &[": unavailable", &remedy]).await;
     assert_eq!(try_store(&admin, &api, "ann", "refused").await, None);
-    let pushes = cluster.http.get(&cluster.node(other).api(), "/v1/cluster/pushes").await.body;
+    let pushes = cluster
+        .http
+        .get(&cluster.node(other).api(), "/v1/cluster/pushes")
+        .await
+        .body;
     let outage = &pushes["outages"][0];
-    assert!(outage["cause"] == "message_store" && outage["process"] == "gateway gw-1", "{pushes}");
+    assert!(
+        outage["cause"] == "message_store" && outage["process"] == "gateway gw-1",
+        "{pushes}"
+    );
 
     cluster.nodes.get_mut(&other).unwrap().kill();
     let last = cluster.node(6 - node - other).api();
     for command in [&["status"][..], &["messages", "store"]] {
         let output = cluster.verb(&[command, &["--api", &last]].concat()).await;
-        assert!(output.code == 4 && output.out.contains(&format!("store on node {node}: unavailable")), "{output:?}");
+        assert!(
+            output.code == 4
+                && output
+                    .out
+                    .contains(&format!("store on node {node}: unavailable")),
+            "{output:?}"
+        );
     }
-    let json = cluster.verb(&["status", "--api", &last, "-o", "json"]).await.json();
-    assert!(json["has_quorum"] == false && json["message_store"]["node"] == node, "{json}");
+    let json = cluster
+        .verb(&["status", "--api", &last, "-o", "json"])
+        .await
+        .json();
+    assert!(
+        json["has_quorum"] == false && json["message_store"]["node"] == node,
+        "{json}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_store_is_full_from_a_refusal_until_it_has_room_and_a_wrong_engine_shows_without_pushes() {
+async fn a_store_is_full_from_a_refusal_until_it_has_room_and_a_wrong_engine_shows_without_pushes()
+{
     let mut cluster = Cluster::start_with(1, 1, &["--message-store-max-size", "64KiB"]).await;
     let api = cluster.gateway("gw-1").api();
     open_store(&cluster).await;
     let large = json!({ "data": "x".repeat(20_000), "store": true });
-    let is_refused = async || cluster.http.post(&api, "/v1/users/ann/push", large.clone()).await.status == 503;
-    eventually("a push is refused", async || is_refused().await.then_some(())).await;
-    assert!(shown(&cluster, &api, "full").await.contains("--message-store-max-size"));
+    let is_refused = async || {
+        cluster
+            .http
+            .post(&api, "/v1/users/ann/push", large.clone())
+            .await
+            .status
+            == 503
+    };
+    eventually("a push is refused", async || {
+        is_refused().await.then_some(())
+    })
+    .await;
+    assert!(
+        shown(&cluster, &api, "full")
+            .await
+            .contains("--message-store-max-size")
+    );
     assert!(cluster.metric(&api, "switchboard_store_used_ratio").await > 0.85);
     assert_commands_show(&cluster, &api, "full", &[": full", "of 64.0 KiB used (9"]).await;
-    cluster.http.send(Method::DELETE, &api, "/v1/users/ann/messages", &[], None).await.unwrap();
+    cluster
+        .http
+        .send(Method::DELETE, &api, "/v1/users/ann/messages", &[], None)
+        .await
+        .unwrap();
     shown(&cluster, &api, "ready").await;
 
     let unused = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("redis://:hush@{}", unused.local_addr().unwrap());
-    cluster.start_gateway_with("gw-2", &["--message-store", &url]).await;
+    cluster
+        .start_gateway_with("gw-2", &["--message-store", &url])
+        .await;
     let wrong = cluster.gateway("gw-2").api();
     let message = shown(&cluster, &wrong, "unavailable").await;
-    assert!(message.contains("--message-store embedded") && !message.contains("start node"), "{message}");
+    assert!(
+        message.contains("--message-store embedded") && !message.contains("start node"),
+        "{message}"
+    );
 
-    cluster.http.send(Method::DELETE, &api, "/v1/message-rules/all", &[], None).await.unwrap();
-    let is_idle = async || (cluster.metric(&wrong, "switchboard_store_state").await == 0.0).then_some(());
+    cluster
+        .http
+        .send(Method::DELETE, &api, "/v1/message-rules/all", &[], None)
+        .await
+        .unwrap();
+    let is_idle =
+        async || (cluster.metric(&wrong, "switchboard_store_state").await == 0.0).then_some(());
     eventually("a store without rules raises nothing", is_idle).await;
     assert_eq!(report(&cluster, &api, "ready").await["in_use"], false);
 
     let undrained = async |count| {
-        let gauge = async || cluster.metric(&cluster.node(1).api(), "switchboard_sessions_undrained").await;
-        eventually("the undrained gateways are counted", async || (gauge().await == count).then_some(())).await;
+        let gauge = async || {
+            cluster
+                .metric(&cluster.node(1).api(), "switchboard_sessions_undrained")
+                .await
+        };
+        eventually("the undrained gateways are counted", async || {
+            (gauge().await == count).then_some(())
+        })
+        .await;
     };
     undrained(2.0).await;
-    assert!(cluster.http.post(&api, "/v1/gateways/gw-2/drain", json!({})).await.status < 300);
+    assert!(
+        cluster
+            .http
+            .post(&api, "/v1/gateways/gw-2/drain", json!({}))
+            .await
+            .status
+            < 300
+    );
     undrained(1.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_shows_its_memory_and_each_reason_to_refuse_writes() {
     let mut cluster = Cluster::found(1);
-    let Some(redis) = Redis::start(&cluster, PORT, "", None).await else { return };
+    let Some(redis) = Redis::start(&cluster, PORT, "", None).await else {
+        return;
+    };
     cluster.environment.push(redis.setting("sender"));
     cluster.start_all(&[], 1).await;
     let api = cluster.gateway("gw-1").api();
@@ -118,26 +213,45 @@ async fn redis_shows_its_memory_and_each_reason_to_refuse_writes() {
 
     // The request itself exceeds the limit, and the server is below it again afterwards.
     let limit = redis.figure("used_memory").await.unwrap() + 400_000;
-    redis.ask::<()>(&format!("CONFIG SET maxmemory {limit}")).await;
+    redis
+        .ask::<()>(&format!("CONFIG SET maxmemory {limit}"))
+        .await;
     let large = json!({ "data": "x".repeat(900_000), "store": true });
-    assert_eq!(cluster.http.post(&api, "/v1/users/ann/push", large).await.status, 503);
+    assert_eq!(
+        cluster
+            .http
+            .post(&api, "/v1/users/ann/push", large)
+            .await
+            .status,
+        503
+    );
     report(&cluster, &cluster.node(1).api(), "full").await;
 
-    redis.ask::<()>("CONFIG SET maxmemory 0 min-replicas-to-write 1").await;
+    redis
+        .ask::<()>("CONFIG SET maxmemory 0 min-replicas-to-write 1")
+        .await;
     let message = report(&cluster, &api, "unavailable").await["message"].take();
-    assert!(message.to_string().contains("min-replicas-to-write"), "{message}");
+    assert!(
+        message.to_string().contains("min-replicas-to-write"),
+        "{message}"
+    );
     redis.ask::<()>("CONFIG SET min-replicas-to-write 0").await;
     report(&cluster, &api, "ready").await;
 
     let ip = redis.ip.clone();
     drop(redis);
     let message = shown(&cluster, &api, "unavailable").await;
-    assert!(message.contains(&ip) && !message.contains("hush"), "{message}");
+    assert!(
+        message.contains(&ip) && !message.contains("hush"),
+        "{message}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_state_of_a_store_of_an_earlier_release_is_unknown() {
-    let Some(program) = released_program(RELEASES[2]) else { return };
+    let Some(program) = released_program(RELEASES[2]) else {
+        return;
+    };
     let mut cluster = Cluster::found(1);
     let today = std::mem::replace(&mut cluster.program, program);
     cluster.start_all(&[], 0).await;
@@ -145,6 +259,12 @@ async fn the_state_of_a_store_of_an_earlier_release_is_unknown() {
     cluster.start_gateway("gw-1").await;
     open_store(&cluster).await;
     for api in cluster.apis() {
-        assert_commands_show(&cluster, &api, "unknown", &["node 1", ": unknown", "upgrade it"]).await;
+        assert_commands_show(
+            &cluster,
+            &api,
+            "unknown",
+            &["node 1", ": unknown", "upgrade it"],
+        )
+        .await;
     }
 }

@@ -8,7 +8,14 @@ use crate::harness::{Cluster, Socket, eventually};
 /// Starts gateways with these flags, and creates an app with room for one connection.
 async fn with_small_app(mut cluster: Cluster, flags: &[&str]) -> Cluster {
     let app = json!({ "id": "shop", "connections_max": 1, "clients_without_token": true });
-    assert_eq!(cluster.http.post(&cluster.node(1).api(), "/v1/apps", app).await.status, 201);
+    assert_eq!(
+        cluster
+            .http
+            .post(&cluster.node(1).api(), "/v1/apps", app)
+            .await
+            .status,
+        201
+    );
     for gateway in ["gw-1", "gw-2"] {
         cluster.start_gateway_with(gateway, flags).await;
     }
@@ -17,13 +24,24 @@ async fn with_small_app(mut cluster: Cluster, flags: &[&str]) -> Cluster {
 }
 
 async fn open(cluster: &Cluster, gateway: &str, user: &str, device: &str) -> Socket {
-    Socket::open(cluster.gateway(gateway), &format!("/ws?app=shop&user={user}&device={device}")).await
+    Socket::open(
+        cluster.gateway(gateway),
+        &format!("/ws?app=shop&user={user}&device={device}"),
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_takeover_needs_no_room_in_its_app() {
     for handover in ["wait", "immediate"] {
-        let flags = ["--policy", "newest_wins", "--per", "device", "--handover", handover];
+        let flags = [
+            "--policy",
+            "newest_wins",
+            "--per",
+            "device",
+            "--handover",
+            handover,
+        ];
         let cluster = with_small_app(Cluster::start(1, 0).await, &flags).await;
         let mut owner = open(&cluster, "gw-1", "ann", "phone").await;
         owner.welcome().await;
@@ -33,7 +51,10 @@ async fn a_takeover_needs_no_room_in_its_app() {
             owner = newcomer;
         }
         for (user, device) in [("bob", "phone"), ("ann", "laptop")] {
-            open(&cluster, "gw-2", user, device).await.expect_close(4105).await;
+            open(&cluster, "gw-2", user, device)
+                .await
+                .expect_close(4105)
+                .await;
         }
     }
 }
@@ -41,7 +62,9 @@ async fn a_takeover_needs_no_room_in_its_app() {
 /// Nodes that decided the same entry differently would have different states.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn beside_a_node_of_an_earlier_release_all_nodes_refuse_it_until_the_upgrade() {
-    let Some(released) = released_program("ab09c496") else { return };
+    let Some(released) = released_program("ab09c496") else {
+        return;
+    };
     let mut cluster = Cluster::start(3, 0).await;
     let old = cluster.nodes.get_mut(&3).unwrap();
     old.kill();
@@ -55,7 +78,10 @@ async fn beside_a_node_of_an_earlier_release_all_nodes_refuse_it_until_the_upgra
     let mut cluster = with_small_app(cluster, &["--policy", "newest_wins"]).await;
     let mut owner = open(&cluster, "gw-1", "ann", "").await;
     owner.welcome().await;
-    open(&cluster, "gw-2", "ann", "").await.expect_close(4105).await;
+    open(&cluster, "gw-2", "ann", "")
+        .await
+        .expect_close(4105)
+        .await;
 
     let old = cluster.nodes.get_mut(&3).unwrap();
     old.kill();
@@ -63,9 +89,21 @@ async fn beside_a_node_of_an_earlier_release_all_nodes_refuse_it_until_the_upgra
     old.restart().await;
     cluster.wait_ready().await;
     // Node 3 can show a new change only after the leader has met it again.
-    assert_eq!(cluster.http.post(&cluster.node(2).api(), "/v1/apps", json!({ "id": "later" })).await.status, 201);
-    let app =
-        async || cluster.http.try_get(&cluster.node(3).api(), "/v1/apps/later").await.filter(|app| app.status == 200);
+    assert_eq!(
+        cluster
+            .http
+            .post(&cluster.node(2).api(), "/v1/apps", json!({ "id": "later" }))
+            .await
+            .status,
+        201
+    );
+    let app = async || {
+        cluster
+            .http
+            .try_get(&cluster.node(3).api(), "/v1/apps/later")
+            .await
+            .filter(|app| app.status == 200)
+    };
     eventually("node 3 follows", app).await;
     let mut newcomer = open(&cluster, "gw-2", "ann", "").await;
     tokio::join!(newcomer.welcome(), owner.expect_close(4004));

@@ -17,7 +17,10 @@ pub fn directory_node(id: u64, ip: &str, data: &Path, founders: &[(u64, String)]
     let mut arguments = named_command("directory", &id.to_string(), ip);
     arguments.extend(["--data-dir".to_owned(), data.display().to_string()]);
     if founders.iter().any(|(founder, _)| *founder == id) {
-        let peers: Vec<String> = founders.iter().map(|(id, peer)| format!("{id}={peer}")).collect();
+        let peers: Vec<String> = founders
+            .iter()
+            .map(|(id, peer)| format!("{id}={peer}"))
+            .collect();
         arguments.extend(["--peers".to_owned(), peers.join(",")]);
     } else {
         arguments.push("--join".to_owned());
@@ -28,7 +31,12 @@ pub fn directory_node(id: u64, ip: &str, data: &Path, founders: &[(u64, String)]
 /// Verb and flags of a directory node without an id. `nodes` are the peer addresses of all nodes.
 pub fn listed_node(ip: &str, data: &Path, nodes: &[String]) -> Vec<String> {
     let mut arguments = command("directory", ip);
-    arguments.extend(["--data-dir".to_owned(), data.display().to_string(), "--nodes".to_owned(), nodes.join(",")]);
+    arguments.extend([
+        "--data-dir".to_owned(),
+        data.display().to_string(),
+        "--nodes".to_owned(),
+        nodes.join(","),
+    ]);
     arguments
 }
 
@@ -48,7 +56,9 @@ fn named_command(verb: &str, id: &str, ip: &str) -> Vec<String> {
 
 fn command(verb: &str, ip: &str) -> Vec<String> {
     let (api, peer) = (format!("{ip}:{API_PORT}"), format!("{ip}:{PEER_PORT}"));
-    [verb, "--listen-api", &api, "--listen-peer", &peer].map(str::to_owned).to_vec()
+    [verb, "--listen-api", &api, "--listen-peer", &peer]
+        .map(str::to_owned)
+        .to_vec()
 }
 
 #[cfg(test)]
@@ -57,9 +67,20 @@ mod tests {
 
     #[test]
     fn only_founding_members_name_their_peers() {
-        let founders = [(1, "127.1.1.1:7200".to_owned()), (2, "127.1.1.2:7200".to_owned())];
+        let founders = [
+            (1, "127.1.1.1:7200".to_owned()),
+            (2, "127.1.1.2:7200".to_owned()),
+        ];
         let flags = |id| directory_node(id, "127.1.1.9", Path::new("data"), &founders).join(" ");
-        assert!(flags(2).ends_with(" --data-dir data --peers 1=127.1.1.1:7200,2=127.1.1.2:7200"), "{}", flags(2));
-        assert!(flags(3).ends_with(" --data-dir data --join"), "{}", flags(3));
+        assert!(
+            flags(2).ends_with(" --data-dir data --peers 1=127.1.1.1:7200,2=127.1.1.2:7200"),
+            "{}",
+            flags(2)
+        );
+        assert!(
+            flags(3).ends_with(" --data-dir data --join"),
+            "{}",
+            flags(3)
+        );
     }
 }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
-    KeyUsagePurpose, SanType, date_time_ymd,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyPair, KeyUsagePurpose, SanType, date_time_ymd,
 };
 use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject;
@@ -32,7 +32,10 @@ impl Authority {
     /// Creates a root authority with this common name.
     pub fn new(name: &str) -> Self {
         let issuer = CertifiedIssuer::self_signed(of_authority(name), new_key());
-        Self { issuer: issuer.expect("the parameters are complete"), chain: String::new() }
+        Self {
+            issuer: issuer.expect("the parameters are complete"),
+            chain: String::new(),
+        }
     }
 
     /// Creates an authority whose own certificate is issued by this one.
@@ -58,20 +61,34 @@ impl Authority {
     /// Issues a certificate like [`Self::issue`], valid for this period.
     pub fn issue_for(&self, names: &[impl AsRef<str>], period: Range<SystemTime>) -> Certificate {
         let names = names.iter().map(|name| name.as_ref().to_owned());
-        let (uris, hosts): (Vec<String>, Vec<String>) = names.partition(|name| name.contains("://"));
+        let (uris, hosts): (Vec<String>, Vec<String>) =
+            names.partition(|name| name.contains("://"));
         let mut params = CertificateParams::new(hosts).expect("tests name valid hosts");
-        let uris = uris.into_iter().map(|uri| SanType::URI(uri.try_into().expect("tests name valid URIs")));
+        let uris = uris
+            .into_iter()
+            .map(|uri| SanType::URI(uri.try_into().expect("tests name valid URIs")));
         params.subject_alt_names.extend(uris);
-        params.distinguished_name.push(DnType::CommonName, "of a test");
+        params
+            .distinguished_name
+            .push(DnType::CommonName, "of a test");
         params.use_authority_key_identifier_extension = true;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let since_epoch = |time: SystemTime| time.duration_since(UNIX_EPOCH).expect("the clock is right");
+        params.extended_key_usages = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
+        let since_epoch =
+            |time: SystemTime| time.duration_since(UNIX_EPOCH).expect("the clock is right");
         params.not_before = date_time_ymd(1970, 1, 1) + since_epoch(period.start);
         params.not_after = date_time_ymd(1970, 1, 1) + since_epoch(period.end);
         let key = new_key();
-        let certificate = params.signed_by(&key, &self.issuer).expect("the parameters are complete");
-        Certificate { chain: certificate.pem() + &self.chain, key: key.serialize_pem() }
+        let certificate = params
+            .signed_by(&key, &self.issuer)
+            .expect("the parameters are complete");
+        Certificate {
+            chain: certificate.pem() + &self.chain,
+            key: key.serialize_pem(),
+        }
     }
 }
 
@@ -104,7 +121,10 @@ impl Certificate {
     /// # Errors
     /// When a file can't be read.
     pub fn read(chain: &Path, key: &Path) -> io::Result<Self> {
-        Ok(Self { chain: std::fs::read_to_string(chain)?, key: std::fs::read_to_string(key)? })
+        Ok(Self {
+            chain: std::fs::read_to_string(chain)?,
+            key: std::fs::read_to_string(key)?,
+        })
     }
 
     /// Replaces both files, each at once: the key first, because servers watch for a new
@@ -123,16 +143,27 @@ impl Certificate {
 
     /// Server side of TLS with this certificate, without certificates of clients.
     pub fn acceptor(&self) -> TlsAcceptor {
-        let versions = ServerConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions();
-        let config = versions.expect("the provider has both versions").with_no_client_auth();
+        let versions = ServerConfig::builder_with_provider(tls::provider())
+            .with_safe_default_protocol_versions();
+        let config = versions
+            .expect("the provider has both versions")
+            .with_no_client_auth();
         let (chain, key) = self.der();
-        TlsAcceptor::from(Arc::new(config.with_single_cert(chain, key).expect("the key belongs to the certificate")))
+        TlsAcceptor::from(Arc::new(
+            config
+                .with_single_cert(chain, key)
+                .expect("the key belongs to the certificate"),
+        ))
     }
 
     /// Certificates and key in binary form.
     pub(crate) fn der(&self) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(self.chain.as_bytes()).collect();
+        let chain: Result<Vec<_>, _> =
+            CertificateDer::pem_slice_iter(self.chain.as_bytes()).collect();
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes());
-        (chain.expect("certificates in PEM"), key.expect("a private key in PEM"))
+        (
+            chain.expect("certificates in PEM"),
+            key.expect("a private key in PEM"),
+        )
     }
 }

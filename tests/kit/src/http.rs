@@ -108,7 +108,12 @@ impl Client {
         connector.enforce_http(false);
         let connector = HttpsConnector::from((connector, tls.config()));
         let mut pool = Pool::builder(TokioExecutor::new());
-        Self { pool: pool.pool_timer(TokioTimer::new()).pool_idle_timeout(POOL_IDLE).build(connector) }
+        Self {
+            pool: pool
+                .pool_timer(TokioTimer::new())
+                .pool_idle_timeout(POOL_IDLE)
+                .build(connector),
+        }
     }
 
     /// Sends a request and reads the complete answer, both in the time `within`.
@@ -125,12 +130,27 @@ impl Client {
     ) -> Result<Response, RequestError> {
         let (uri, address) = parse(url)?;
         let exchange = async {
-            let (head, body) = self.send(method, uri, headers, body, &address).await?.into_parts();
-            let body = body.collect().await.map_err(|error| broken(&address, &error))?;
-            Ok(Response { status: head.status, headers: head.headers, body: body.to_bytes() })
+            let (head, body) = self
+                .send(method, uri, headers, body, &address)
+                .await?
+                .into_parts();
+            let body = body
+                .collect()
+                .await
+                .map_err(|error| broken(&address, &error))?;
+            Ok(Response {
+                status: head.status,
+                headers: head.headers,
+                body: body.to_bytes(),
+            })
         };
         let answer = timeout(within, exchange).await;
-        answer.unwrap_or_else(|_| Err(RequestError::Timeout { address: address.clone(), within }))
+        answer.unwrap_or_else(|_| {
+            Err(RequestError::Timeout {
+                address: address.clone(),
+                within,
+            })
+        })
     }
 
     /// Sends a `GET` and reads the complete answer, both in the time `within`.
@@ -138,7 +158,8 @@ impl Client {
     /// # Errors
     /// When no complete answer arrives in time.
     pub async fn get(&self, url: &str, within: Duration) -> Result<Response, RequestError> {
-        self.request(Method::GET, url, HeaderMap::new(), Bytes::new(), within).await
+        self.request(Method::GET, url, HeaderMap::new(), Bytes::new(), within)
+            .await
     }
 
     /// Sends a request with headers and a JSON body, and reads the complete answer, both in the
@@ -178,17 +199,37 @@ impl Client {
         idle: Duration,
     ) -> Result<ResponseStream, RequestError> {
         let (uri, address) = parse(url)?;
-        let sent = self.send(Method::GET, uri, header_map(headers), Bytes::new(), &address);
-        let Ok(answer) = timeout(within, sent).await else { return Err(RequestError::Timeout { address, within }) };
+        let sent = self.send(
+            Method::GET,
+            uri,
+            header_map(headers),
+            Bytes::new(),
+            &address,
+        );
+        let Ok(answer) = timeout(within, sent).await else {
+            return Err(RequestError::Timeout { address, within });
+        };
         let (head, body) = answer?.into_parts();
-        Ok(ResponseStream { status: head.status, headers: head.headers, address, body, idle, buffer: BytesMut::new() })
+        Ok(ResponseStream {
+            status: head.status,
+            headers: head.headers,
+            address,
+            body,
+            idle,
+            buffer: BytesMut::new(),
+        })
     }
 
     /// Value of a metric of the process with this base URL, summed over its labels.
     ///
     /// # Errors
     /// When no complete answer arrives in time.
-    pub async fn metric(&self, api: &str, name: &str, within: Duration) -> Result<f64, RequestError> {
+    pub async fn metric(
+        &self,
+        api: &str,
+        name: &str,
+        within: Duration,
+    ) -> Result<f64, RequestError> {
         let answer = self.get(&format!("{api}/metrics"), within).await?;
         Ok(sum_of_samples(&String::from_utf8_lossy(&answer.body), name))
     }
@@ -200,7 +241,10 @@ impl Client {
     pub async fn wait_ready(&self, api: &str, within: Duration) -> Result<(), String> {
         let (url, give_up) = (format!("{api}/readyz"), Instant::now() + within);
         loop {
-            let last = match self.json(Method::GET, &url, &[], None, READINESS_WITHIN).await {
+            let last = match self
+                .json(Method::GET, &url, &[], None, READINESS_WITHIN)
+                .await
+            {
                 Ok(answer) if answer.status == 200 => return Ok(()),
                 Ok(answer) => format!("{} {}", answer.status, answer.body),
                 Err(error) => error.to_string(),
@@ -224,29 +268,45 @@ impl Client {
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
-        self.pool.request(request).await.map_err(|error: PoolError| match error.is_connect() {
-            true => RequestError::Connect { address: address.to_owned(), why: cause(&error) },
-            false => broken(address, &error),
-        })
+        self.pool
+            .request(request)
+            .await
+            .map_err(|error: PoolError| match error.is_connect() {
+                true => RequestError::Connect {
+                    address: address.to_owned(),
+                    why: cause(&error),
+                },
+                false => broken(address, &error),
+            })
     }
 }
 
 fn header_map(headers: &[(&str, &str)]) -> HeaderMap {
     let header = |(name, value): &(&str, &str)| {
-        let name = HeaderName::from_bytes(name.as_bytes()).expect("tests send valid names of headers");
-        (name, HeaderValue::from_str(value).expect("tests send valid headers"))
+        let name =
+            HeaderName::from_bytes(name.as_bytes()).expect("tests send valid names of headers");
+        (
+            name,
+            HeaderValue::from_str(value).expect("tests send valid headers"),
+        )
     };
     headers.iter().map(header).collect()
 }
 
 fn parse(url: &str) -> Result<(Uri, String), RequestError> {
     let uri: Option<Uri> = url.parse().ok();
-    let address = uri.as_ref().and_then(|uri| Some(uri.authority()?.to_string()));
-    uri.zip(address).ok_or_else(|| RequestError::Url(url.to_owned()))
+    let address = uri
+        .as_ref()
+        .and_then(|uri| Some(uri.authority()?.to_string()));
+    uri.zip(address)
+        .ok_or_else(|| RequestError::Url(url.to_owned()))
 }
 
 fn broken(address: &str, error: &dyn std::error::Error) -> RequestError {
-    RequestError::Broken { address: address.to_owned(), why: cause(error) }
+    RequestError::Broken {
+        address: address.to_owned(),
+        why: cause(error),
+    }
 }
 
 /// First cause of an error: the others only say that something failed.
@@ -260,7 +320,9 @@ fn cause(mut error: &dyn std::error::Error) -> String {
 /// Sum of the samples of a metric in the text format of Prometheus.
 fn sum_of_samples(text: &str, name: &str) -> f64 {
     let sample = |line: &str| {
-        let rest = line.strip_prefix(name).filter(|rest| rest.starts_with([' ', '{']))?;
+        let rest = line
+            .strip_prefix(name)
+            .filter(|rest| rest.starts_with([' ', '{']))?;
         rest.rsplit_once(' ')?.1.parse::<f64>().ok()
     };
     text.lines().filter_map(sample).sum()
@@ -288,7 +350,10 @@ impl ResponseStream {
     pub async fn line(&mut self) -> Result<Option<Bytes>, RequestError> {
         let mut searched = 0;
         loop {
-            if let Some(at) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+            if let Some(at) = self.buffer[searched..]
+                .iter()
+                .position(|byte| *byte == b'\n')
+            {
                 let line = self.buffer.split_to(searched + at).freeze();
                 self.buffer.advance(1);
                 return Ok(Some(line));
@@ -311,10 +376,17 @@ impl ResponseStream {
 
     /// Receives the next part of the body. Returns false after the last.
     async fn receive(&mut self) -> Result<bool, RequestError> {
-        let timed_out = |_| RequestError::Timeout { address: self.address.clone(), within: self.idle };
-        match timeout(self.idle, self.body.frame()).await.map_err(timed_out)? {
+        let timed_out = |_| RequestError::Timeout {
+            address: self.address.clone(),
+            within: self.idle,
+        };
+        match timeout(self.idle, self.body.frame())
+            .await
+            .map_err(timed_out)?
+        {
             Some(Ok(frame)) => {
-                self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default());
+                self.buffer
+                    .extend_from_slice(&frame.into_data().unwrap_or_default());
                 Ok(true)
             }
             Some(Err(error)) => Err(broken(&self.address, &error)),
@@ -335,23 +407,45 @@ mod tests {
     #[test]
     fn samples_are_added_up_over_their_labels() {
         let text = "# TYPE a counter\na{x=\"1 2\"} 1.5\na{x=\"3\"} 2\na_total 8\nb 7\n";
-        assert_eq!((sum_of_samples(text, "a"), sum_of_samples(text, "b"), sum_of_samples(text, "c")), (3.5, 7.0, 0.0));
+        assert_eq!(
+            (
+                sum_of_samples(text, "a"),
+                sum_of_samples(text, "b"),
+                sum_of_samples(text, "c")
+            ),
+            (3.5, 7.0, 0.0)
+        );
     }
 
     #[tokio::test]
     async fn an_answer_is_read_line_by_line() {
-        let server = TcpListener::bind("127.0.0.1:0").await.expect("there are free ports");
+        let server = TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("there are free ports");
         let url = format!("http://{}/lines", server.local_addr().expect("it listens"));
         let serve = async {
             let (mut stream, _) = server.accept().await.expect("a client connects");
-            stream.read_buf(&mut BytesMut::with_capacity(1024)).await.expect("a request arrives");
-            for part in ["HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n", "one\ntw", "o\n\nlast"] {
-                stream.write_all(part.as_bytes()).await.expect("the client reads");
+            stream
+                .read_buf(&mut BytesMut::with_capacity(1024))
+                .await
+                .expect("a request arrives");
+            for part in [
+                "HTTP/1.1 200 OK\r\nconnection: close\r\n\r\n",
+                "one\ntw",
+                "o\n\nlast",
+            ] {
+                stream
+                    .write_all(part.as_bytes())
+                    .await
+                    .expect("the client reads");
             }
         };
         let client = Client::default();
         let read = async {
-            let mut stream = client.stream(&url, &[("accept", "text/plain")], SOON, SOON).await.expect("an answer");
+            let mut stream = client
+                .stream(&url, &[("accept", "text/plain")], SOON, SOON)
+                .await
+                .expect("an answer");
             let mut lines = Vec::new();
             while let Some(line) = stream.line().await.expect("the body arrives") {
                 lines.push(line);
@@ -364,14 +458,27 @@ mod tests {
 
     #[tokio::test]
     async fn a_request_without_a_connection_was_not_sent() {
-        let closed = TcpListener::bind("127.0.0.1:0").await.expect("there are free ports");
+        let closed = TcpListener::bind("127.0.0.1:0")
+            .await
+            .expect("there are free ports");
         let api = format!("http://{}", closed.local_addr().expect("it listens"));
         drop(closed);
         let client = Client::default();
         let refused = client.json(Method::GET, &api, &[], None, SOON).await;
-        assert!(refused.as_ref().is_err_and(RequestError::not_sent), "{refused:?}");
-        assert!(client.json(Method::GET, "/", &[], None, SOON).await.is_err_and(|error| error.not_sent()));
-        let late = client.wait_ready(&api, Duration::ZERO).await.expect_err("nobody answers");
+        assert!(
+            refused.as_ref().is_err_and(RequestError::not_sent),
+            "{refused:?}"
+        );
+        assert!(
+            client
+                .json(Method::GET, "/", &[], None, SOON)
+                .await
+                .is_err_and(|error| error.not_sent())
+        );
+        let late = client
+            .wait_ready(&api, Duration::ZERO)
+            .await
+            .expect_err("nobody answers");
         assert!(late.contains("can't connect"), "{late}");
     }
 }

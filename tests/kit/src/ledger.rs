@@ -20,10 +20,16 @@ impl Ledger {
     /// Notes an arrival. The first arrivals of a key have to be in order.
     pub fn arrive(&mut self, key: &str, number: u64) {
         let last = self.last(key);
-        if !self.arrived.entry(key.to_owned()).or_default().insert(number) {
+        if !self
+            .arrived
+            .entry(key.to_owned())
+            .or_default()
+            .insert(number)
+        {
             self.repeated += 1;
         } else if !self.missing.remove(&(key.to_owned(), number)) {
-            self.faults.push(format!("{key} got {number}, which nobody sent"));
+            self.faults
+                .push(format!("{key} got {number}, which nobody sent"));
         } else if let Some(last) = last.filter(|last| *last > number) {
             self.faults.push(format!("{key} got {number} after {last}"));
         }
@@ -55,7 +61,10 @@ impl Ledger {
         }
         if self.missing.len() != reported {
             let first: Vec<_> = self.missing.iter().take(10).collect();
-            return Err(format!("{} are missing and {reported} were reported: {first:?}", self.missing.len()));
+            return Err(format!(
+                "{} are missing and {reported} were reported: {first:?}",
+                self.missing.len()
+            ));
         }
         Ok(())
     }
@@ -75,7 +84,14 @@ mod tests {
             }
             ledger.judge(reported).map(|()| ledger.repeated())
         };
-        assert_eq!((judged(&[0, 1, 0, 2], 0), judged(&[0, 2], 1)), (Ok(1), Ok(0)));
-        assert!(judged(&[0, 2], 0).is_err() && judged(&[0, 2, 1], 0).is_err() && judged(&[0, 1, 2, 3], 0).is_err());
+        assert_eq!(
+            (judged(&[0, 1, 0, 2], 0), judged(&[0, 2], 1)),
+            (Ok(1), Ok(0))
+        );
+        assert!(
+            judged(&[0, 2], 0).is_err()
+                && judged(&[0, 2, 1], 0).is_err()
+                && judged(&[0, 1, 2, 3], 0).is_err()
+        );
     }
 }

@@ -31,14 +31,23 @@ impl Loopback {
         for _ in 0..BYTES * BYTES {
             let nth = first.wrapping_add(TRIED.fetch_add(1, Ordering::Relaxed)) % (BYTES * BYTES);
             // The second byte is not 0: other tests listen at 127.0.0.1.
-            let [a, b] = [1 + nth / BYTES, nth % BYTES].map(|byte| u8::try_from(byte).expect("it is at most 250"));
+            let [a, b] = [1 + nth / BYTES, nth % BYTES]
+                .map(|byte| u8::try_from(byte).expect("it is at most 250"));
             match TcpListener::bind((Ipv4Addr::new(127, a, b, MARK.0), MARK.1)) {
-                Ok(mark) => return Ok(Self { prefix: format!("127.{a}.{b}"), _mark: mark }),
+                Ok(mark) => {
+                    return Ok(Self {
+                        prefix: format!("127.{a}.{b}"),
+                        _mark: mark,
+                    });
+                }
                 Err(error) if error.kind() == ErrorKind::AddrInUse => {}
                 Err(error) => return Err(error),
             }
         }
-        Err(io::Error::new(ErrorKind::AddrInUse, "all loopback networks are in use"))
+        Err(io::Error::new(
+            ErrorKind::AddrInUse,
+            "all loopback networks are in use",
+        ))
     }
 
     /// First three bytes of all addresses: `127.A.B`.
@@ -58,10 +67,13 @@ mod tests {
 
     #[test]
     fn a_network_belongs_to_one_cluster() {
-        let [one, two] =
-            [Loopback::reserve(), Loopback::reserve()].map(|network| network.expect("there are free ones"));
+        let [one, two] = [Loopback::reserve(), Loopback::reserve()]
+            .map(|network| network.expect("there are free ones"));
         assert_ne!(one.prefix(), two.prefix());
         let other = TcpListener::bind(format!("{}:{}", one.ip(MARK.0.into()), MARK.1));
-        assert_eq!(other.expect_err("it is in use").kind(), ErrorKind::AddrInUse);
+        assert_eq!(
+            other.expect_err("it is in use").kind(),
+            ErrorKind::AddrInUse
+        );
     }
 }

@@ -58,7 +58,11 @@ pub struct Process {
 impl Process {
     /// Describes a process without starting it.
     pub fn new(launch: Launch) -> Self {
-        Self { launch, child: None, logged_before: 0 }
+        Self {
+            launch,
+            child: None,
+            logged_before: 0,
+        }
     }
 
     /// Settings of the next start.
@@ -107,9 +111,17 @@ impl Process {
         let_children_hear_hangups();
         let launch = &self.launch;
         let failed = |why: io::Error| StartError::Failed(format!("{}: {why}", self.command_line()));
-        let log = File::options().create(true).append(true).open(&launch.log).map_err(failed)?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&launch.log)
+            .map_err(failed)?;
         let logged_before = log.metadata().map_err(failed)?.len();
-        let mut words = launch.prefix.iter().map(OsStr::new).chain([launch.program.as_os_str()]);
+        let mut words = launch
+            .prefix
+            .iter()
+            .map(OsStr::new)
+            .chain([launch.program.as_os_str()]);
         let child = Command::new(words.next().expect("the program itself at least"))
             .args(words)
             .args(&launch.arguments)
@@ -126,7 +138,11 @@ impl Process {
     }
 
     fn command_line(&self) -> String {
-        format!("{} {}", self.launch.program.display(), self.launch.arguments.join(" "))
+        format!(
+            "{} {}",
+            self.launch.program.display(),
+            self.launch.arguments.join(" ")
+        )
     }
 
     /// Process id; `None` if the process has not started, or its end is known.
@@ -136,7 +152,9 @@ impl Process {
 
     /// Whether the process runs. Its exit status remains available.
     pub fn runs(&mut self) -> bool {
-        self.child.as_mut().is_some_and(|child| matches!(child.try_wait(), Ok(None)))
+        self.child
+            .as_mut()
+            .is_some_and(|child| matches!(child.try_wait(), Ok(None)))
     }
 
     /// Exit status of a process that has ended by itself. Returns it once.
@@ -149,7 +167,10 @@ impl Process {
     /// Waits until the process ends by itself, and returns its exit status; `None` if it still
     /// runs.
     pub async fn ended(&mut self, within: Duration) -> Option<ExitStatus> {
-        let status = timeout(within, self.child.as_mut()?.wait()).await.ok()?.ok()?;
+        let status = timeout(within, self.child.as_mut()?.wait())
+            .await
+            .ok()?
+            .ok()?;
         self.child = None;
         Some(status)
     }
@@ -170,18 +191,28 @@ impl Process {
     /// # Errors
     /// When the system refuses.
     pub fn kill_blocking(&mut self) -> io::Result<()> {
-        let Some(mut child) = self.send_kill()? else { return Ok(()) };
+        let Some(mut child) = self.send_kill()? else {
+            return Ok(());
+        };
         while child.try_wait()?.is_none() {
-            let pid = child.id().and_then(pid_of).expect("it has no exit status yet");
+            let pid = child
+                .id()
+                .and_then(pid_of)
+                .expect("it has no exit status yet");
             // Leaves the exit status to `try_wait`. The loop repeats an interrupted wait.
-            let _ = waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT);
+            let _ = waitid(
+                WaitId::Pid(pid),
+                WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+            );
         }
         Ok(())
     }
 
     /// Sends SIGKILL, and returns the process if it still ran.
     fn send_kill(&mut self) -> io::Result<Option<Child>> {
-        let Some(mut child) = self.child.take() else { return Ok(None) };
+        let Some(mut child) = self.child.take() else {
+            return Ok(None);
+        };
         if child.try_wait()?.is_some() {
             return Ok(None);
         }
@@ -195,24 +226,38 @@ impl Process {
     /// When the process does not run.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         // Nobody else can have this id, because the exit status was not read yet.
-        let pid = self.pid().and_then(pid_of).ok_or_else(|| io::Error::other("the process does not run"))?;
+        let pid = self
+            .pid()
+            .and_then(pid_of)
+            .ok_or_else(|| io::Error::other("the process does not run"))?;
         Ok(kill_process(pid, signal)?)
     }
 
     /// Whether the process has a terminal. Its loss is another meaning of SIGHUP.
     pub fn has_terminal(&self) -> bool {
-        let stat = self.pid().and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/stat")).ok());
+        let stat = self
+            .pid()
+            .and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/stat")).ok());
         // The terminal is field 7 of the whole line.
-        stat.is_some_and(|stat| usage::fields(&stat).nth(4).is_some_and(|terminal| terminal != "0"))
+        stat.is_some_and(|stat| {
+            usage::fields(&stat)
+                .nth(4)
+                .is_some_and(|terminal| terminal != "0")
+        })
     }
 
     /// Whether every thread stands still, which takes longer than the delivery of SIGSTOP.
     pub fn is_frozen(&self) -> bool {
         let Some(pid) = self.pid() else { return false };
-        let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
+        let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+            .into_iter()
+            .flatten();
         // A thread that ends in the meantime has no file any more.
-        let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
-        stats.into_iter().all(|stat| usage::fields(&stat).next() == Some("T"))
+        let stats = threads
+            .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+        stats
+            .into_iter()
+            .all(|stat| usage::fields(&stat).next() == Some("T"))
     }
 
     /// Log of all starts.
@@ -223,7 +268,9 @@ impl Process {
     /// Last message of the program since its start, or else the last line of its log.
     pub fn last_message(&self) -> String {
         let log = std::fs::read(&self.launch.log).unwrap_or_default();
-        let since = usize::try_from(self.logged_before).unwrap_or(usize::MAX).min(log.len());
+        let since = usize::try_from(self.logged_before)
+            .unwrap_or(usize::MAX)
+            .min(log.len());
         last_message(&String::from_utf8_lossy(&log[since..])).to_owned()
     }
 }
@@ -232,7 +279,9 @@ impl Process {
 /// an ignored signal, but no handler. In a terminal it stays ignored, so that they outlive that.
 fn let_children_hear_hangups() {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    let ignored = status
+        .lines()
+        .find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
     // SIGHUP is the lowest bit. The handler does nothing, and stays for the life of the process.
     if ignored.is_some_and(|mask| mask & 1 == 1) && File::open("/dev/tty").is_err() {
         drop(signal(SignalKind::hangup()).expect("a process may handle SIGHUP"));
@@ -271,7 +320,12 @@ mod tests {
     #[test]
     fn the_last_message_is_from_the_program_even_if_threads_log_after_it() {
         let ended = "switchboard: storage failed: x";
-        assert_eq!(last_message(&format!("a\n{ended}\n2026-11-24T03:03:16Z ERROR openraft: b\n")), ended);
+        assert_eq!(
+            last_message(&format!(
+                "a\n{ended}\n2026-11-24T03:03:16Z ERROR openraft: b\n"
+            )),
+            ended
+        );
         assert_eq!((last_message("a\nb\n"), last_message("")), ("b", "nothing"));
     }
 
@@ -281,18 +335,30 @@ mod tests {
         assert_eq!(process.start(SOON).await.expect("it starts")["api"], "a:1");
         assert!(process.runs() && !process.is_frozen());
         process.signal(Signal::STOP).expect("it runs");
-        poll(SOON, async || process.is_frozen().then_some(())).await.expect("it stands still");
-        process.kill_blocking().expect("a frozen process can be killed");
-        assert!(!process.runs() && process.pid().is_none() && process.signal(Signal::CONT).is_err());
+        poll(SOON, async || process.is_frozen().then_some(()))
+            .await
+            .expect("it stands still");
+        process
+            .kill_blocking()
+            .expect("a frozen process can be killed");
+        assert!(
+            !process.runs() && process.pid().is_none() && process.signal(Signal::CONT).is_err()
+        );
         process.kill().await.expect("there is nothing to kill");
     }
 
     #[tokio::test]
     async fn the_end_of_a_process_is_reported_once() {
         let mut process = script("exit 3");
-        assert!(matches!(process.start(SOON).await, Err(StartError::Ended(_))));
+        assert!(matches!(
+            process.start(SOON).await,
+            Err(StartError::Ended(_))
+        ));
         process.spawn().expect("it starts");
-        assert_eq!(process.ended(SOON).await.and_then(|status| status.code()), Some(3));
+        assert_eq!(
+            process.ended(SOON).await.and_then(|status| status.code()),
+            Some(3)
+        );
         assert_eq!(process.exit_status(), None);
         process.spawn().expect("it starts");
         let status = poll(SOON, async || process.exit_status()).await;

@@ -35,7 +35,8 @@ impl PusherApp {
     }
 
     fn sign(&self, text: &str) -> String {
-        let mac = Hmac::<Sha256>::new_from_slice(self.secret.as_bytes()).expect("HMAC takes keys of any length");
+        let mac = Hmac::<Sha256>::new_from_slice(self.secret.as_bytes())
+            .expect("HMAC takes keys of any length");
         format!("{:x}", mac.chain_update(text).finalize().into_bytes())
     }
 
@@ -71,9 +72,15 @@ impl PusherApp {
     }
 
     fn signed(&self, method: &str, route: &str, more: &str) -> String {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_secs();
         let path = format!("/apps/{}/{route}", self.id);
-        let query = format!("auth_key={}&auth_timestamp={now}&auth_version=1.0{more}", self.key);
+        let query = format!(
+            "auth_key={}&auth_timestamp={now}&auth_version=1.0{more}",
+            self.key
+        );
         let signature = self.sign(&format!("{method}\n{path}\n{query}"));
         format!("{path}?{query}&auth_signature={signature}")
     }
@@ -93,7 +100,14 @@ impl PusherSocket {
     /// # Errors
     /// The reason why no connection was established.
     pub async fn connect(address: &str, app: PusherApp) -> Result<Self, String> {
-        Self::connect_on(TcpStream::connect(address).await.map_err(|error| error.to_string())?, address, app).await
+        Self::connect_on(
+            TcpStream::connect(address)
+                .await
+                .map_err(|error| error.to_string())?,
+            address,
+            app,
+        )
+        .await
     }
 
     /// Like [`Self::connect`], on an open stream.
@@ -114,11 +128,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
     pub async fn upgrade(stream: S, address: &str, app: PusherApp) -> Result<Self, String> {
         let url = format!("ws://{address}/app/{}?protocol=7", app.key);
         let config = WebSocketConfig::default().read_buffer_size(READ_BYTES);
-        let (stream, _) =
-            client_async_with_config(url, stream, Some(config)).await.map_err(|error| error.to_string())?;
-        let mut client = Self { socket: Socket { stream }, app, id: String::new() };
+        let (stream, _) = client_async_with_config(url, stream, Some(config))
+            .await
+            .map_err(|error| error.to_string())?;
+        let mut client = Self {
+            socket: Socket { stream },
+            app,
+            id: String::new(),
+        };
         let established = client.data_of_next("pusher:connection_established").await?;
-        client.id = established["socket_id"].as_str().ok_or("no socket id")?.to_owned();
+        client.id = established["socket_id"]
+            .as_str()
+            .ok_or("no socket id")?
+            .to_owned();
         Ok(client)
     }
 
@@ -129,7 +151,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
     pub async fn sign_in(&mut self, user: &str) -> Result<(), String> {
         let user_data = json!({ "id": user }).to_string();
         let signature = self.app.sign(&format!("{}::user::{user_data}", self.id));
-        let data = json!({ "auth": format!("{}:{signature}", self.app.key), "user_data": user_data });
+        let data =
+            json!({ "auth": format!("{}:{signature}", self.app.key), "user_data": user_data });
         self.send("pusher:signin", data).await;
         self.data_of_next("pusher:signin_success").await.map(drop)
     }
@@ -139,7 +162,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
     ///
     /// # Errors
     /// The event that came instead of the confirmation.
-    pub async fn subscribe(&mut self, channel: &str, member: Option<&str>) -> Result<Value, String> {
+    pub async fn subscribe(
+        &mut self,
+        channel: &str,
+        member: Option<&str>,
+    ) -> Result<Value, String> {
         let mut data = json!({ "channel": channel });
         if let Some(user) = member {
             let member = json!({ "user_id": user, "user_info": {} }).to_string();
@@ -147,20 +174,31 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
             data["auth"] = json!(format!("{}:{signature}", self.app.key));
             data["channel_data"] = json!(member);
         } else if channel.starts_with("private-") {
-            data["auth"] = json!(format!("{}:{}", self.app.key, self.app.sign(&format!("{}:{channel}", self.id))));
+            data["auth"] = json!(format!(
+                "{}:{}",
+                self.app.key,
+                self.app.sign(&format!("{}:{channel}", self.id))
+            ));
         }
         self.send("pusher:subscribe", data).await;
-        self.data_of_next("pusher_internal:subscription_succeeded").await
+        self.data_of_next("pusher_internal:subscription_succeeded")
+            .await
     }
 
     /// Sends an event. The next read reports a broken connection.
     pub async fn send(&mut self, event: &str, data: Value) {
-        let _ = self.socket.send(&json!({ "event": event, "data": data })).await;
+        let _ = self
+            .socket
+            .send(&json!({ "event": event, "data": data }))
+            .await;
     }
 
     /// Sends a client event to the other subscribers of a channel.
     pub async fn whisper(&mut self, channel: &str, event: &str, data: Value) {
-        let _ = self.socket.send(&json!({ "event": event, "channel": channel, "data": data })).await;
+        let _ = self
+            .socket
+            .send(&json!({ "event": event, "channel": channel, "data": data }))
+            .await;
     }
 
     /// Waits for the next event, with its `data` parsed, and answers pings. Cancelling the call
@@ -174,9 +212,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
                 // The close frame follows, with the same code.
                 SocketEvent::Frame(frame)
                     if frame["event"] == "pusher:error"
-                        && frame["data"]["code"].as_u64().is_some_and(|code| code < 4300) => {}
+                        && frame["data"]["code"]
+                            .as_u64()
+                            .is_some_and(|code| code < 4300) => {}
                 SocketEvent::Frame(mut frame) => {
-                    if let Some(data) = frame["data"].as_str().and_then(|text| serde_json::from_str(text).ok()) {
+                    if let Some(data) = frame["data"]
+                        .as_str()
+                        .and_then(|text| serde_json::from_str(text).ok())
+                    {
                         frame["data"] = data;
                     }
                     return SocketEvent::Frame(frame);

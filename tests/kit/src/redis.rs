@@ -43,22 +43,45 @@ impl RedisServer {
     /// If the address is invalid, or the folder can't be written.
     pub fn new(folder: &Path, address: Option<&str>, lines: &str) -> Option<Self> {
         let program = installed(Self::PROGRAM)?;
-        let address: Option<SocketAddr> = address.map(|text| text.parse().expect("an IP address with a port"));
+        let address: Option<SocketAddr> =
+            address.map(|text| text.parse().expect("an IP address with a port"));
         let listener = match address {
-            Some(address) => format!("bind {0}\nbind-source-addr {0}\nport {1}", address.ip(), address.port()),
+            Some(address) => format!(
+                "bind {0}\nbind-source-addr {0}\nport {1}",
+                address.ip(),
+                address.port()
+            ),
             None => format!("port 0\nunixsocket {}", Self::SOCKET),
         };
         let (file, log) = (folder.join("redis.conf"), folder.join("redis.log"));
         let is_sentinel = lines.contains("sentinel monitor");
-        let of_data = if is_sentinel { "" } else { "save \"\"\nrepl-diskless-sync-delay 0" };
+        let of_data = if is_sentinel {
+            ""
+        } else {
+            "save \"\"\nrepl-diskless-sync-delay 0"
+        };
         // A process title would overwrite the environment, by which failure tests find processes.
-        let common = format!("dir {folder:?}\nlogfile {log:?}\nprotected-mode no\nset-proc-title no");
+        let common =
+            format!("dir {folder:?}\nlogfile {log:?}\nprotected-mode no\nset-proc-title no");
         std::fs::create_dir_all(folder).expect("the folder can be created");
-        std::fs::write(&file, format!("{listener}\n{common}\n{of_data}\n{lines}\n")).expect("the folder takes a file");
-        let arguments =
-            [file.display().to_string()].into_iter().chain(is_sentinel.then(|| "--sentinel".into())).collect();
-        let launch = Launch { prefix: Vec::new(), program, arguments, environment: Vec::new(), log };
-        Some(Self { process: Process::new(launch), address, folder: folder.to_owned() })
+        std::fs::write(&file, format!("{listener}\n{common}\n{of_data}\n{lines}\n"))
+            .expect("the folder takes a file");
+        let arguments = [file.display().to_string()]
+            .into_iter()
+            .chain(is_sentinel.then(|| "--sentinel".into()))
+            .collect();
+        let launch = Launch {
+            prefix: Vec::new(),
+            program,
+            arguments,
+            environment: Vec::new(),
+            log,
+        };
+        Some(Self {
+            process: Process::new(launch),
+            address,
+            folder: folder.to_owned(),
+        })
     }
 
     /// Starts the process, which does not run now, and waits until it has loaded its data.
@@ -80,7 +103,11 @@ impl RedisServer {
             None => answers(UnixStream::connect(self.socket()).await.ok()?).await,
         };
         let ready = tokio::time::timeout(READY_WITHIN, poll(READY_WITHIN, is_ready)).await;
-        assert!(matches!(ready, Ok(Some(()))), "Redis does not answer: {}", self.process.last_message());
+        assert!(
+            matches!(ready, Ok(Some(()))),
+            "Redis does not answer: {}",
+            self.process.last_message()
+        );
     }
 
     /// Path of the Unix socket.

@@ -12,10 +12,13 @@ const FOLDER: &str = "SWITCHBOARD_TEST_RELEASED";
 
 /// Path of the program of a release. Without the program, the test is left out with [`skip`].
 pub fn released_program(commit: &str) -> Option<PathBuf> {
-    let program = std::env::var_os(FOLDER).map(|folder| Path::new(&folder).join(commit).join("switchboard"));
+    let program =
+        std::env::var_os(FOLDER).map(|folder| Path::new(&folder).join(commit).join("switchboard"));
     let program = program.filter(|program| program.is_file());
     if program.is_none() {
-        skip(&format!("{FOLDER} names no folder with the program {commit}/switchboard"));
+        skip(&format!(
+            "{FOLDER} names no folder with the program {commit}/switchboard"
+        ));
     }
     program
 }

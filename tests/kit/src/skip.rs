@@ -8,7 +8,10 @@ use std::path::PathBuf;
 /// # Panics
 /// If the variable `CI` is set: there, everything that a test needs must be installed.
 pub fn skip(reason: &str) {
-    assert!(std::env::var_os("CI").is_none_or(|ci| ci.is_empty()), "the test can't run: {reason}");
+    assert!(
+        std::env::var_os("CI").is_none_or(|ci| ci.is_empty()),
+        "the test can't run: {reason}"
+    );
     report(reason);
 }
 
@@ -26,7 +29,8 @@ pub fn installed(program: &str) -> Option<PathBuf> {
 /// Like [`installed`], for a program whose name differs between systems.
 pub fn installed_as(names: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let mut places = std::env::split_paths(&path).flat_map(|folder| names.iter().map(move |name| folder.join(name)));
+    let mut places = std::env::split_paths(&path)
+        .flat_map(|folder| names.iter().map(move |name| folder.join(name)));
     let found = places.find(|place| place.is_file());
     if found.is_none() {
         skip(&format!("{} is not installed", names.join(" or ")));

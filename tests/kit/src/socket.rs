@@ -38,7 +38,8 @@ impl Socket {
     /// # Errors
     /// When no upgrade happens in time. The error contains the HTTP answer of a refusal.
     pub async fn open(address: &str, path: &str, within: Duration) -> Result<Self, Error> {
-        let opening = async { Self::open_on(TcpStream::connect(address).await?, address, path, &[]).await };
+        let opening =
+            async { Self::open_on(TcpStream::connect(address).await?, address, path, &[]).await };
         timeout(within, opening).await.unwrap_or_else(|_| {
             let why = format!("no upgrade by {address} within {within:?}");
             Err(io::Error::new(ErrorKind::TimedOut, why).into())
@@ -49,7 +50,12 @@ impl Socket {
     ///
     /// # Errors
     /// When no upgrade happens. The error contains the HTTP answer of a refusal.
-    pub async fn open_on(tcp: TcpStream, address: &str, path: &str, headers: &[(&str, &str)]) -> Result<Self, Error> {
+    pub async fn open_on(
+        tcp: TcpStream,
+        address: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Self, Error> {
         tcp.set_nodelay(true)?;
         Self::upgrade(tcp, address, path, headers).await
     }
@@ -60,11 +66,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
     ///
     /// # Errors
     /// When no upgrade happens. The error contains the HTTP answer of a refusal.
-    pub async fn upgrade(stream: S, address: &str, path: &str, headers: &[(&str, &str)]) -> Result<Self, Error> {
+    pub async fn upgrade(
+        stream: S,
+        address: &str,
+        path: &str,
+        headers: &[(&str, &str)],
+    ) -> Result<Self, Error> {
         let mut request = format!("ws://{address}{path}").into_client_request()?;
         for (name, value) in headers {
-            let name = HeaderName::from_bytes(name.as_bytes()).expect("tests send valid names of headers");
-            request.headers_mut().insert(name, HeaderValue::from_str(value).expect("tests send valid headers"));
+            let name =
+                HeaderName::from_bytes(name.as_bytes()).expect("tests send valid names of headers");
+            request.headers_mut().insert(
+                name,
+                HeaderValue::from_str(value).expect("tests send valid headers"),
+            );
         }
         let (stream, _) = tokio_tungstenite::client_async(request, stream).await?;
         Ok(Self { stream })
@@ -92,7 +107,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Socket<S> {
                 Ok(text) => text,
                 Err(close) => return SocketEvent::Closed(close.map(|close| close.code.into())),
             };
-            let frame: Value = serde_json::from_str(&text).unwrap_or_else(|_| Value::String(text.to_string()));
+            let frame: Value =
+                serde_json::from_str(&text).unwrap_or_else(|_| Value::String(text.to_string()));
             if frame["type"] != "ping" {
                 return SocketEvent::Frame(frame);
             }

@@ -42,7 +42,10 @@ impl StandIn {
     /// Creates a dead peer. The address (`ip:port`) must belong to a [`Loopback`](crate::Loopback)
     /// of the caller, so that nobody else takes it.
     pub fn at(address: String) -> Self {
-        Self { address, listener: JoinSet::new() }
+        Self {
+            address,
+            listener: JoinSet::new(),
+        }
     }
 
     /// Address, `ip:port`.
@@ -74,8 +77,12 @@ impl StandIn {
 
     /// Gives every HTTP request this answer. Each request needs a connection of its own.
     pub async fn answer(&mut self, status: u16, body: &str) {
-        let answer = format!("HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        self.listen(Treatment::Answer(answer.into_bytes().into())).await;
+        let answer = format!(
+            "HTTP/1.1 {status} \r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        self.listen(Treatment::Answer(answer.into_bytes().into()))
+            .await;
     }
 
     /// Passes every connection on to the real peer.
@@ -85,7 +92,9 @@ impl StandIn {
 
     async fn listen(&mut self, treatment: Treatment) {
         self.listener.shutdown().await;
-        let listener = TcpListener::bind(&self.address).await.expect("the address belongs to the caller");
+        let listener = TcpListener::bind(&self.address)
+            .await
+            .expect("the address belongs to the caller");
         self.listener.spawn(async move {
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {

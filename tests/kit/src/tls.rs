@@ -9,7 +9,8 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme, SupportedProtocolVersion, version,
+    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    SupportedProtocolVersion, version,
 };
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -22,10 +23,15 @@ static VERSIONS: [&SupportedProtocolVersion; 2] = [&version::TLS13, &version::TL
 
 /// Cryptography of all TLS connections of the kit.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    #[expect(deprecated, reason = "the provider that is advised takes minutes to build")]
+    #[expect(
+        deprecated,
+        reason = "the provider that is advised takes minutes to build"
+    )]
     let mut provider = rustls::crypto::ring::default_provider();
     // Browsers begin with this group, too. Another one costs a round trip.
-    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    provider
+        .kx_groups
+        .sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
     Arc::new(provider)
 }
 
@@ -44,7 +50,9 @@ impl TlsClient {
     pub fn trusting(authorities: &str) -> Self {
         let mut roots = RootCertStore::empty();
         for certificate in CertificateDer::pem_slice_iter(authorities.as_bytes()) {
-            roots.add(certificate.expect("certificates in PEM")).expect("authorities of tests are valid");
+            roots
+                .add(certificate.expect("certificates in PEM"))
+                .expect("authorities of tests are valid");
         }
         Self::new(Some(roots), None, &VERSIONS)
     }
@@ -84,21 +92,31 @@ impl TlsClient {
         certificate: Option<Certificate>,
         versions: &'static [&'static SupportedProtocolVersion],
     ) -> Self {
-        let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(versions);
+        let config =
+            ClientConfig::builder_with_provider(provider()).with_protocol_versions(versions);
         let config = config.expect("the provider has both versions");
         let config = match &trusted {
             Some(roots) => config.with_root_certificates(roots.clone()),
-            None => config.dangerous().with_custom_certificate_verifier(Arc::new(TrustAnyone(provider()))),
+            None => config
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(TrustAnyone(provider()))),
         };
         let mut config = match &certificate {
             Some(certificate) => {
                 let (chain, key) = certificate.der();
-                config.with_client_auth_cert(chain, key).expect("the key belongs to the certificate")
+                config
+                    .with_client_auth_cert(chain, key)
+                    .expect("the key belongs to the certificate")
             }
             None => config.with_no_client_auth(),
         };
         config.resumption = Resumption::disabled();
-        Self { trusted, certificate, versions, config: Arc::new(config) }
+        Self {
+            trusted,
+            certificate,
+            versions,
+            config: Arc::new(config),
+        }
     }
 
     /// Configuration for other clients.
@@ -178,7 +196,11 @@ mod tests {
     use crate::Authority;
 
     /// Serves one connection with this certificate, and returns what the client got from it.
-    async fn greeted(client: &TlsClient, certificate: &Certificate, name: &str) -> io::Result<String> {
+    async fn greeted(
+        client: &TlsClient,
+        certificate: &Certificate,
+        name: &str,
+    ) -> io::Result<String> {
         let server = TcpListener::bind("127.0.0.1:0").await?;
         let (address, acceptor) = (server.local_addr()?.to_string(), certificate.acceptor());
         let serve = async {
@@ -189,7 +211,11 @@ mod tests {
         };
         let read = async {
             let mut text = String::new();
-            client.connect(&address, name).await?.read_to_string(&mut text).await?;
+            client
+                .connect(&address, name)
+                .await?
+                .read_to_string(&mut text)
+                .await?;
             Ok(text)
         };
         let (_, text) = tokio::join!(serve, read);
@@ -199,19 +225,49 @@ mod tests {
     #[tokio::test]
     async fn a_client_trusts_the_chain_of_its_authority_alone() {
         let root = Authority::new("root");
-        let certificate = root.intermediate("below").issue(&["chat.test", "127.0.0.1"]);
+        let certificate = root
+            .intermediate("below")
+            .issue(&["chat.test", "127.0.0.1"]);
         let client = TlsClient::trusting(&root.pem());
-        for client in [client.clone(), client.clone().with_tls12(), client.clone().with_tls13()] {
-            assert_eq!(greeted(&client, &certificate, "chat.test").await.expect("it is trusted"), "hello");
+        for client in [
+            client.clone(),
+            client.clone().with_tls12(),
+            client.clone().with_tls13(),
+        ] {
+            assert_eq!(
+                greeted(&client, &certificate, "chat.test")
+                    .await
+                    .expect("it is trusted"),
+                "hello"
+            );
         }
-        assert_eq!(greeted(&client, &certificate, "127.0.0.1").await.expect("it is trusted"), "hello");
-        greeted(&client, &certificate, "other.test").await.expect_err("the certificate has other names");
+        assert_eq!(
+            greeted(&client, &certificate, "127.0.0.1")
+                .await
+                .expect("it is trusted"),
+            "hello"
+        );
+        greeted(&client, &certificate, "other.test")
+            .await
+            .expect_err("the certificate has other names");
         let now = SystemTime::now();
-        let expired = root.issue_for(&["chat.test"], now - Duration::from_secs(60)..now - Duration::from_secs(30));
-        greeted(&client, &expired, "chat.test").await.expect_err("the certificate has expired");
+        let expired = root.issue_for(
+            &["chat.test"],
+            now - Duration::from_secs(60)..now - Duration::from_secs(30),
+        );
+        greeted(&client, &expired, "chat.test")
+            .await
+            .expect_err("the certificate has expired");
         let stranger = TlsClient::trusting(&Authority::new("root").pem());
-        greeted(&stranger, &certificate, "chat.test").await.expect_err("another authority has the same name");
+        greeted(&stranger, &certificate, "chat.test")
+            .await
+            .expect_err("another authority has the same name");
         let anyone = TlsClient::trusting_anyone();
-        assert_eq!(greeted(&anyone, &expired, "other.test").await.expect("it trusts everybody"), "hello");
+        assert_eq!(
+            greeted(&anyone, &expired, "other.test")
+                .await
+                .expect("it trusts everybody"),
+            "hello"
+        );
     }
 }

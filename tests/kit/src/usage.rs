@@ -8,7 +8,9 @@ const TICKS: f64 = 100.0;
 /// Fields of a `stat` file in `/proc` from the third one, the state. The name before it is in
 /// parentheses and may contain anything.
 pub(crate) fn fields(stat: &str) -> impl Iterator<Item = &str> {
-    stat.rsplit_once(") ").map_or("", |(_, rest)| rest).split_whitespace()
+    stat.rsplit_once(") ")
+        .map_or("", |(_, rest)| rest)
+        .split_whitespace()
 }
 
 /// CPU time of a process since its start, in seconds; 0 if the process does not exist.
@@ -24,19 +26,34 @@ pub fn kernel_seconds(pid: u32) -> f64 {
 fn times(pid: u32) -> Vec<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     // User and system time are the fields 14 and 15 of the whole line.
-    fields(&stat).skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).map(|ticks| ticks / TICKS).collect()
+    fields(&stat)
+        .skip(11)
+        .take(2)
+        .filter_map(|ticks| ticks.parse::<f64>().ok())
+        .map(|ticks| ticks / TICKS)
+        .collect()
 }
 
 /// Like [`cpu_seconds`], exact to a nanosecond instead of 10 ms, but without ended threads.
 pub fn thread_cpu_seconds(pid: u32) -> f64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
-    let times = threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
-    times.filter_map(|times| times.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e9
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let times =
+        threads.filter_map(|thread| std::fs::read_to_string(thread.path().join("schedstat")).ok());
+    times
+        .filter_map(|times| times.split(' ').next()?.parse::<f64>().ok())
+        .sum::<f64>()
+        / 1e9
 }
 
 /// Times that the threads of a process have gone to sleep, without ended threads.
 pub fn thread_sleeps(pid: u32) -> u64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
     threads.filter_map(|thread| sleeps(&thread.path())).sum()
 }
 
@@ -47,7 +64,12 @@ pub fn own_thread_sleeps() -> u64 {
 
 fn sleeps(thread: &Path) -> Option<u64> {
     let status = std::fs::read_to_string(thread.join("status")).ok()?;
-    status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse().ok())
+    status.lines().find_map(|line| {
+        line.strip_prefix("voluntary_ctxt_switches:")?
+            .trim()
+            .parse()
+            .ok()
+    })
 }
 
 /// Resident memory of a process in bytes; 0 if the process does not exist.
@@ -62,8 +84,14 @@ pub fn peak_resident_bytes(pid: u32) -> u64 {
 
 fn status_bytes(pid: u32, field: &str) -> u64 {
     let text = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    let line = text.lines().find_map(|line| line.strip_prefix(field)).unwrap_or_default();
-    line.split_whitespace().next().and_then(|kib| kib.parse::<u64>().ok()).map_or(0, |kib| kib << 10)
+    let line = text
+        .lines()
+        .find_map(|line| line.strip_prefix(field))
+        .unwrap_or_default();
+    line.split_whitespace()
+        .next()
+        .and_then(|kib| kib.parse::<u64>().ok())
+        .map_or(0, |kib| kib << 10)
 }
 
 #[cfg(test)]
@@ -72,7 +100,10 @@ mod tests {
 
     #[test]
     fn the_state_follows_a_name_with_parentheses() {
-        assert_eq!(fields("7 (a) b (c)) S 1 7").collect::<Vec<_>>(), ["S", "1", "7"]);
+        assert_eq!(
+            fields("7 (a) b (c)) S 1 7").collect::<Vec<_>>(),
+            ["S", "1", "7"]
+        );
         assert_eq!(fields("").count(), 0);
     }
 }

@@ -19,8 +19,12 @@ type Target = (&'static str, fn(&[u8]));
 pub fn run(targets: &[Target], seeds_of: impl Fn(&str) -> Vec<Vec<u8>>) {
     let seed = std::env::var("SWITCHBOARD_SEED").map_or(1, |seed| seed.parse().unwrap());
     for (name, target) in targets {
-        let fuzzed = std::fs::read_to_string(package().join(format!("targets/{name}.rs"))).unwrap_or_default();
-        assert!(fuzzed.contains(&format!("::{name}(data)")), "jepsen/fuzz/targets/{name}.rs does not call {name}");
+        let fuzzed = std::fs::read_to_string(package().join(format!("targets/{name}.rs")))
+            .unwrap_or_default();
+        assert!(
+            fuzzed.contains(&format!("::{name}(data)")),
+            "jepsen/fuzz/targets/{name}.rs does not call {name}"
+        );
         let seeds = seeds_of(name);
         check_seeds(name, &seeds);
         for input in &seeds {
@@ -44,7 +48,10 @@ fn check_seeds(target: &str, seeds: &[Vec<u8>]) {
         }
     }
     let bytes: usize = seeds.iter().map(Vec::len).sum();
-    assert!(bytes < 16 * 1024, "the seeds of {target} have {bytes} bytes; all targets together stay small");
+    assert!(
+        bytes < 16 * 1024,
+        "the seeds of {target} have {bytes} bytes; all targets together stay small"
+    );
     assert!(
         committed(target) == seeds,
         "the committed seeds of {target} are outdated; UPDATE_SEEDS=1 writes them anew"
@@ -60,10 +67,16 @@ fn folder(target: &str) -> PathBuf {
 }
 
 fn committed(target: &str) -> Vec<Vec<u8>> {
-    let mut files: Vec<_> =
-        std::fs::read_dir(folder(target)).into_iter().flatten().map(|file| file.unwrap().path()).collect();
+    let mut files: Vec<_> = std::fs::read_dir(folder(target))
+        .into_iter()
+        .flatten()
+        .map(|file| file.unwrap().path())
+        .collect();
     files.sort();
-    files.iter().map(|file| std::fs::read(file).unwrap()).collect()
+    files
+        .iter()
+        .map(|file| std::fs::read(file).unwrap())
+        .collect()
 }
 
 fn try_one(name: &str, target: fn(&[u8]), input: &[u8]) {
@@ -81,18 +94,30 @@ fn changed(seeds: &[Vec<u8>], chance: &mut SplitMix64) -> Vec<u8> {
         match chance.below(7) {
             0 => input.truncate(at),
             1 => input.insert(at, chance.next() as u8),
-            2 => input.splice(at..at, (0..chance.below(16)).map(|_| 0)).for_each(drop),
+            2 => input
+                .splice(at..at, (0..chance.below(16)).map(|_| 0))
+                .for_each(drop),
             3 => {
                 // A part of another seed, or of this one.
                 let other = &seeds[chance.below(seeds.len())];
-                let part = other.iter().skip(chance.below(other.len() + 1)).take(chance.below(64)).copied();
+                let part = other
+                    .iter()
+                    .skip(chance.below(other.len() + 1))
+                    .take(chance.below(64))
+                    .copied();
                 input.splice(at..at, part).for_each(drop);
             }
             4 => drop(input.drain(at..(at + chance.below(8)).min(input.len()))),
-            5 => input[at..].iter_mut().take(1).for_each(|byte| *byte ^= 1 << chance.below(8)),
+            5 => input[at..]
+                .iter_mut()
+                .take(1)
+                .for_each(|byte| *byte ^= 1 << chance.below(8)),
             _ => {
                 let value = [0, 1, 0x7f, 0x80, 0xff, b'"', b'{', b'-'][chance.below(8)];
-                input[at..].iter_mut().take(1).for_each(|byte| *byte = value);
+                input[at..]
+                    .iter_mut()
+                    .take(1)
+                    .for_each(|byte| *byte = value);
             }
         }
     }

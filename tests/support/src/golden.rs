@@ -40,7 +40,12 @@ pub fn check_messages<T: Serialize + DeserializeOwned>(fixture: &Path, messages:
     for message in messages {
         let bytes = postcard::to_allocvec(message).unwrap();
         let read: T = postcard::from_bytes(&bytes).unwrap();
-        assert_eq!(postcard::to_allocvec(&read).unwrap(), bytes, "{} reads what it wrote", fixture.display());
+        assert_eq!(
+            postcard::to_allocvec(&read).unwrap(),
+            bytes,
+            "{} reads what it wrote",
+            fixture.display()
+        );
         all.extend(bytes);
     }
     check(fixture, &all);
@@ -48,7 +53,11 @@ pub fn check_messages<T: Serialize + DeserializeOwned>(fixture: &Path, messages:
 
 /// Reads the bytes of a fixture.
 pub fn read(fixture: &Path) -> Vec<u8> {
-    let digits: Vec<u8> = std::fs::read(fixture).unwrap().into_iter().filter(u8::is_ascii_hexdigit).collect();
+    let digits: Vec<u8> = std::fs::read(fixture)
+        .unwrap()
+        .into_iter()
+        .filter(u8::is_ascii_hexdigit)
+        .collect();
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     digits.chunks(2).map(byte).collect()
 }

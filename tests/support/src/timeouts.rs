@@ -7,7 +7,9 @@ use std::time::Duration;
 /// The default suits the slowest machine on which the tests must pass, and tests that share their
 /// cores.
 static SLOWNESS: LazyLock<f64> = LazyLock::new(|| {
-    std::env::var("SWITCHBOARD_TEST_SLOWNESS").map_or(3.0, |factor| factor.parse().expect("the slowness is a number"))
+    std::env::var("SWITCHBOARD_TEST_SLOWNESS").map_or(3.0, |factor| {
+        factor.parse().expect("the slowness is a number")
+    })
 });
 
 /// Timeout on this machine.
@@ -23,5 +25,9 @@ pub fn patience() -> Duration {
 
 /// Size of a test: `long` with `SWITCHBOARD_TEST_LONG`, and otherwise `short`.
 pub fn effort<T>(short: T, long: T) -> T {
-    if std::env::var_os("SWITCHBOARD_TEST_LONG").is_some_and(|value| !value.is_empty()) { long } else { short }
+    if std::env::var_os("SWITCHBOARD_TEST_LONG").is_some_and(|value| !value.is_empty()) {
+        long
+    } else {
+        short
+    }
 }

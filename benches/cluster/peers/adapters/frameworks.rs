@@ -43,11 +43,23 @@ pub(super) struct Setup {
 
 impl Setup {
     const fn switchboard(name: &'static str, argument: &'static str) -> Self {
-        Self { name, argument, is_on_redis: false, is_floor: false, cpu_target: Target::None }
+        Self {
+            name,
+            argument,
+            is_on_redis: false,
+            is_floor: false,
+            cpu_target: Target::None,
+        }
     }
 
     const fn redis(name: &'static str, argument: &'static str, cpu_target: Target) -> Self {
-        Self { name, argument, is_on_redis: true, is_floor: false, cpu_target }
+        Self {
+            name,
+            argument,
+            is_on_redis: true,
+            is_floor: false,
+            cpu_target,
+        }
     }
 }
 
@@ -57,7 +69,13 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         flag: "--socket.io",
         folder: "benches/cluster/peers/socket-io",
         libraries: &["clients/node", "benches/cluster/peers/ws-server"],
-        server: |folder| interpreted(Path::new("node"), &[NO_MEMORY_REDUCER], &folder.join("rooms.js")),
+        server: |folder| {
+            interpreted(
+                Path::new("node"),
+                &[NO_MEMORY_REDUCER],
+                &folder.join("rooms.js"),
+            )
+        },
         dialect: Dialect::SocketIo,
         rate: 1000.0,
         warm_up_emits: 15_000,
@@ -66,9 +84,16 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         setups: &[
             Setup::switchboard("Switchboard, targeted rooms", "targeted"),
             Setup::redis("classic Redis adapter", "classic", Target::RatioAtMost(0.5)),
-            Setup::redis("sharded Redis adapter", "sharded", Target::RatioAtMost(1.25)),
+            Setup::redis(
+                "sharded Redis adapter",
+                "sharded",
+                Target::RatioAtMost(1.25),
+            ),
             Setup::switchboard("Switchboard, no targeted rooms", "untargeted"),
-            Setup { is_floor: true, ..Setup::redis("floor: direct connections", "direct", Target::None) },
+            Setup {
+                is_floor: true,
+                ..Setup::redis("floor: direct connections", "direct", Target::None)
+            },
         ],
     },
     Framework {
@@ -76,7 +101,13 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         flag: "--channels",
         folder: "benches/cluster/peers/channels",
         libraries: &[],
-        server: |folder| interpreted(&folder.join(".venv/bin/python"), &[], &folder.join("server.py")),
+        server: |folder| {
+            interpreted(
+                &folder.join(".venv/bin/python"),
+                &[],
+                &folder.join("server.py"),
+            )
+        },
         dialect: Dialect::OwnServer,
         rate: 300.0,
         warm_up_emits: 300,

@@ -84,12 +84,20 @@ async fn flood(fleet: &Fleet, time: Duration) -> u64 {
         }
         (bursts * BURST) as u64
     };
-    join_all(fleet.addresses.iter().enumerate().map(send)).await.into_iter().sum()
+    join_all(fleet.addresses.iter().enumerate().map(send))
+        .await
+        .into_iter()
+        .sum()
 }
 
 /// Makes at least this number of emits without pauses, and then a paced turn with a multiple of the
 /// rate and of the length. Returns the number of the former, and the seconds.
-pub(super) async fn warm_up(fleet: &Fleet, (emits, pace): (u64, u32), rate: f64, turn: Duration) -> [f64; 2] {
+pub(super) async fn warm_up(
+    fleet: &Fleet,
+    (emits, pace): (u64, u32),
+    rate: f64,
+    turn: Duration,
+) -> [f64; 2] {
     let (began, mut done) = (Instant::now(), 0);
     while done < emits && began.elapsed() < WARM_UP_MAX {
         done += delivered(fleet, flood(fleet, turn)).await;
@@ -110,17 +118,25 @@ pub(super) async fn saturated(fleet: &Fleet, time: Duration) -> [f64; 2] {
 /// Returns the CPU time of an emit, and the p50 and p99 of its latency, in microseconds.
 pub(super) async fn paced(fleet: &Fleet, rate: f64, time: Duration) -> [f64; 3] {
     fleet.system.clients.take_latencies();
-    let (load, meter) = (Load::paced(&fleet.addresses, rate), Meter::start(&fleet.system.pids));
+    let (load, meter) = (
+        Load::paced(&fleet.addresses, rate),
+        Meter::start(&fleet.system.pids),
+    );
     let emits = delivered(fleet, load.run(time)).await as f64;
     sleep(AFTERMATH).await;
     let mut times = fleet.system.clients.take_latencies();
-    [meter.us() / emits, times.percentile_ms(0.5) * 1e3, times.percentile_ms(0.99) * 1e3]
+    [
+        meter.us() / emits,
+        times.percentile_ms(0.5) * 1e3,
+        times.percentile_ms(0.99) * 1e3,
+    ]
 }
 
 /// Bytes that a server without members of the rooms reads for each emit.
 pub(super) async fn uninvolved_bytes(fleet: &Fleet, rate: f64, time: Duration) -> f64 {
     let (load, uninvolved) = fleet.to_first_half(rate);
-    let read = async || command_all(&fleet.addresses[uninvolved.clone()], "read", &json!({})).await as f64;
+    let read =
+        async || command_all(&fleet.addresses[uninvolved.clone()], "read", &json!({})).await as f64;
     let before = read().await;
     let emits = delivered(fleet, load.run(time)).await as f64;
     sleep(AFTERMATH).await;
@@ -130,7 +146,11 @@ pub(super) async fn uninvolved_bytes(fleet: &Fleet, rate: f64, time: Duration) -
 /// Makes at least this number of joins and leaves. Returns the seconds.
 pub(super) async fn warm_up_joins(fleet: &Fleet, joins: u64) -> f64 {
     let began = Instant::now();
-    for rooms in [Rooms::Own, Rooms::Shared].into_iter().cycle().take(joins.div_ceil(CLIENTS as u64) as usize) {
+    for rooms in [Rooms::Own, Rooms::Shared]
+        .into_iter()
+        .cycle()
+        .take(joins.div_ceil(CLIENTS as u64) as usize)
+    {
         let body = rooms.named(&new_name());
         command_all(&fleet.addresses, "join", &body).await;
         command_all(&fleet.addresses, "leave", &body).await;
@@ -150,16 +170,29 @@ pub(super) async fn joins(fleet: &Fleet, rooms: Rooms) -> [f64; 2] {
     let cpu_us = meter.us();
     check_members(fleet, rooms, &name).await;
     command_all(&fleet.addresses, "leave", &body).await;
-    [cpu_us / CLIENTS as f64, waited_ns as f64 / 1e3 / CLIENTS as f64]
+    [
+        cpu_us / CLIENTS as f64,
+        waited_ns as f64 / 1e3 / CLIENTS as f64,
+    ]
 }
 
 /// Emits to the shared room, or to some of the own rooms at each server.
 async fn check_members(fleet: &Fleet, rooms: Rooms, name: &str) {
     let (receivers, members) = match rooms {
         Rooms::Shared => (vec![name.to_owned()], CLIENTS),
-        Rooms::Own => ((CLIENTS - BURST..CLIENTS).map(|n| format!("{name}u{n}")).collect(), BURST),
+        Rooms::Own => (
+            (CLIENTS - BURST..CLIENTS)
+                .map(|n| format!("{name}u{n}"))
+                .collect(),
+            BURST,
+        ),
     };
     let (sender, before) = (&fleet.addresses[0], fleet.system.clients.received());
-    command(sender, "burst", &json!({ "sender": sender, "users": receivers })).await;
+    command(
+        sender,
+        "burst",
+        &json!({ "sender": sender, "users": receivers }),
+    )
+    .await;
     fleet.system.clients.expect(before + members as u64).await;
 }

@@ -30,16 +30,37 @@ const JOIN_ROUNDS: usize = 3;
 const HEARTBEAT_BYTES: f64 = 10.0;
 
 pub(crate) async fn run(table: &mut Table) {
-    let (rounds, turn_ms) = if has_flag("--quick") { (1, 500) } else { (9, 1000) };
-    let plan = Plan { rounds, turn: Duration::from_millis(turn_ms), has_extras: false };
-    let chosen = std::env::args().find_map(|argument| argument.strip_prefix("--servers=")?.parse().ok());
+    let (rounds, turn_ms) = if has_flag("--quick") {
+        (1, 500)
+    } else {
+        (9, 1000)
+    };
+    let plan = Plan {
+        rounds,
+        turn: Duration::from_millis(turn_ms),
+        has_extras: false,
+    };
+    let chosen =
+        std::env::args().find_map(|argument| argument.strip_prefix("--servers=")?.parse().ok());
     let counts = chosen.map_or(vec![FEW, MANY], |count: usize| vec![count.clamp(FEW, MANY)]);
     let takes_all = !FRAMEWORKS.iter().any(|framework| has_flag(framework.flag));
-    for framework in FRAMEWORKS.iter().filter(|framework| takes_all || has_flag(framework.flag)) {
-        let Some(folder) = servers::packages(framework.folder, framework.libraries) else { continue };
+    for framework in FRAMEWORKS
+        .iter()
+        .filter(|framework| takes_all || has_flag(framework.flag))
+    {
+        let Some(folder) = servers::packages(framework.folder, framework.libraries) else {
+            continue;
+        };
         for &count in &counts {
             let title = format!("{}, {count} servers", framework.name);
-            let mut comparison = Comparison { framework, plan, count, title, entrants: Vec::new(), table };
+            let mut comparison = Comparison {
+                framework,
+                plan,
+                count,
+                title,
+                entrants: Vec::new(),
+                table,
+            };
             comparison.start(&folder).await;
             comparison.emits().await;
             comparison.joins().await;
@@ -57,7 +78,12 @@ struct Entrant {
 
 impl Entrant {
     /// `None` without Redis.
-    async fn start(framework: &Framework, setup: &'static Setup, folder: &Path, count: usize) -> Option<Self> {
+    async fn start(
+        framework: &Framework,
+        setup: &'static Setup,
+        folder: &Path,
+        count: usize,
+    ) -> Option<Self> {
         let mut cluster = Cluster::start().await;
         let backend = if setup.is_on_redis {
             // Only the addresses and the folder of the cluster remain in use.
@@ -69,12 +95,25 @@ impl Entrant {
         let hosts: Vec<_> = (20..20 + count).map(|n| cluster.host(n)).collect();
         let server = |[host, port, backend]: [&str; 3]| {
             let mut command = (framework.server)(folder);
-            command.args([host, port, setup.argument, backend]).env("HOSTS", hosts.join(","));
+            command
+                .args([host, port, setup.argument, backend])
+                .env("HOSTS", hosts.join(","));
             command
         };
-        let fleet = Fleet::start(setup.name, backend, hosts.clone(), framework.dialect, server).await;
+        let fleet = Fleet::start(
+            setup.name,
+            backend,
+            hosts.clone(),
+            framework.dialect,
+            server,
+        )
+        .await;
         loads::join_user_rooms(&fleet).await;
-        Some(Self { setup, fleet, _cluster: cluster })
+        Some(Self {
+            setup,
+            fleet,
+            _cluster: cluster,
+        })
     }
 }
 
@@ -96,48 +135,101 @@ impl Comparison<'_> {
     async fn start(&mut self, folder: &Path) {
         for setup in self.framework.setups {
             let start = Entrant::start(self.framework, setup, folder, self.count);
-            let entrant = self.table.attempt(&format!("{}, start, {}", self.title, setup.name), start).await;
+            let entrant = self
+                .table
+                .attempt(&format!("{}, start, {}", self.title, setup.name), start)
+                .await;
             self.entrants.extend(entrant.flatten());
         }
     }
 
     async fn emits(&mut self) {
         let (Plan { rounds, turn, .. }, rate, count) = (self.plan, self.framework.rate, self.count);
-        let warm_up = if rounds == 1 { 0 } else { self.framework.warm_up_emits * count as u64 };
+        let warm_up = if rounds == 1 {
+            0
+        } else {
+            self.framework.warm_up_emits * count as u64
+        };
         let (emits, pace) = (warm_up / WARM_UP_ROUNDS as u64, self.framework.warm_up_pace);
         let part = async |fleet: &Fleet| loads::warm_up(fleet, (emits, pace), rate, turn).await;
-        self.in_turns("a turn of the warm-up of emits", rounds.min(WARM_UP_ROUNDS), part).await;
-        let cpu_target = |peer: &Setup| if count == MANY { peer.cpu_target } else { Target::None };
+        self.in_turns(
+            "a turn of the warm-up of emits",
+            rounds.min(WARM_UP_ROUNDS),
+            part,
+        )
+        .await;
+        let cpu_target = |peer: &Setup| {
+            if count == MANY {
+                peer.cpu_target
+            } else {
+                Target::None
+            }
+        };
 
-        let [cpu, per_s] = self.in_turns("saturated", rounds, async |fleet| loads::saturated(fleet, turn).await).await;
+        let [cpu, per_s] = self
+            .in_turns("saturated", rounds, async |fleet| {
+                loads::saturated(fleet, turn).await
+            })
+            .await;
         self.lines("CPU time of an emit, saturated", "us", &cpu, cpu_target);
         self.lines("emits, saturated", "1/s", &per_s, |_| Target::None);
 
         let pace = format!("{rate} emits/s");
-        let [cpu, mut p50, mut p99] =
-            self.in_turns(&pace, rounds, async |fleet| loads::paced(fleet, rate, turn).await).await;
-        self.lines(&format!("CPU time of an emit, {pace}"), "us", &cpu, cpu_target);
+        let [cpu, mut p50, mut p99] = self
+            .in_turns(&pace, rounds, async |fleet| {
+                loads::paced(fleet, rate, turn).await
+            })
+            .await;
+        self.lines(
+            &format!("CPU time of an emit, {pace}"),
+            "us",
+            &cpu,
+            cpu_target,
+        );
         self.entrants.retain(|entrant| !entrant.setup.is_floor);
-        [&mut p50, &mut p99].into_iter().for_each(|times| times.retain(|(setup, _)| !setup.is_floor));
+        [&mut p50, &mut p99]
+            .into_iter()
+            .for_each(|times| times.retain(|(setup, _)| !setup.is_floor));
         for (percentile, times) in [("p50", p50), ("p99", p99)] {
-            self.lines(&format!("latency to another server, {pace}, {percentile}"), "us", &times, |_| Target::None);
+            self.lines(
+                &format!("latency to another server, {pace}, {percentile}"),
+                "us",
+                &times,
+                |_| Target::None,
+            );
         }
 
         let what = "read by an uninvolved server for each emit";
-        let [bytes] = self.in_turns(what, 1, async |fleet| [loads::uninvolved_bytes(fleet, rate, turn).await]).await;
+        let [bytes] = self
+            .in_turns(what, 1, async |fleet| {
+                [loads::uninvolved_bytes(fleet, rate, turn).await]
+            })
+            .await;
         self.lines(what, "bytes", &bytes, |_| Target::AtMost(HEARTBEAT_BYTES));
     }
 
     async fn joins(&mut self) {
         let rounds = self.plan.rounds.min(JOIN_ROUNDS);
-        let warm_up = if rounds == 1 { 0 } else { self.framework.warm_up_joins * self.count as u64 };
-        self.in_turns("warm-up of joins", 1, async |fleet| [loads::warm_up_joins(fleet, warm_up).await]).await;
-        for (what, rooms) in
-            [("a join of a shared room", Rooms::Shared), ("a join of the socket's own room", Rooms::Own)]
-        {
-            let [cpu, time] = self.in_turns(what, rounds, async |fleet| loads::joins(fleet, rooms).await).await;
+        let warm_up = if rounds == 1 {
+            0
+        } else {
+            self.framework.warm_up_joins * self.count as u64
+        };
+        self.in_turns("warm-up of joins", 1, async |fleet| {
+            [loads::warm_up_joins(fleet, warm_up).await]
+        })
+        .await;
+        for (what, rooms) in [
+            ("a join of a shared room", Rooms::Shared),
+            ("a join of the socket's own room", Rooms::Own),
+        ] {
+            let [cpu, time] = self
+                .in_turns(what, rounds, async |fleet| loads::joins(fleet, rooms).await)
+                .await;
             self.lines(&format!("CPU time of {what}"), "us", &cpu, |_| Target::None);
-            self.lines(&format!("mean wait for {what}"), "us", &time, |_| Target::None);
+            self.lines(&format!("mean wait for {what}"), "us", &time, |_| {
+                Target::None
+            });
         }
     }
 
@@ -150,10 +242,15 @@ impl Comparison<'_> {
         measure: impl AsyncFn(&Fleet) -> [f64; N],
     ) -> [Vec<Figure>; N] {
         let label = |entrant: &Entrant| format!("{}, {what}, {}", self.title, entrant.setup.name);
-        let mut results: Vec<(&Entrant, Vec<[f64; N]>)> = self.entrants.iter().map(|one| (one, Vec::new())).collect();
+        let mut results: Vec<(&Entrant, Vec<[f64; N]>)> =
+            self.entrants.iter().map(|one| (one, Vec::new())).collect();
         for round in 0..rounds {
             for (entrant, turns) in &mut results {
-                turns.extend(self.table.attempt(&label(entrant), measure(&entrant.fleet)).await);
+                turns.extend(
+                    self.table
+                        .attempt(&label(entrant), measure(&entrant.fleet))
+                        .await,
+                );
             }
             results.retain(|(_, turns)| turns.len() > round);
         }
@@ -161,8 +258,14 @@ impl Comparison<'_> {
         for (entrant, turns) in results {
             let mut texts = Vec::new();
             for (n, figures) in figures.iter_mut().enumerate() {
-                let (middle, low, high) = median(&turns.iter().map(|turn| turn[n]).collect::<Vec<_>>());
-                texts.push(format!("{} ({} to {})", shown(middle), shown(low), shown(high)));
+                let (middle, low, high) =
+                    median(&turns.iter().map(|turn| turn[n]).collect::<Vec<_>>());
+                texts.push(format!(
+                    "{} ({} to {})",
+                    shown(middle),
+                    shown(low),
+                    shown(high)
+                ));
                 figures.push((entrant.setup, middle));
             }
             println!("  {}: {}", label(entrant), texts.join("; "));
@@ -171,15 +274,24 @@ impl Comparison<'_> {
     }
 
     /// Adds the figure of the first setup beside each other one.
-    fn lines(&mut self, what: &str, unit: &str, figures: &[Figure], target: impl Fn(&Setup) -> Target) {
+    fn lines(
+        &mut self,
+        what: &str,
+        unit: &str,
+        figures: &[Figure],
+        target: impl Fn(&Setup) -> Target,
+    ) {
         let (what, first) = (format!("{}, {what}", self.title), &self.framework.setups[0]);
-        let (own, peers): (Vec<Figure>, Vec<Figure>) = figures.iter().partition(|(setup, _)| setup.name == first.name);
+        let (own, peers): (Vec<Figure>, Vec<Figure>) = figures
+            .iter()
+            .partition(|(setup, _)| setup.name == first.name);
         let own = own.first().map_or(f64::NAN, |(_, value)| *value);
         if peers.is_empty() {
             self.table.line(&what, unit, target(first), own, None);
         }
         for (setup, value) in peers {
-            self.table.line(&what, unit, target(setup), own, Some((setup.name, value)));
+            self.table
+                .line(&what, unit, target(setup), own, Some((setup.name, value)));
         }
     }
 }

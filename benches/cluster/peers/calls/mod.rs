@@ -28,18 +28,36 @@ async fn cpu(plan: Plan, table: &mut Table) {
         servers::socket_io(&cluster, RedisAdapter::Classic).await,
         servers::nats(&cluster).await,
     ];
-    let mut all = Vec::from(
-        [Exchange::Call, Exchange::Push]
-            .map(|exchange| Contender { callers: Callers::single(&own, exchange), system: Rc::clone(&own) }),
-    );
-    all.extend(contenders(&peers.map(|peer| peer.map(Rc::new)), |peer| Callers::single(peer, Exchange::Call)));
+    let mut all = Vec::from([Exchange::Call, Exchange::Push].map(|exchange| Contender {
+        callers: Callers::single(&own, exchange),
+        system: Rc::clone(&own),
+    }));
+    all.extend(contenders(&peers.map(|peer| peer.map(Rc::new)), |peer| {
+        Callers::single(peer, Exchange::Call)
+    }));
     let costs = in_turns(plan, "call across", all).await;
-    let [call, push, peers @ ..] = costs.as_slice() else { unreachable!("Switchboard always takes part") };
+    let [call, push, peers @ ..] = costs.as_slice() else {
+        unreachable!("Switchboard always takes part")
+    };
     let mut line = |target, name, other: &Cost| {
-        table.line("CPU time of a call, across", "us", target, call.cpu_us, Some((name, other.cpu_us)));
+        table.line(
+            "CPU time of a call, across",
+            "us",
+            target,
+            call.cpu_us,
+            Some((name, other.cpu_us)),
+        );
     };
     line(Target::RatioAtMost(2.0), "a push on the same route", push);
     for peer in peers {
-        line(if peer.name == servers::NATS { Target::None } else { Target::RatioAtMost(0.5) }, peer.name, peer);
+        line(
+            if peer.name == servers::NATS {
+                Target::None
+            } else {
+                Target::RatioAtMost(0.5)
+            },
+            peer.name,
+            peer,
+        );
     }
 }

@@ -64,28 +64,52 @@ impl Service {
         for n in 0..calls.div_ceil(CALLS_PER_ENTRANCE) {
             entrances.push(cluster.gateway_with(2 + n, "3s", &ENTRANCE_FLAGS).await);
         }
-        Self { clients: Clients::connect(&exit.clients, Dialect::Switchboard).await, entrances, exit, cluster }
+        Self {
+            clients: Clients::connect(&exit.clients, Dialect::Switchboard).await,
+            entrances,
+            exit,
+            cluster,
+        }
     }
 
     fn processes(&self) -> impl Iterator<Item = &Process> {
-        self.entrances.iter().chain([&self.exit]).chain(&self.cluster.nodes)
+        self.entrances
+            .iter()
+            .chain([&self.exit])
+            .chain(&self.cluster.nodes)
     }
 
     /// Opens HTTP connections, each of which makes one call and stays open.
     async fn connect(&self, count: usize) -> Vec<Caller<'_>> {
         let connect = async |n: usize| {
-            let mut caller = Caller::connect(&self.entrances[n % self.entrances.len()].api, Protocol::Http).await;
-            caller.call(&Call::numbered(n)).await.expect("the client answers");
+            let mut caller = Caller::connect(
+                &self.entrances[n % self.entrances.len()].api,
+                Protocol::Http,
+            )
+            .await;
+            caller
+                .call(&Call::numbered(n))
+                .await
+                .expect("the client answers");
             caller
         };
-        let callers = stream::iter(0..count).map(connect).buffered(CALLERS).collect();
-        timeout(CONNECTING_MAX, callers).await.expect("all connect in time; SWITCHBOARD_CONNECTIONS sets fewer")
+        let callers = stream::iter(0..count)
+            .map(connect)
+            .buffered(CALLERS)
+            .collect();
+        timeout(CONNECTING_MAX, callers)
+            .await
+            .expect("all connect in time; SWITCHBOARD_CONNECTIONS sets fewer")
     }
 
     /// Resident memory of the entrances, the exit and the nodes, once it has settled.
     async fn resident_bytes(&self) -> [f64; 3] {
         sleep(SETTLING).await;
-        let groups = [&self.entrances[..], std::slice::from_ref(&self.exit), &self.cluster.nodes[..]];
+        let groups = [
+            &self.entrances[..],
+            std::slice::from_ref(&self.exit),
+            &self.cluster.nodes[..],
+        ];
         groups.map(|group| group.iter().map(Process::resident_bytes).sum::<u64>() as f64)
     }
 
@@ -100,7 +124,9 @@ impl Service {
     async fn open_calls(&self) -> usize {
         let mut open = 0.0;
         for entrance in &self.entrances {
-            open += entrance.metric(&self.cluster.http, "switchboard_calls_open").await;
+            open += entrance
+                .metric(&self.cluster.http, "switchboard_calls_open")
+                .await;
         }
         open as usize
     }
@@ -117,34 +143,69 @@ async fn measure(table: &mut Table, awaited: Awaited, count: usize, window: Dura
     let service = Service::start(count).await;
     // Creates links, threads and the first pages of all data before the measurement.
     let _warm = service.connect(count / 20).await;
-    let (empty, idle_cpu) = (service.resident_bytes().await, service.cpu_percent(window).await);
+    let (empty, idle_cpu) = (
+        service.resident_bytes().await,
+        service.cpu_percent(window).await,
+    );
     let callers = service.connect(count).await;
     let connected = service.resident_bytes().await;
-    let received = service.clients.received() + if awaited == Awaited::Answer { count as u64 } else { 0 };
+    let received = service.clients.received()
+        + if awaited == Awaited::Answer {
+            count as u64
+        } else {
+            0
+        };
     let call = async |(n, mut caller): (usize, Caller<'_>)| match awaited {
         Awaited::Connection => caller.call(&Call::to_absent_user(n, LONGEST)).await,
         Awaited::Answer => caller.call(&Call::unanswered(n, LONGEST)).await,
     };
     let mut calls: FuturesUnordered<_> = callers.into_iter().enumerate().map(call).collect();
     let observe = async {
-        let are_open = async || service.clients.received() == received && service.open_calls().await == count;
-        poll(PATIENCE, async || are_open().await.then_some(())).await.expect("all calls wait");
-        (service.resident_bytes().await, service.cpu_percent(window).await)
+        let are_open =
+            async || service.clients.received() == received && service.open_calls().await == count;
+        poll(PATIENCE, async || are_open().await.then_some(()))
+            .await
+            .expect("all calls wait");
+        (
+            service.resident_bytes().await,
+            service.cpu_percent(window).await,
+        )
     };
     let (waiting, waiting_cpu) = tokio::select! {
         ended = calls.next() => panic!("a call does not wait: {ended:?}"),
         observed = observe => observed,
     };
-    let each = |from: [f64; 3], to: [f64; 3]| [0, 1, 2].map(|group| (to[group] - from[group]) / count as f64);
-    let ([entrance, exit, nodes], connection) = (each(connected, waiting), each(empty, connected).iter().sum());
-    let what = if awaited == Awaited::Answer { "an answer" } else { "a connection" };
+    let each = |from: [f64; 3], to: [f64; 3]| {
+        [0, 1, 2].map(|group| (to[group] - from[group]) / count as f64)
+    };
+    let ([entrance, exit, nodes], connection) = (
+        each(connected, waiting),
+        each(empty, connected).iter().sum(),
+    );
+    let what = if awaited == Awaited::Answer {
+        "an answer"
+    } else {
+        "a connection"
+    };
     println!(
         "  {count} calls wait for {what}, each with {entrance:.0} B at the caller's gateway, {exit:.0} B at the \
          clients', {nodes:.0} B at the nodes"
     );
-    let (bytes, beside) = (entrance + exit + nodes, Some(("its idle HTTP connection", connection)));
+    let (bytes, beside) = (
+        entrance + exit + nodes,
+        Some(("its idle HTTP connection", connection)),
+    );
     let row = format!("call that waits for {what}, resident beyond its HTTP connection");
     table.line(&row, "B", Target::AtMost(10_000.0), bytes, beside);
-    let (row, beside) = (format!("... CPU time while {count} wait"), Some(("the idle cluster", idle_cpu)));
-    table.line(&row, "% of a core", Target::RatioAtMost(CPU_NOISE), waiting_cpu, beside);
+    let (row, beside) = (
+        format!("... CPU time while {count} wait"),
+        Some(("the idle cluster", idle_cpu)),
+    );
+    table.line(
+        &row,
+        "% of a core",
+        Target::RatioAtMost(CPU_NOISE),
+        waiting_cpu,
+        beside,
+    );
 }

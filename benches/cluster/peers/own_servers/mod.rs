@@ -33,12 +33,30 @@ const VICTIMS: u32 = 3;
 const WARM_UP_PUSHES: u64 = 20_000;
 
 pub(crate) async fn run(table: &mut Table) {
-    let Some(folder) = servers::packages("benches/cluster/peers/ws-server", &["clients/node"]) else { return };
+    let Some(folder) = servers::packages("benches/cluster/peers/ws-server", &["clients/node"])
+    else {
+        return;
+    };
     let is_quick = has_flag("--quick");
-    let (rounds, turn_ms, ttl_s, streams) = if is_quick { (1, 250, 3, 50) } else { (15, 1000, 30, 500) };
-    let plan = Plan { rounds, turn: Duration::from_millis(turn_ms), has_extras: false };
+    let (rounds, turn_ms, ttl_s, streams) = if is_quick {
+        (1, 250, 3, 50)
+    } else {
+        (15, 1000, 30, 500)
+    };
+    let plan = Plan {
+        rounds,
+        turn: Duration::from_millis(turn_ms),
+        has_extras: false,
+    };
     for count in [FEW, MANY] {
-        compare(plan, &folder.join("server.js"), count, Duration::from_secs(ttl_s), table).await;
+        compare(
+            plan,
+            &folder.join("server.js"),
+            count,
+            Duration::from_secs(ttl_s),
+            table,
+        )
+        .await;
     }
     idle_streams::run(streams, table).await;
 }
@@ -47,7 +65,11 @@ pub(crate) async fn run(table: &mut Table) {
 async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: &mut Table) {
     let cluster = Cluster::start().await;
     let fleets = routers::start(&cluster, script, count, ttl).await;
-    let warm_up = if plan.rounds == 1 { 1 } else { WARM_UP_PUSHES * count as u64 };
+    let warm_up = if plan.rounds == 1 {
+        1
+    } else {
+        WARM_UP_PUSHES * count as u64
+    };
     // In turns, because a Node process is slow for seconds after a long pause.
     let mut pushes = vec![0; fleets.len()];
     while pushes.iter().any(|pushes| *pushes < warm_up) {
@@ -56,23 +78,52 @@ async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: 
             fleet.system.clients.settled().await;
         }
     }
-    cpu(plan, &format!("{count} servers, saturated"), &fleets, Load::saturating, table).await;
+    cpu(
+        plan,
+        &format!("{count} servers, saturated"),
+        &fleets,
+        Load::saturating,
+        table,
+    )
+    .await;
     for fleet in &fleets {
         fleet.system.clients.take_latencies();
     }
     let paced = format!("{count} servers, {RATE} pushes/s");
-    cpu(plan, &paced, &fleets, |addresses| Load::paced(addresses, RATE), table).await;
+    cpu(
+        plan,
+        &paced,
+        &fleets,
+        |addresses| Load::paced(addresses, RATE),
+        table,
+    )
+    .await;
     latency(&paced, &fleets, table);
     for fleet in &fleets {
-        let what = format!("read by an uninvolved server for each push, {count} servers, {}", fleet.system.name);
-        table.line(&what, "bytes", Target::None, routers::uninvolved_bytes(fleet, plan.turn).await, None);
+        let what = format!(
+            "read by an uninvolved server for each push, {count} servers, {}",
+            fleet.system.name
+        );
+        table.line(
+            &what,
+            "bytes",
+            Target::None,
+            routers::uninvolved_bytes(fleet, plan.turn).await,
+            None,
+        );
     }
     if count == MANY {
         killed_servers(&fleets, ttl, table).await;
     }
 }
 
-async fn cpu(plan: Plan, what: &str, fleets: &[Fleet], load: fn(&[String]) -> Load, table: &mut Table) {
+async fn cpu(
+    plan: Plan,
+    what: &str,
+    fleets: &[Fleet],
+    load: fn(&[String]) -> Load,
+    table: &mut Table,
+) {
     let contender = |fleet: &Fleet| Contender {
         system: Rc::clone(&fleet.system),
         callers: Callers::OwnServers(load(&fleet.addresses)),
@@ -85,18 +136,36 @@ async fn cpu(plan: Plan, what: &str, fleets: &[Fleet], load: fn(&[String]) -> Lo
             _ => Target::None,
         };
         let beside = Some((cost.name, cost.cpu_us));
-        table.line(&format!("CPU time of a push, {what}"), "us", target, costs[0].cpu_us, beside);
+        table.line(
+            &format!("CPU time of a push, {what}"),
+            "us",
+            target,
+            costs[0].cpu_us,
+            beside,
+        );
     }
 }
 
 /// Adds the latencies that the clients have noted.
 fn latency(what: &str, fleets: &[Fleet], table: &mut Table) {
-    let mut times: Vec<_> = fleets.iter().map(|fleet| fleet.system.clients.take_latencies()).collect();
+    let mut times: Vec<_> = fleets
+        .iter()
+        .map(|fleet| fleet.system.clients.take_latencies())
+        .collect();
     for (percentile, share) in [("p50", 0.5), ("p99", 0.99)] {
-        let us: Vec<_> = times.iter_mut().map(|times| times.percentile_ms(share) * 1e3).collect();
+        let us: Vec<_> = times
+            .iter_mut()
+            .map(|times| times.percentile_ms(share) * 1e3)
+            .collect();
         let what = format!("latency of a push to another server, {what}, {percentile}");
         for (fleet, other) in fleets.iter().zip(&us).skip(1) {
-            table.line(&what, "us", Target::None, us[0], Some((fleet.system.name, *other)));
+            table.line(
+                &what,
+                "us",
+                Target::None,
+                us[0],
+                Some((fleet.system.name, *other)),
+            );
         }
     }
 }
@@ -110,10 +179,25 @@ async fn killed_servers(fleets: &[Fleet], ttl: Duration, table: &mut Table) {
             routers::ms_until_offline(fleet, MANY - 1 - victim as usize).await
         };
         let times = join_all((0..VICTIMS).map(kill)).await;
-        println!("  servers killed, {}: users offline after {times:.0?} ms", fleet.system.name);
+        println!(
+            "  servers killed, {}: users offline after {times:.0?} ms",
+            fleet.system.name
+        );
         (fleet.system.name, median(&times).0)
     };
-    let medians = join_all(fleets.iter().filter(|fleet| fleet.system.name != PUB_SUB).map(measure)).await;
+    let medians = join_all(
+        fleets
+            .iter()
+            .filter(|fleet| fleet.system.name != PUB_SUB)
+            .map(measure),
+    )
+    .await;
     let what = "server killed, until its users are offline";
-    table.line(what, "ms", Target::AtMost(500.0), medians[0].1, medians.get(1).copied());
+    table.line(
+        what,
+        "ms",
+        Target::AtMost(500.0),
+        medians[0].1,
+        medians.get(1).copied(),
+    );
 }

@@ -73,21 +73,44 @@ pub fn check(history: &History) -> CheckResult {
     for run in observed(history, "run") {
         runs.entry(text(&run.value["call"])).or_default().push(run);
     }
-    let calls = operations.iter().filter(|operation| operation.f() == "call");
-    let calls: Vec<Call<'_>> = calls.map(|operation| Call::new(*operation, &runs)).collect();
+    let calls = operations
+        .iter()
+        .filter(|operation| operation.f() == "call");
+    let calls: Vec<Call<'_>> = calls
+        .map(|operation| Call::new(*operation, &runs))
+        .collect();
     let sightings = Sightings::new(&operations);
-    let anomalies = calls.iter().filter_map(|call| call.anomaly(&sightings, &calls)).collect();
+    let anomalies = calls
+        .iter()
+        .filter_map(|call| call.anomaly(&sightings, &calls))
+        .collect();
     let mut counts = count(&calls, &sightings);
-    counts.insert(CANCELLED, observed(history, "cancel").filter(|of| of.value["reason"] == "cancelled").count());
+    counts.insert(
+        CANCELLED,
+        observed(history, "cancel")
+            .filter(|of| of.value["reason"] == "cancelled")
+            .count(),
+    );
     let summary = format!("Of {} calls, {} have run.", calls.len(), runs.len());
-    let lost = calls.iter().filter(|call| call.reason() == "gateway_lost").count();
-    let checked = CheckResult::new("calls", &["I16"], summary, anomalies).figure("calls whose gateway was lost", lost);
+    let lost = calls
+        .iter()
+        .filter(|call| call.reason() == "gateway_lost")
+        .count();
+    let checked = CheckResult::new("calls", &["I16"], summary, anomalies)
+        .figure("calls whose gateway was lost", lost);
     let had = |what| counts.get(what).copied().unwrap_or_default();
-    MINIMUMS.into_iter().fold(checked, |checked, (what, wanted)| checked.at_least(what, wanted, had(what)))
+    MINIMUMS
+        .into_iter()
+        .fold(checked, |checked, (what, wanted)| {
+            checked.at_least(what, wanted, had(what))
+        })
 }
 
 fn observed<'a>(history: &'a History, f: &'a str) -> impl Iterator<Item = &'a Event> {
-    history.events.iter().filter(move |event| event.f == f && event.kind == Kind::Ok)
+    history
+        .events
+        .iter()
+        .filter(move |event| event.f == f && event.kind == Kind::Ok)
 }
 
 fn text(value: &Value) -> &str {
@@ -105,14 +128,18 @@ fn count(calls: &[Call<'_>], sightings: &Sightings<'_>) -> BTreeMap<&'static str
             *latest = call.ended().max(*latest);
             call.ended() < *latest
         };
-        let has_waited = call.asked["wait_ms"].is_u64() && !sightings.knew(connection, call.began());
+        let has_waited =
+            call.asked["wait_ms"].is_u64() && !sightings.knew(connection, call.began());
         for (what, is_so) in [
             (ANSWERED, is_answered),
             (AFTER_A_WAIT, is_answered && has_waited),
             (OVERTAKING, is_overtaking),
             (REFUSED, kind == Kind::Fail && !reason.is_empty()),
             (OFFLINE, reason == "offline"),
-            (INTERRUPTED, matches!(reason, "disconnected" | "gateway_lost")),
+            (
+                INTERRUPTED,
+                matches!(reason, "disconnected" | "gateway_lost"),
+            ),
             (TIMED_OUT, reason == "timeout"),
         ] {
             *counts.entry(what).or_default() += usize::from(is_so);
@@ -124,9 +151,19 @@ fn count(calls: &[Call<'_>], sightings: &Sightings<'_>) -> BTreeMap<&'static str
 impl<'a> Call<'a> {
     fn new(operation: Operation<'a>, runs: &'a BTreeMap<&str, Vec<&'a Event>>) -> Self {
         let failure = || serde_json::from_str(operation.ended?.error.as_deref()?).ok();
-        let (asked, response) = (&operation.invoked.value, operation.result().cloned().or_else(failure));
-        let runs = runs.get(text(&asked["call"])).map_or(&[][..], Vec::as_slice);
-        Self { operation, asked, response: response.unwrap_or_default(), runs }
+        let (asked, response) = (
+            &operation.invoked.value,
+            operation.result().cloned().or_else(failure),
+        );
+        let runs = runs
+            .get(text(&asked["call"]))
+            .map_or(&[][..], Vec::as_slice);
+        Self {
+            operation,
+            asked,
+            response: response.unwrap_or_default(),
+            runs,
+        }
     }
 
     /// Index of the first event.
@@ -150,7 +187,9 @@ impl<'a> Call<'a> {
 
     /// Whether the call may go to this connection of its user.
     fn is_for(&self, connection: &str, device: &Value) -> bool {
-        self.asked["connection"].as_str().is_none_or(|asked| asked == connection)
+        self.asked["connection"]
+            .as_str()
+            .is_none_or(|asked| asked == connection)
             && (self.asked["device"].is_null() || self.asked["device"] == *device)
     }
 
@@ -160,13 +199,25 @@ impl<'a> Call<'a> {
             "offline" => self.judge_offline(sightings),
             "timeout" | "stalled" => self.judge_timeout(sightings),
             "disconnected" => self.judge_disconnect(sightings, all),
-            "no_calls" => Some(("false refusal", String::from("was refused, but all clients take calls"), Vec::new())),
+            "no_calls" => Some((
+                "false refusal",
+                String::from("was refused, but all clients take calls"),
+                Vec::new(),
+            )),
             _ => None,
         })?;
         events.extend(self.runs.iter().map(|run| run.index));
-        events.extend([self.began()].into_iter().chain(self.operation.ended.map(|ended| ended.index)));
+        events.extend(
+            [self.began()]
+                .into_iter()
+                .chain(self.operation.ended.map(|ended| ended.index)),
+        );
         events.sort_unstable();
-        let (call, user, response) = (text(&self.asked["call"]), self.operation.key(), &self.response);
+        let (call, user, response) = (
+            text(&self.asked["call"]),
+            self.operation.key(),
+            &self.response,
+        );
         Some(Anomaly {
             name: name.to_owned(),
             what: format!("call {call} to {user} {what}; response {response}"),
@@ -179,32 +230,55 @@ impl<'a> Call<'a> {
         let (kind, response) = (self.operation.kind(), &self.response);
         let reply = response.get("reply").unwrap_or(&response["error"]["data"]);
         let (name, what) = match self.runs {
-            [first, second, ..] => ("ran twice", format!("ran as {} and as {}", first.value, second.value)),
+            [first, second, ..] => (
+                "ran twice",
+                format!("ran as {} and as {}", first.value, second.value),
+            ),
             [run] if kind == Kind::Fail => ("refused call ran", format!("ran as {}", run.value)),
-            [run] if !self.is_meant_for(run) => {
-                ("wrong receiver", format!("ran as {}, not as {}", run.value, self.asked))
-            }
+            [run] if !self.is_meant_for(run) => (
+                "wrong receiver",
+                format!("ran as {}, not as {}", run.value, self.asked),
+            ),
             _ if kind == Kind::Ok && *reply != self.asked["call"] => {
                 ("foreign reply", format!("got the reply {reply}"))
             }
-            [] if kind == Kind::Ok => ("foreign reply", String::from("has a reply, but has not run")),
-            [run] if !self.names(&run.value) => ("wrong connection", format!("ran as {}", run.value)),
+            [] if kind == Kind::Ok => (
+                "foreign reply",
+                String::from("has a reply, but has not run"),
+            ),
+            [run] if !self.names(&run.value) => {
+                ("wrong connection", format!("ran as {}", run.value))
+            }
             _ => return None,
         };
         Some((name, what, Vec::new()))
     }
 
     fn is_meant_for(&self, run: &Event) -> bool {
-        let (asked, found) = (self.asked["connection"].as_str(), text(&run.value["connection"]));
-        let connection = asked.filter(|asked| is_same_socket(asked, found)).unwrap_or(found);
-        run.key.as_deref() == Some(self.operation.key()) && self.is_for(connection, &run.value["device"])
+        let (asked, found) = (
+            self.asked["connection"].as_str(),
+            text(&run.value["connection"]),
+        );
+        let connection = asked
+            .filter(|asked| is_same_socket(asked, found))
+            .unwrap_or(found);
+        run.key.as_deref() == Some(self.operation.key())
+            && self.is_for(connection, &run.value["device"])
     }
 
     /// Whether the response describes this run, as far as it describes one.
     fn names(&self, run: &Value) -> bool {
-        let agrees = |field: &str| self.response.get(field).is_none_or(|named| *named == run[field]);
+        let agrees = |field: &str| {
+            self.response
+                .get(field)
+                .is_none_or(|named| *named == run[field])
+        };
         let (named, found) = (self.connection(), text(&run["connection"]));
-        let is_its_socket = if named == found { agrees("granted") } else { is_same_socket(named, found) };
+        let is_its_socket = if named == found {
+            agrees("granted")
+        } else {
+            is_same_socket(named, found)
+        };
         named.is_empty() || (is_its_socket && agrees("gateway") && agrees("id"))
     }
 
@@ -212,16 +286,36 @@ impl<'a> Call<'a> {
     fn judge_offline(&self, sightings: &Sightings<'_>) -> Option<Finding> {
         let mut lasting = sightings.lasting(self.operation.key(), self.began(), self.ended());
         let (id, seen) = lasting.find(|(id, seen)| self.is_for(id, seen.device))?;
-        Some(("false offline", format!("missed {id}, which lasted throughout"), seen.events()))
+        Some((
+            "false offline",
+            format!("missed {id}, which lasted throughout"),
+            seen.events(),
+        ))
     }
 
     /// The looks end before the timeout can, so a response that is late on its way is no anomaly.
     fn judge_timeout(&self, sightings: &Sightings<'_>) -> Option<Finding> {
         let timeout = self.asked["timeout_ms"].as_u64()? * 1_000_000;
-        let open = self.operation.began()..self.operation.ended?.time.min(self.operation.began() + timeout);
-        let looks = sightings.looks_without(self.connection(), (self.operation.key(), text(&self.asked["api"])), open);
-        let what = format!("timed out after its process had shown the end of its receiver {} times", looks.len());
-        (looks.len() >= LOOKS_WITHOUT_RECEIVER).then_some(("waited for a gone receiver", what, looks))
+        let open = self.operation.began()
+            ..self
+                .operation
+                .ended?
+                .time
+                .min(self.operation.began() + timeout);
+        let looks = sightings.looks_without(
+            self.connection(),
+            (self.operation.key(), text(&self.asked["api"])),
+            open,
+        );
+        let what = format!(
+            "timed out after its process had shown the end of its receiver {} times",
+            looks.len()
+        );
+        (looks.len() >= LOOKS_WITHOUT_RECEIVER).then_some((
+            "waited for a gone receiver",
+            what,
+            looks,
+        ))
     }
 
     /// `disconnected` is true if the directory has ended the connection, or its socket has stopped.
@@ -229,15 +323,27 @@ impl<'a> Call<'a> {
         let mut lasting = sightings.lasting(self.operation.key(), self.ended(), self.ended());
         let (id, seen) = lasting.find(|(id, _)| *id == self.connection())?;
         let later = all.iter().skip_while(|call| call.began() < self.ended());
-        let run = later.flat_map(|call| call.runs).find(|run| run.value["connection"] == id)?;
-        let what = format!("ended, but {id} stayed in the directory and ran the later call {}", run.value["call"]);
-        Some(("false disconnect", what, [seen.events(), vec![run.index]].concat()))
+        let run = later
+            .flat_map(|call| call.runs)
+            .find(|run| run.value["connection"] == id)?;
+        let what = format!(
+            "ended, but {id} stayed in the directory and ran the later call {}",
+            run.value["call"]
+        );
+        Some((
+            "false disconnect",
+            what,
+            [seen.events(), vec![run.index]].concat(),
+        ))
     }
 }
 
 /// Whether the second id is the first one, or its successor after a `rebound`. A gateway may get a
 /// new session while a call waits for the socket.
 fn is_same_socket(first: &str, second: &str) -> bool {
-    let ids = first.parse::<ConnectionId>().ok().zip(second.parse::<ConnectionId>().ok());
+    let ids = first
+        .parse::<ConnectionId>()
+        .ok()
+        .zip(second.parse::<ConnectionId>().ok());
     ids.is_some_and(|(first, second)| first.serial == second.serial && first.epoch <= second.epoch)
 }

@@ -90,43 +90,81 @@ pub struct Usage {
 /// Checks the resources of every process, and the number of names in the state.
 pub fn check(history: &History) -> CheckResult {
     let mut lives: BTreeMap<(String, u32), Vec<Usage>> = BTreeMap::new();
-    for usage in history.notes::<Usage>(USAGE).filter(|usage| usage.ends_round) {
-        lives.entry((usage.process.clone(), usage.pid)).or_default().push(usage);
+    for usage in history
+        .notes::<Usage>(USAGE)
+        .filter(|usage| usage.ends_round)
+    {
+        lives
+            .entry((usage.process.clone(), usage.pid))
+            .or_default()
+            .push(usage);
     }
     let (mut anomalies, mut figures, mut wanted) = (Vec::new(), Vec::new(), 0);
     for ((process, _), rounds) in &lives {
-        let of_nodes = Resource::ALL.1.iter().filter(|_| process.starts_with("node-"));
+        let of_nodes = Resource::ALL
+            .1
+            .iter()
+            .filter(|_| process.starts_with("node-"));
         for resource in Resource::ALL.0.iter().chain(of_nodes) {
             wanted += 1;
-            let values: Vec<u64> = rounds.iter().filter_map(|usage| usage.values.get(resource).copied()).collect();
+            let values: Vec<u64> = rounds
+                .iter()
+                .filter_map(|usage| usage.values.get(resource).copied())
+                .collect();
             if values.len() >= ROUNDS_MIN {
                 let what = format!("{resource:?} of {process}");
-                anomalies.extend(grows(*resource, &values).then(|| growth(format!("{what}, by round: {values:?}"))));
-                figures.push((what, format!("{} to {}", values[1], values[values.len() - 1])));
+                anomalies.extend(
+                    grows(*resource, &values)
+                        .then(|| growth(format!("{what}, by round: {values:?}"))),
+                );
+                figures.push((
+                    what,
+                    format!("{} to {}", values[1], values[values.len() - 1]),
+                ));
             }
         }
     }
     let names: Vec<u64> = history.notes(NAMES).collect();
     if names.iter().any(|names| *names > NAMES_MAX) {
-        anomalies.push(growth(format!("Gateway names in the state, by round: {names:?}")));
+        anomalies.push(growth(format!(
+            "Gateway names in the state, by round: {names:?}"
+        )));
     }
-    let summary = format!("{} of {} resources of {} processes grew.", anomalies.len(), figures.len(), lives.len());
+    let summary = format!(
+        "{} of {} resources of {} processes grew.",
+        anomalies.len(),
+        figures.len(),
+        lives.len()
+    );
     let checked = CheckResult::new("growth", &[], summary, anomalies)
         .at_least("resources", usize::max(wanted, 1), figures.len())
         .at_least("counts of names", ROUNDS_MIN, names.len());
-    figures.into_iter().fold(checked, |checked, (name, value)| checked.figure(&name, value))
+    figures.into_iter().fold(checked, |checked, (name, value)| {
+        checked.figure(&name, value)
+    })
 }
 
 fn grows(resource: Resource, values: &[u64]) -> bool {
-    let Some(slack) = resource.slack() else { return values.iter().any(|bytes| *bytes > LOG_BYTES_MAX) };
+    let Some(slack) = resource.slack() else {
+        return values.iter().any(|bytes| *bytes > LOG_BYTES_MAX);
+    };
     let warm = &values[1..];
     let third = warm.len() / 3;
-    let (early, late) = (warm[..third].iter().max(), warm[warm.len() - third..].iter().min());
-    early.zip(late).is_some_and(|(early, late)| *late > early + slack)
+    let (early, late) = (
+        warm[..third].iter().max(),
+        warm[warm.len() - third..].iter().min(),
+    );
+    early
+        .zip(late)
+        .is_some_and(|(early, late)| *late > early + slack)
 }
 
 fn growth(what: String) -> Anomaly {
-    Anomaly { name: "growth".to_owned(), what, events: Vec::new() }
+    Anomaly {
+        name: "growth".to_owned(),
+        what,
+        events: Vec::new(),
+    }
 }
 
 #[cfg(test)]
@@ -136,13 +174,30 @@ mod tests {
     use crate::verdict::Verdict;
 
     /// Judges ten rounds of a node, in which all other resources are constant.
-    fn run(resource: Resource, value: fn(u64) -> u64, pid: fn(u64) -> u32, names: fn(u64) -> u64) -> CheckResult {
+    fn run(
+        resource: Resource,
+        value: fn(u64) -> u64,
+        pid: fn(u64) -> u32,
+        names: fn(u64) -> u64,
+    ) -> CheckResult {
         let recorder = Recorder::default();
         for round in 0..10 {
-            let mut values: BTreeMap<_, _> =
-                Resource::ALL.0.iter().chain(&Resource::ALL.1).map(|of| (*of, 50)).collect();
+            let mut values: BTreeMap<_, _> = Resource::ALL
+                .0
+                .iter()
+                .chain(&Resource::ALL.1)
+                .map(|of| (*of, 50))
+                .collect();
             values.insert(resource, value(round));
-            recorder.note(USAGE, &Usage { process: "node-1".to_owned(), pid: pid(round), ends_round: true, values });
+            recorder.note(
+                USAGE,
+                &Usage {
+                    process: "node-1".to_owned(),
+                    pid: pid(round),
+                    ends_round: true,
+                    values,
+                },
+            );
             recorder.note(NAMES, &names(round));
         }
         check(&recorder.history())
@@ -154,9 +209,18 @@ mod tests {
 
     #[test]
     fn warming_up_and_peaks_are_no_growth() {
-        assert_eq!(verdict(Resource::Tasks, |round| if round == 0 { 1 } else { 90 }), Verdict::Valid);
-        assert_eq!(verdict(Resource::Tasks, |round| if round == 9 { 900 } else { 90 }), Verdict::Valid);
-        assert_eq!(verdict(Resource::LogBytes, |round| (round * 3 % 11) << 20), Verdict::Valid);
+        assert_eq!(
+            verdict(Resource::Tasks, |round| if round == 0 { 1 } else { 90 }),
+            Verdict::Valid
+        );
+        assert_eq!(
+            verdict(Resource::Tasks, |round| if round == 9 { 900 } else { 90 }),
+            Verdict::Valid
+        );
+        assert_eq!(
+            verdict(Resource::LogBytes, |round| (round * 3 % 11) << 20),
+            Verdict::Valid
+        );
     }
 
     #[test]
@@ -164,19 +228,47 @@ mod tests {
         // One for every tenth change of leader.
         let checked = run(Resource::OpenFiles, |round| 20 + 3 * round, |_| 7, |_| 300);
         assert_eq!(checked.anomalies.len(), 1);
-        assert!(checked.anomalies[0].what.starts_with("OpenFiles of node-1, by round: [20, 23,"));
-        assert_eq!(verdict(Resource::Tasks, |round| 5 * round), Verdict::Invalid);
-        assert_eq!(verdict(Resource::Series, |round| 10 * round), Verdict::Invalid);
-        assert_eq!(verdict(Resource::Memory, |round| (3 * round) << 20), Verdict::Invalid);
-        assert_eq!(verdict(Resource::DataFiles, |round| round), Verdict::Invalid);
-        assert_eq!(verdict(Resource::DataBytes, |round| round << 14), Verdict::Invalid);
-        assert_eq!(verdict(Resource::LogBytes, |round| (12 * round) << 20), Verdict::Invalid);
-        assert_eq!(run(Resource::Tasks, |_| 9, |_| 7, |round| 100 * round).verdict, Verdict::Invalid);
+        assert!(
+            checked.anomalies[0]
+                .what
+                .starts_with("OpenFiles of node-1, by round: [20, 23,")
+        );
+        assert_eq!(
+            verdict(Resource::Tasks, |round| 5 * round),
+            Verdict::Invalid
+        );
+        assert_eq!(
+            verdict(Resource::Series, |round| 10 * round),
+            Verdict::Invalid
+        );
+        assert_eq!(
+            verdict(Resource::Memory, |round| (3 * round) << 20),
+            Verdict::Invalid
+        );
+        assert_eq!(
+            verdict(Resource::DataFiles, |round| round),
+            Verdict::Invalid
+        );
+        assert_eq!(
+            verdict(Resource::DataBytes, |round| round << 14),
+            Verdict::Invalid
+        );
+        assert_eq!(
+            verdict(Resource::LogBytes, |round| (12 * round) << 20),
+            Verdict::Invalid
+        );
+        assert_eq!(
+            run(Resource::Tasks, |_| 9, |_| 7, |round| 100 * round).verdict,
+            Verdict::Invalid
+        );
     }
 
     #[test]
     fn restarts_and_missing_measurements_prove_nothing() {
-        assert_eq!(run(Resource::Tasks, |_| 9, |round| round as u32 / 2, |_| 300).verdict, Verdict::Unknown);
+        assert_eq!(
+            run(Resource::Tasks, |_| 9, |round| round as u32 / 2, |_| 300).verdict,
+            Verdict::Unknown
+        );
         assert_eq!(check(&History::default()).verdict, Verdict::Unknown);
     }
 }

@@ -51,7 +51,10 @@ pub enum Stage {
 impl Stage {
     /// Name in the history.
     pub fn name(self) -> String {
-        json!(self).as_str().expect("a stage is serialized as its name").to_owned()
+        json!(self)
+            .as_str()
+            .expect("a stage is serialized as its name")
+            .to_owned()
     }
 }
 
@@ -92,11 +95,24 @@ pub struct Visit {
 impl Visit {
     /// Description of the first wrong answer.
     pub fn fault(&self) -> Option<String> {
-        let Self { gateway, found, sender, sent, received } = self;
-        if let Some((process, wrong)) = found.iter().find(|(_, found)| **found != [gateway.as_str()]) {
-            return Some(format!("{process} finds a client of {gateway} at {wrong:?}"));
+        let Self {
+            gateway,
+            found,
+            sender,
+            sent,
+            received,
+        } = self;
+        if let Some((process, wrong)) = found
+            .iter()
+            .find(|(_, found)| **found != [gateway.as_str()])
+        {
+            return Some(format!(
+                "{process} finds a client of {gateway} at {wrong:?}"
+            ));
         }
         let is_received = received.as_ref().is_some_and(|data| data == sent);
-        (!is_received).then(|| format!("{sender} accepted {sent:?} for a client of {gateway}, which got {received:?}"))
+        (!is_received).then(|| {
+            format!("{sender} accepted {sent:?} for a client of {gateway}, which got {received:?}")
+        })
     }
 }

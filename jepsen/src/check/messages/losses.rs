@@ -47,24 +47,48 @@ impl Losses {
         let is_lossy_move = |fault: &Operation<'_>| {
             fault.f() == MOVE_STORE && fault.result().is_some_and(|result| result["kept"] == false)
         };
-        let removals = faults.iter().filter(|fault| REMOVALS.contains(&fault.f()) || is_lossy_move(fault));
+        let removals = faults
+            .iter()
+            .filter(|fault| REMOVALS.contains(&fault.f()) || is_lossy_move(fault));
         let certain = times(history, |fault| CERTAIN.contains(&fault.f()));
         let others = times(history, |fault| !CERTAIN.contains(&fault.f()));
-        let has_no_trace =
-            |fault: &Operation<'_>| fault.f() == ROLLBACK && fault.result().is_some_and(|it| it["in_place"] == true);
-        let until_reported = |time: Range<u64>| prolonged(time.start..time.end.saturating_add(REPORT_NS), &others);
-        let forks: Vec<_> = times(history, has_no_trace).into_iter().map(until_reported).collect();
-        let all = removals.map(|fault| fault.began()..u64::MAX).chain(certain).chain(forks.clone()).collect();
-        Self { all, splits: forks.clone(), forks }
+        let has_no_trace = |fault: &Operation<'_>| {
+            fault.f() == ROLLBACK && fault.result().is_some_and(|it| it["in_place"] == true)
+        };
+        let until_reported =
+            |time: Range<u64>| prolonged(time.start..time.end.saturating_add(REPORT_NS), &others);
+        let forks: Vec<_> = times(history, has_no_trace)
+            .into_iter()
+            .map(until_reported)
+            .collect();
+        let all = removals
+            .map(|fault| fault.began()..u64::MAX)
+            .chain(certain)
+            .chain(forks.clone())
+            .collect();
+        Self {
+            all,
+            splits: forks.clone(),
+            forks,
+        }
     }
 
     /// A process reports a former server when it reaches the new one.
     pub(super) fn of_redis(history: &History) -> Self {
         let is_loss = |fault: &Operation<'_>| CERTAIN.contains(&fault.f()) || fault.f() == RESTART;
         let others = times(history, |fault| !is_loss(fault));
-        let until_reported = |times: Vec<_>| times.into_iter().map(|time| prolonged(time, &others)).collect();
+        let until_reported = |times: Vec<_>| {
+            times
+                .into_iter()
+                .map(|time| prolonged(time, &others))
+                .collect()
+        };
         let splits = until_reported(times(history, |fault| fault.f() == FAILOVER));
-        Self { all: until_reported(times(history, is_loss)), splits, forks: Vec::new() }
+        Self {
+            all: until_reported(times(history, is_loss)),
+            splits,
+            forks: Vec::new(),
+        }
     }
 
     /// Whether the store may have lost messages between these two times.
@@ -84,7 +108,11 @@ impl Losses {
 
     /// End of the time with two histories that includes this moment, or else the moment itself.
     pub(super) fn end_of_split(&self, moment: u64) -> u64 {
-        self.splits.iter().filter(|split| overlaps(split, moment, moment)).map(|split| split.end).fold(moment, u64::max)
+        self.splits
+            .iter()
+            .filter(|split| overlaps(split, moment, moment))
+            .map(|split| split.end)
+            .fold(moment, u64::max)
     }
 }
 
@@ -95,16 +123,29 @@ fn overlaps(time: &Range<u64>, from: u64, to: u64) -> bool {
 /// Time of a loss that a process has to report. A simultaneous fault may keep that process away.
 fn prolonged(loss: Range<u64>, others: &[Range<u64>]) -> Range<u64> {
     // Only a fault has an end; healings and notes have none.
-    let simultaneous = others.iter().filter(|other| other.end < u64::MAX && overlaps(other, loss.start, loss.end));
-    loss.start..simultaneous.map(|other| other.end + RETURN_NS).fold(loss.end, u64::max)
+    let simultaneous = others
+        .iter()
+        .filter(|other| other.end < u64::MAX && overlaps(other, loss.start, loss.end));
+    loss.start
+        ..simultaneous
+            .map(|other| other.end + RETURN_NS)
+            .fold(loss.end, u64::max)
 }
 
 fn times(history: &History, is_wanted: impl Fn(&Operation<'_>) -> bool) -> Vec<Range<u64>> {
     let faults = history.faults();
-    let wanted = faults.iter().enumerate().filter(|(_, fault)| is_wanted(fault) && fault.kind() != Kind::Fail);
+    let wanted = faults
+        .iter()
+        .enumerate()
+        .filter(|(_, fault)| is_wanted(fault) && fault.kind() != Kind::Fail);
     let time = |(nth, fault): (usize, &Operation<'_>)| {
-        let healing = faults[nth..].iter().find(|later| later.f().strip_suffix("-end") == Some(fault.f()));
-        fault.began()..healing.and_then(|healing| healing.known()).unwrap_or(u64::MAX)
+        let healing = faults[nth..]
+            .iter()
+            .find(|later| later.f().strip_suffix("-end") == Some(fault.f()));
+        fault.began()
+            ..healing
+                .and_then(|healing| healing.known())
+                .unwrap_or(u64::MAX)
     };
     wanted.map(time).collect()
 }

@@ -120,7 +120,11 @@ fn check(history: &History, losses: &Losses) -> CheckResult {
         counts.arrivals, counts.recovered, counts.orphans, counts.gaps
     );
     let faults = history.faults();
-    let has = |names: &[&str]| faults.iter().any(|fault| names.contains(&fault.f()) && fault.kind() == Kind::Ok);
+    let has = |names: &[&str]| {
+        faults
+            .iter()
+            .any(|fault| names.contains(&fault.f()) && fault.kind() == Kind::Ok)
+    };
     CheckResult::new("messages", &["I14"], summary, anomalies)
         .figure("messages_in_gaps", counts.in_gaps)
         .figure("refused", streams.refused())
@@ -128,19 +132,38 @@ fn check(history: &History, losses: &Losses) -> CheckResult {
         .at_least("arrivals", 200, counts.arrivals)
         .at_least("recovered", 20, counts.recovered)
         .figure("starts_with_a_gap", counts.starts_with_gap)
-        .at_least("returns_without_a_position", 3, counts.returns_without_position)
-        .at_least("recovered_after_a_service", 1, counts.recovered_after_service)
+        .at_least(
+            "returns_without_a_position",
+            3,
+            counts.returns_without_position,
+        )
+        .at_least(
+            "recovered_after_a_service",
+            1,
+            counts.recovered_after_service,
+        )
         .at_end("ended_clients", counts.clients.max(2), counts.ended)
-        .at_least("orphans_on_open_connections", usize::from(has(&[KILL_SENDER])), counts.live_orphans)
+        .at_least(
+            "orphans_on_open_connections",
+            usize::from(has(&[KILL_SENDER])),
+            counts.live_orphans,
+        )
         .at_least("gaps", usize::from(has(&losses::CERTAIN)), counts.gaps)
 }
 
 fn anomaly(name: &str, what: String, events: &[usize]) -> Anomaly {
-    Anomaly { name: name.to_owned(), what, events: events.to_vec() }
+    Anomaly {
+        name: name.to_owned(),
+        what,
+        events: events.to_vec(),
+    }
 }
 
 /// Observations of all clients in the order of the history, each with its event.
 fn observations(history: &History) -> impl Iterator<Item = (&crate::history::Event, Observation)> {
-    let events = history.events.iter().filter(|event| event.f == FOLLOW && event.kind == Kind::Ok);
+    let events = history
+        .events
+        .iter()
+        .filter(|event| event.f == FOLLOW && event.kind == Kind::Ok);
     events.filter_map(|event| Some((event, Observation::deserialize(&event.value).ok()?)))
 }

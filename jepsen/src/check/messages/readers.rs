@@ -54,8 +54,14 @@ struct Cursor {
 impl Cursor {
     /// Notes that the client has passed these entries, and has to learn of the acknowledged ones.
     fn await_gap(&mut self, streams: &Streams, stream: &str, passed: Vec<&Entry>) {
-        for entry in passed.into_iter().filter(|entry| entry.acknowledged.is_some()) {
-            self.unannounced.insert(entry.name.clone(), (streams.began(stream, &entry.name), entry.event));
+        for entry in passed
+            .into_iter()
+            .filter(|entry| entry.acknowledged.is_some())
+        {
+            self.unannounced.insert(
+                entry.name.clone(),
+                (streams.began(stream, &entry.name), entry.event),
+            );
         }
     }
 }
@@ -89,52 +95,97 @@ impl<'a> Readers<'a> {
         anomalies: &'a mut Vec<Anomaly>,
     ) -> Counts {
         let retained = history.notes(RETAINED).next();
-        let mut readers = Self { streams, losses, retained, anomalies, counts: Counts::default() };
+        let mut readers = Self {
+            streams,
+            losses,
+            retained,
+            anomalies,
+            counts: Counts::default(),
+        };
         let mut clients: BTreeMap<&str, BTreeMap<String, Cursor>> = BTreeMap::new();
         let (mut ended, mut guests) = (BTreeSet::new(), 0);
         for (event, observation) in observations(history) {
             let client = event.key.as_deref().unwrap_or_default();
             let cursors = clients.entry(client).or_default();
             match observation {
-                Observation::Connect { device, streams, began, .. } => {
+                Observation::Connect {
+                    device,
+                    streams,
+                    began,
+                    ..
+                } => {
                     for stream in streams {
                         let cursor = cursors.entry(stream).or_default();
-                        let (has_position, is_return) = (cursor.at.is_some(), !cursor.device.is_empty());
+                        let (has_position, is_return) =
+                            (cursor.at.is_some(), !cursor.device.is_empty());
                         cursor.device.clone_from(&device);
-                        cursor.start =
-                            Some(Start { began, has_position, is_return, by_service: false, gaps_before: cursor.gaps });
+                        cursor.start = Some(Start {
+                            began,
+                            has_position,
+                            is_return,
+                            by_service: false,
+                            gaps_before: cursor.gaps,
+                        });
                     }
                 }
-                Observation::Confirmed { streams, by_service } => {
+                Observation::Confirmed {
+                    streams,
+                    by_service,
+                } => {
                     for stream in streams {
                         let cursor = cursors.entry(stream).or_default();
                         cursor.confirmed.get_or_insert((event.time, event.index));
-                        cursor.start.iter_mut().for_each(|start| start.by_service = by_service);
+                        cursor
+                            .start
+                            .iter_mut()
+                            .for_each(|start| start.by_service = by_service);
                     }
                 }
                 Observation::Leave => guests += 1,
                 Observation::Frame(frame) => match cursors.get_mut(&frame.stream) {
                     Some(cursor) => readers.step(cursor, &frame, event),
-                    None => readers.report("stray message", &frame.stream, "has not asked for this stream", event, &[]),
+                    None => readers.report(
+                        "stray message",
+                        &frame.stream,
+                        "has not asked for this stream",
+                        event,
+                        &[],
+                    ),
                 },
                 Observation::End => {
                     ended.insert(client);
-                    cursors.iter().for_each(|(stream, cursor)| readers.end(cursor, stream, event));
+                    cursors
+                        .iter()
+                        .for_each(|(stream, cursor)| readers.end(cursor, stream, event));
                 }
             }
         }
-        Counts { clients: clients.len() - guests, ended: ended.len(), ..readers.counts }
+        Counts {
+            clients: clients.len() - guests,
+            ended: ended.len(),
+            ..readers.counts
+        }
     }
 
     fn report(&mut self, name: &str, stream: &str, what: &str, event: &Event, others: &[usize]) {
-        let what = format!("In {stream}, {} {what}.", event.key.as_deref().unwrap_or_default());
-        self.anomalies.push(anomaly(name, what, &[others, &[event.index]].concat()));
+        let what = format!(
+            "In {stream}, {} {what}.",
+            event.key.as_deref().unwrap_or_default()
+        );
+        self.anomalies
+            .push(anomaly(name, what, &[others, &[event.index]].concat()));
     }
 
     fn step(&mut self, cursor: &mut Cursor, frame: &Frame, event: &Event) {
         let Frame { kind, stream, .. } = frame;
         let Some(offset) = frame.position.as_deref().and_then(offset_of) else {
-            return self.report("no position", stream, &format!("got `{kind}` without a position"), event, &[]);
+            return self.report(
+                "no position",
+                stream,
+                &format!("got `{kind}` without a position"),
+                event,
+                &[],
+            );
         };
         if let Some(name) = &frame.message {
             self.arrival(cursor, stream, name, event);
@@ -148,7 +199,8 @@ impl<'a> Readers<'a> {
         if let Some(start) = cursor.start.take_if(|_| kind == "synced") {
             self.completeness(cursor, stream, (start.began, offset), event);
             let is_recovered = start.has_position && start.gaps_before == cursor.gaps;
-            let is_open = start.is_return && !start.has_position && start.gaps_before == cursor.gaps;
+            let is_open =
+                start.is_return && !start.has_position && start.gaps_before == cursor.gaps;
             if frame.recovered != Some(is_recovered) && !is_open {
                 self.report(
                     "wrong recovered",
@@ -163,9 +215,17 @@ impl<'a> Readers<'a> {
     }
 
     /// Judges a `synced`: it follows all that was acknowledged before the connection began.
-    fn completeness(&mut self, cursor: &Cursor, stream: &str, (began, offset): (u64, u64), event: &Event) {
+    fn completeness(
+        &mut self,
+        cursor: &Cursor,
+        stream: &str,
+        (began, offset): (u64, u64),
+        event: &Event,
+    ) {
         let mut later = self.streams.due(stream, &cursor.device, offset, u64::MAX);
-        let is_kept = !self.losses.between(self.streams.reached_after(stream, offset), event.time);
+        let is_kept = !self
+            .losses
+            .between(self.streams.reached_after(stream, offset), event.time);
         later.retain(|entry| is_kept && entry.acknowledged.is_some_and(|at| at < began));
         if let Some(first) = later.first() {
             let what = format!("got `synced` at {offset:x}, before {}", named(&later));
@@ -178,8 +238,11 @@ impl<'a> Readers<'a> {
         let is_orphan = message.is_some_and(|message| message.is_orphan);
         self.counts.arrivals += 1;
         self.counts.recovered += usize::from(cursor.start.is_some_and(|start| start.has_position));
-        self.counts.recovered_after_service +=
-            usize::from(cursor.start.is_some_and(|start| start.has_position && start.by_service));
+        self.counts.recovered_after_service += usize::from(
+            cursor
+                .start
+                .is_some_and(|start| start.has_position && start.by_service),
+        );
         self.counts.orphans += usize::from(is_orphan);
         self.counts.live_orphans += usize::from(is_orphan && cursor.start.is_none());
         // A store that lost a message and its key takes the repetition for a new message.
@@ -187,14 +250,33 @@ impl<'a> Readers<'a> {
             self.report("repeat", stream, &format!("got {name} again"), event, &[]);
         }
         if message.is_some_and(|message| !message.is_for(&cursor.device)) {
-            self.report("stray message", stream, &format!("got {name}, which is for another device"), event, &[]);
+            self.report(
+                "stray message",
+                stream,
+                &format!("got {name}, which is for another device"),
+                event,
+                &[],
+            );
         }
     }
 
     /// Judges the first frame of a stream: only a gap passes messages that were sent after the
     /// first confirmation, on whichever connection that was.
-    fn begin(&mut self, cursor: &mut Cursor, Frame { kind, stream, message, .. }: &Frame, to: u64, event: &Event) {
-        let Some((time, confirmation)) = cursor.confirmed else { return };
+    fn begin(
+        &mut self,
+        cursor: &mut Cursor,
+        Frame {
+            kind,
+            stream,
+            message,
+            ..
+        }: &Frame,
+        to: u64,
+        event: &Event,
+    ) {
+        let Some((time, confirmation)) = cursor.confirmed else {
+            return;
+        };
         let owed = |upto| self.streams.sent_after(stream, &cursor.device, time, upto);
         if cursor.start.is_some_and(|start| start.began > time) && !owed(to).is_empty() {
             self.counts.returns_without_position += 1;
@@ -207,35 +289,72 @@ impl<'a> Readers<'a> {
             passed.partition(|entry| self.losses.is_split(began(entry), began(entry)));
         cursor.await_gap(self.streams, stream, split);
         if let Some(first) = passed.first().filter(|_| kind != "gap") {
-            let what = format!("began at {to:x} by `{kind}`, without a gap and without {}", named(&passed));
-            self.report("silent start", stream, &what, event, &[confirmation, first.event]);
+            let what = format!(
+                "began at {to:x} by `{kind}`, without a gap and without {}",
+                named(&passed)
+            );
+            self.report(
+                "silent start",
+                stream,
+                &what,
+                event,
+                &[confirmation, first.event],
+            );
         }
     }
 
     /// Judges the move of a client from its last position to the offset of a frame.
-    fn advance(&mut self, cursor: &Cursor, frame: &Frame, ((from, since), to): ((u64, usize), u64), event: &Event) {
+    fn advance(
+        &mut self,
+        cursor: &Cursor,
+        frame: &Frame,
+        ((from, since), to): ((u64, usize), u64),
+        event: &Event,
+    ) {
         let Frame { kind, stream, .. } = frame;
         let is_push = frame.message.is_some();
         // A gateway that still uses a former master leads back to its offsets.
-        let is_detour = kind == "gap" && self.losses.is_split(self.streams.reached_after(stream, from), event.time);
+        let is_detour = kind == "gap"
+            && self
+                .losses
+                .is_split(self.streams.reached_after(stream, from), event.time);
         if (to < from && !is_detour) || (to == from && is_push) {
-            self.report("out of order", stream, &format!("got `{kind}` at {to:x} after {from:x}"), event, &[since]);
+            self.report(
+                "out of order",
+                stream,
+                &format!("got `{kind}` at {to:x} after {from:x}"),
+                event,
+                &[since],
+            );
         }
-        let passed = self.streams.due(stream, &cursor.device, from, to.saturating_sub(u64::from(is_push)));
+        let passed = self.streams.due(
+            stream,
+            &cursor.device,
+            from,
+            to.saturating_sub(u64::from(is_push)),
+        );
         if kind == "gap" {
             self.counts.gaps += 1;
             self.counts.in_gaps += passed.len();
-            let is_trimmed =
-                self.retained.is_some_and(|most| self.streams.count_after(stream, from, event.time) > most);
-            if !is_trimmed && !self.losses.between(self.streams.reached_after(stream, from), event.time) {
+            let is_trimmed = self
+                .retained
+                .is_some_and(|most| self.streams.count_after(stream, from, event.time) > most);
+            if !is_trimmed
+                && !self
+                    .losses
+                    .between(self.streams.reached_after(stream, from), event.time)
+            {
                 let reason = frame.reason.as_deref().unwrap_or_default();
-                let what =
-                    format!("got a gap ({reason}) from {from:x} to {to:x}, although the store lost nothing there");
+                let what = format!(
+                    "got a gap ({reason}) from {from:x} to {to:x}, although the store lost nothing there"
+                );
                 self.report("gap without a cause", stream, &what, event, &[since]);
             }
         } else if let Some(first) = passed.first() {
-            let what =
-                format!("went from {from:x} to {to:x} by `{kind}`, without a gap and without {}", named(&passed));
+            let what = format!(
+                "went from {from:x} to {to:x} by `{kind}`, without a gap and without {}",
+                named(&passed)
+            );
             self.report("silent gap", stream, &what, event, &[since, first.event]);
         }
     }
@@ -244,19 +363,29 @@ impl<'a> Readers<'a> {
     fn announcements(
         &mut self,
         cursor: &mut Cursor,
-        Frame { kind, stream, message, .. }: &Frame,
+        Frame {
+            kind,
+            stream,
+            message,
+            ..
+        }: &Frame,
         to: u64,
         event: &Event,
     ) {
         if kind == "gap" {
-            let passed = cursor.at.map(|(from, _)| self.streams.due(stream, &cursor.device, from, to));
+            let passed = cursor
+                .at
+                .map(|(from, _)| self.streams.due(stream, &cursor.device, from, to));
             cursor.await_gap(self.streams, stream, passed.unwrap_or_default());
-            cursor.unannounced.retain(|_, (began, _)| *began > event.time);
+            cursor
+                .unannounced
+                .retain(|_, (began, _)| *began > event.time);
         }
         let Some(name) = message else { return };
         cursor.unannounced.remove(name);
         let sent = self.streams.began(stream, name);
-        let is_overdue = |_: &String, (began, _): &mut (u64, usize)| self.losses.end_of_split(*began) < sent;
+        let is_overdue =
+            |_: &String, (began, _): &mut (u64, usize)| self.losses.end_of_split(*began) < sent;
         let overdue: Vec<_> = cursor.unannounced.extract_if(.., is_overdue).collect();
         let is_lost = |lost: &&(String, _)| !self.streams.is_stored_after(stream, &lost.0, to);
         if let Some((lost, (_, shown))) = overdue.iter().find(is_lost) {

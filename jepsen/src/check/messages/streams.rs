@@ -65,20 +65,49 @@ impl Streams {
         let mut streams = Self::default();
         for attempt in history.of(STORE) {
             let (asked, stream) = (&attempt.invoked.value, streams.named(attempt.key()));
-            let devices = asked["devices"].as_array().into_iter().flatten().map(|device| text(device).to_owned());
-            let new =
-                Message { began: attempt.began(), is_refused: true, devices: devices.collect(), ..Message::default() };
+            let devices = asked["devices"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(|device| text(device).to_owned());
+            let new = Message {
+                began: attempt.began(),
+                is_refused: true,
+                devices: devices.collect(),
+                ..Message::default()
+            };
             let name = text(&asked["message"]);
-            stream.messages.entry(name.to_owned()).or_insert(new).is_refused &= attempt.kind() == Kind::Fail;
+            stream
+                .messages
+                .entry(name.to_owned())
+                .or_insert(new)
+                .is_refused &= attempt.kind() == Kind::Fail;
             if let Some(answer) = attempt.ended.filter(|ended| ended.kind == Kind::Ok) {
-                anomalies.extend(stream.add(name, text(&answer.value["position"]), answer, true, losses));
+                anomalies.extend(stream.add(
+                    name,
+                    text(&answer.value["position"]),
+                    answer,
+                    true,
+                    losses,
+                ));
             }
         }
-        for fault in history.faults().iter().filter(|fault| fault.f() == KILL_SENDER) {
+        for fault in history
+            .faults()
+            .iter()
+            .filter(|fault| fault.f() == KILL_SENDER)
+        {
             let Some(ended) = fault.ended else { continue };
             for orphan in ended.value["orphans"].as_array().into_iter().flatten() {
-                let (name, stream) = (text(&orphan["message"]), streams.named(text(&orphan["stream"])));
-                let message = Message { began: fault.began(), is_orphan: true, ..Message::default() };
+                let (name, stream) = (
+                    text(&orphan["message"]),
+                    streams.named(text(&orphan["stream"])),
+                );
+                let message = Message {
+                    began: fault.began(),
+                    is_orphan: true,
+                    ..Message::default()
+                };
                 stream.messages.insert(name.to_owned(), message);
                 anomalies.extend(stream.add(name, text(&orphan["position"]), ended, true, losses));
             }
@@ -87,23 +116,46 @@ impl Streams {
     }
 
     /// Adds the messages that clients got. A message that one client got is due to the others, too.
-    pub(super) fn add_arrivals(&mut self, history: &History, losses: &Losses, anomalies: &mut Vec<Anomaly>) {
+    pub(super) fn add_arrivals(
+        &mut self,
+        history: &History,
+        losses: &Losses,
+        anomalies: &mut Vec<Anomaly>,
+    ) {
         for (event, observation) in observations(history) {
-            let Observation::Frame(Frame { stream: of, position, message: Some(name), .. }) = observation else {
+            let Observation::Frame(Frame {
+                stream: of,
+                position,
+                message: Some(name),
+                ..
+            }) = observation
+            else {
                 continue;
             };
             let stream = self.named(&of);
             match stream.messages.get(&name) {
                 Some(message) if message.is_refused => {
-                    let what = format!("{name} arrived in {of}, although each attempt was refused as not applied.");
+                    let what = format!(
+                        "{name} arrived in {of}, although each attempt was refused as not applied."
+                    );
                     anomalies.push(anomaly("refused message", what, &[event.index]));
                 }
                 None if !name.starts_with(ORPHAN) => {
-                    anomalies.push(anomaly("stray message", format!("Nobody sent {name} to {of}."), &[event.index]));
+                    anomalies.push(anomaly(
+                        "stray message",
+                        format!("Nobody sent {name} to {of}."),
+                        &[event.index],
+                    ));
                 }
                 _ => {}
             }
-            anomalies.extend(stream.add(&name, &position.unwrap_or_default(), event, false, losses));
+            anomalies.extend(stream.add(
+                &name,
+                &position.unwrap_or_default(),
+                event,
+                false,
+                losses,
+            ));
         }
     }
 
@@ -115,7 +167,12 @@ impl Streams {
     pub(super) fn disorder(&self, losses: &Losses) -> Vec<Anomaly> {
         self.0
             .iter()
-            .flat_map(|(name, stream)| [stream.doubles(name, losses), stream.overtakers(name, losses)])
+            .flat_map(|(name, stream)| {
+                [
+                    stream.doubles(name, losses),
+                    stream.overtakers(name, losses),
+                ]
+            })
             .flatten()
             .collect()
     }
@@ -126,59 +183,112 @@ impl Streams {
 
     /// Entries for this device after one offset, up to and including another.
     pub(super) fn due(&self, stream: &str, device: &str, after: u64, upto: u64) -> Vec<&Entry> {
-        let Some(stream) = self.0.get(stream).filter(|_| after < upto) else { return Vec::new() };
-        let entries = stream.entries.range((Excluded(after), Included(upto))).map(|(_, entry)| entry);
+        let Some(stream) = self.0.get(stream).filter(|_| after < upto) else {
+            return Vec::new();
+        };
+        let entries = stream
+            .entries
+            .range((Excluded(after), Included(upto)))
+            .map(|(_, entry)| entry);
         let is_for = |name: &String| stream.messages[name].is_for(device);
-        entries.filter(|entry| is_for(&entry.name) && entry.rivals.iter().all(is_for)).collect()
+        entries
+            .filter(|entry| is_for(&entry.name) && entry.rivals.iter().all(is_for))
+            .collect()
     }
 
     /// Entries for this device up to an offset whose first attempt began after this time.
-    pub(super) fn sent_after(&self, stream: &str, device: &str, time: u64, upto: u64) -> Vec<&Entry> {
+    pub(super) fn sent_after(
+        &self,
+        stream: &str,
+        device: &str,
+        time: u64,
+        upto: u64,
+    ) -> Vec<&Entry> {
         let mut entries = self.due(stream, device, 0, upto);
-        entries.retain(|entry| self.message(stream, &entry.name).is_some_and(|message| message.began > time));
+        entries.retain(|entry| {
+            self.message(stream, &entry.name)
+                .is_some_and(|message| message.began > time)
+        });
         entries
     }
 
     /// Greatest number of messages that a stream can have had after an offset at some time.
     pub(super) fn count_after(&self, stream: &str, offset: u64, time: u64) -> usize {
-        let is_after = |message: &Message| message.offsets.iter().max().is_none_or(|own| *own > offset);
-        let messages = self.0.get(stream).into_iter().flat_map(|stream| stream.messages.values());
-        messages.filter(|message| !message.is_refused && message.began <= time && is_after(message)).count()
+        let is_after =
+            |message: &Message| message.offsets.iter().max().is_none_or(|own| *own > offset);
+        let messages = self
+            .0
+            .get(stream)
+            .into_iter()
+            .flat_map(|stream| stream.messages.values());
+        messages
+            .filter(|message| !message.is_refused && message.began <= time && is_after(message))
+            .count()
     }
 
     /// Start of the first attempt to store a message; 0 if it is unknown.
     pub(super) fn began(&self, stream: &str, name: &str) -> u64 {
-        self.message(stream, name).map_or(0, |message| message.began)
+        self.message(stream, name)
+            .map_or(0, |message| message.began)
     }
 
     /// Whether a repetition has stored a message anew after this offset.
     pub(super) fn is_stored_after(&self, stream: &str, name: &str, offset: u64) -> bool {
-        self.message(stream, name).is_some_and(|message| message.offsets.iter().any(|own| *own > offset))
+        self.message(stream, name)
+            .is_some_and(|message| message.offsets.iter().any(|own| *own > offset))
     }
 
     /// Time at which the stream had not passed this offset yet.
     pub(super) fn reached_after(&self, stream: &str, offset: u64) -> u64 {
-        let Some(stream) = self.0.get(stream) else { return 0 };
-        stream.entries.range(..=offset).map(|(_, entry)| stream.messages[&entry.name].began).max().unwrap_or(0)
+        let Some(stream) = self.0.get(stream) else {
+            return 0;
+        };
+        stream
+            .entries
+            .range(..=offset)
+            .map(|(_, entry)| stream.messages[&entry.name].began)
+            .max()
+            .unwrap_or(0)
     }
 
     pub(super) fn last_acknowledged(&self, stream: &str) -> u64 {
-        let mut entries = self.0.get(stream).into_iter().flat_map(|stream| stream.entries.iter().rev());
-        entries.find(|(_, entry)| entry.acknowledged.is_some()).map_or(0, |(offset, _)| *offset)
+        let mut entries = self
+            .0
+            .get(stream)
+            .into_iter()
+            .flat_map(|stream| stream.entries.iter().rev());
+        entries
+            .find(|(_, entry)| entry.acknowledged.is_some())
+            .map_or(0, |(offset, _)| *offset)
     }
 
     pub(super) fn acknowledged(&self) -> usize {
-        self.0.values().flat_map(|stream| stream.entries.values()).filter(|entry| entry.acknowledged.is_some()).count()
+        self.0
+            .values()
+            .flat_map(|stream| stream.entries.values())
+            .filter(|entry| entry.acknowledged.is_some())
+            .count()
     }
 
     pub(super) fn refused(&self) -> usize {
-        self.0.values().flat_map(|stream| stream.messages.values()).filter(|message| message.is_refused).count()
+        self.0
+            .values()
+            .flat_map(|stream| stream.messages.values())
+            .filter(|message| message.is_refused)
+            .count()
     }
 }
 
 impl Stream {
     /// Notes that an event shows a message at a position.
-    fn add(&mut self, name: &str, position: &str, event: &Event, is_answer: bool, losses: &Losses) -> Option<Anomaly> {
+    fn add(
+        &mut self,
+        name: &str,
+        position: &str,
+        event: &Event,
+        is_answer: bool,
+        losses: &Losses,
+    ) -> Option<Anomaly> {
         let Some(offset) = offset_of(position) else {
             return Some(anomaly(
                 "no position",
@@ -199,11 +309,17 @@ impl Stream {
         if entry.name != name || entry.position != position {
             // Both messages were stored between their first attempts and their first appearances.
             let mut began = |name: &str| self.messages.entry(name.to_owned()).or_default().began;
-            if losses.is_forked(began(&name).min(began(&entry.name)), event.time.max(entry.shown)) {
+            if losses.is_forked(
+                began(&name).min(began(&entry.name)),
+                event.time.max(entry.shown),
+            ) {
                 entry.rivals.push(name);
                 return None;
             }
-            let what = format!("{name} at {position} has the offset of {} at {}.", entry.name, entry.position);
+            let what = format!(
+                "{name} at {position} has the offset of {} at {}.",
+                entry.name, entry.position
+            );
             return Some(anomaly("two orders", what, &[entry.event, event.index]));
         }
         entry.acknowledged = entry.acknowledged.or(is_answer.then_some(event.time));
@@ -216,10 +332,14 @@ impl Stream {
 
     fn doubles(&self, stream: &str, losses: &Losses) -> Vec<Anomaly> {
         let double = |(name, message): (&String, &Message)| {
-            let [first, second, ..] = message.offsets[..] else { return None };
+            let [first, second, ..] = message.offsets[..] else {
+                return None;
+            };
             let (first, second) = (&self.entries[&first], &self.entries[&second]);
-            let what =
-                format!("{name} is at {} and at {} in {stream}, without a loss.", first.position, second.position);
+            let what = format!(
+                "{name} is at {} and at {} in {stream}, without a loss.",
+                first.position, second.position
+            );
             let is_excused = losses.between(message.began, first.shown.max(second.shown));
             (!is_excused).then(|| anomaly("two positions", what, &[first.event, second.event]))
         };
@@ -233,12 +353,23 @@ impl Stream {
         for entry in self.entries.values().rev() {
             let began = self.messages[&entry.name].began;
             // A former master goes on below the offsets of the new one.
-            if let Some((_, later)) = earliest.filter(|(at, _)| *at < began && !losses.is_split(began, entry.shown)) {
-                let what =
-                    format!("{} is before {} in {stream}, but was sent after its answer.", entry.name, later.name);
-                anomalies.push(anomaly("order of senders", what, &[later.event, entry.event]));
+            if let Some((_, later)) =
+                earliest.filter(|(at, _)| *at < began && !losses.is_split(began, entry.shown))
+            {
+                let what = format!(
+                    "{} is before {} in {stream}, but was sent after its answer.",
+                    entry.name, later.name
+                );
+                anomalies.push(anomaly(
+                    "order of senders",
+                    what,
+                    &[later.event, entry.event],
+                ));
             }
-            if let Some(at) = entry.acknowledged.filter(|at| earliest.is_none_or(|(known, _)| *at < known)) {
+            if let Some(at) = entry
+                .acknowledged
+                .filter(|at| earliest.is_none_or(|(known, _)| *at < known))
+            {
                 earliest = Some((at, entry));
             }
         }

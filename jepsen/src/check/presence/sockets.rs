@@ -49,15 +49,28 @@ fn text(value: &Value) -> &str {
 impl<'a> Socket<'a> {
     /// Members in the confirmation.
     pub(super) fn first_list(&self) -> impl Iterator<Item = &'a str> {
-        self.confirmation.and_then(|event| event.value.as_array()).into_iter().flatten().map(text)
+        self.confirmation
+            .and_then(|event| event.value.as_array())
+            .into_iter()
+            .flatten()
+            .map(text)
     }
 
     /// Members after all changes, and the changes that had no effect.
     pub(super) fn replay(&self) -> (BTreeSet<&'a str>, Vec<&Change<'a>>) {
         let mut list: BTreeSet<_> = self.first_list().collect();
-        let mut apply =
-            |change: &Change<'a>| if change.is_added { list.insert(change.user) } else { list.remove(change.user) };
-        let repeated = self.changes.iter().filter(|change| !apply(change)).collect();
+        let mut apply = |change: &Change<'a>| {
+            if change.is_added {
+                list.insert(change.user)
+            } else {
+                list.remove(change.user)
+            }
+        };
+        let repeated = self
+            .changes
+            .iter()
+            .filter(|change| !apply(change))
+            .collect();
         (list, repeated)
     }
 
@@ -74,10 +87,15 @@ impl<'a> Socket<'a> {
             Some(_) => return None,
         };
         // The session of the socket is the one of this read, or a later one, which ends later.
-        let before = reads.partition_point(|read| read.known() < Some(self.request.time)).checked_sub(1)?;
-        let epoch = |read: &Operation<'_>| read.result()?[text(&self.request.value["gateway"])].as_u64();
+        let before = reads
+            .partition_point(|read| read.known() < Some(self.request.time))
+            .checked_sub(1)?;
+        let epoch =
+            |read: &Operation<'_>| read.result()?[text(&self.request.value["gateway"])].as_u64();
         let session = epoch(reads[before])?;
-        let healthy = reads[before..].iter().take_while(|read| epoch(read) == Some(session) && read.began() < by_end);
+        let healthy = reads[before..]
+            .iter()
+            .take_while(|read| epoch(read) == Some(session) && read.began() < by_end);
         Some(self.confirmation?.time..by_end.min(healthy.last()?.began() + CERTAIN_GRACE))
     }
 }
@@ -91,9 +109,18 @@ pub(super) fn sockets<'a>(operations: &[Operation<'a>]) -> Vec<Socket<'a>> {
         if operation.f() == "subscribe" {
             positions.insert(name, sockets.len());
             let user = text(&request.value["user"]);
-            sockets.push(Socket { name, user, request, confirmation: result, changes: Vec::new(), end: None });
+            sockets.push(Socket {
+                name,
+                user,
+                request,
+                confirmation: result,
+                changes: Vec::new(),
+                end: None,
+            });
         }
-        let Some((&position, event)) = positions.get(name).zip(result) else { continue };
+        let Some((&position, event)) = positions.get(name).zip(result) else {
+            continue;
+        };
         match operation.f() {
             f @ ("member_added" | "member_removed") => {
                 sockets[position].changes.push(Change {
@@ -122,11 +149,20 @@ pub(super) struct Visit {
 }
 
 /// First visits by user.
-pub(super) fn visits<'a>(sockets: &[Socket<'a>], operations: &[Operation<'a>]) -> BTreeMap<&'a str, Visit> {
-    let reads: Vec<_> = operations.iter().filter(|read| read.f() == "sessions" && read.result().is_some()).collect();
+pub(super) fn visits<'a>(
+    sockets: &[Socket<'a>],
+    operations: &[Operation<'a>],
+) -> BTreeMap<&'a str, Visit> {
+    let reads: Vec<_> = operations
+        .iter()
+        .filter(|read| read.f() == "sessions" && read.result().is_some())
+        .collect();
     let mut visits = BTreeMap::<&str, Visit>::new();
     for socket in sockets {
-        let certain = socket.membership(&reads).filter(|time| !time.is_empty()).unwrap_or_default();
+        let certain = socket
+            .membership(&reads)
+            .filter(|time| !time.is_empty())
+            .unwrap_or_default();
         let is_lost = socket.end.is_some_and(|end| end.f == "closed");
         match visits.get_mut(socket.user) {
             Some(visit) if visit.certain.contains(&certain.start) => {
@@ -136,7 +172,15 @@ pub(super) fn visits<'a>(sockets: &[Socket<'a>], operations: &[Operation<'a>]) -
             }
             Some(_) => {}
             None => {
-                visits.insert(socket.user, Visit { requested: socket.request.time, certain, returns: 0, is_lost });
+                visits.insert(
+                    socket.user,
+                    Visit {
+                        requested: socket.request.time,
+                        certain,
+                        returns: 0,
+                        is_lost,
+                    },
+                );
             }
         }
     }

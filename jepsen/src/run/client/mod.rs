@@ -84,7 +84,11 @@ impl Failure {
     fn of_client(error: &RequestError) -> Self {
         let why = error.to_string();
         if error.not_sent() {
-            Self::Refused { status: 0, code: "not_sent".to_owned(), why }
+            Self::Refused {
+                status: 0,
+                code: "not_sent".to_owned(),
+                why,
+            }
         } else {
             Self::Unknown(why)
         }
@@ -99,7 +103,11 @@ impl Failure {
             Some(applied) => applied == "no",
             None => (400..500).contains(&status) && !code.is_empty(),
         };
-        if not_applied { Self::Refused { status, code, why } } else { Self::Unknown(format!("{status} {code}: {why}")) }
+        if not_applied {
+            Self::Refused { status, code, why }
+        } else {
+            Self::Unknown(format!("{status} {code}: {why}"))
+        }
     }
 }
 
@@ -112,7 +120,11 @@ impl Service {
     /// Creates a service that knows only the processes with these base URLs.
     pub fn of(context: &Context, apis: impl IntoIterator<Item = String>) -> Self {
         let used_serials = context.past.map_or(0, |past| past.serial);
-        Self { http: Arc::clone(&context.http), apis: apis.into_iter().collect(), used_serials }
+        Self {
+            http: Arc::clone(&context.http),
+            apis: apis.into_iter().collect(),
+            used_serials,
+        }
     }
 
     /// Base URL of a random process.
@@ -137,12 +149,23 @@ impl Service {
         body: Option<&Value>,
         within: Duration,
     ) -> Result<Reply, Failure> {
-        let answer = self.http.json(method, url, headers, body, within).await.map_err(|e| Failure::of_client(&e))?;
+        let answer = self
+            .http
+            .json(method, url, headers, body, within)
+            .await
+            .map_err(|e| Failure::of_client(&e))?;
         if !(200..300).contains(&answer.status) {
             return Err(Failure::of_answer(answer.status, &answer.body));
         }
-        let revision = answer.headers.get("x-revision").and_then(|value| value.to_str().ok()?.parse().ok());
-        Ok(Reply { status: answer.status, revision, body: answer.body })
+        let revision = answer
+            .headers
+            .get("x-revision")
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+        Ok(Reply {
+            status: answer.status,
+            revision,
+            body: answer.body,
+        })
     }
 
     /// Sends a GET request.
@@ -162,13 +185,22 @@ impl Service {
             match self.get(&url, LOOKUP_WITHIN).await {
                 Ok(Reply { body, .. }) => {
                     let all = body["connections"].as_array().into_iter().flatten();
-                    let pairs: Vec<Value> = all.map(|there| json!([there["id"], there["granted"]])).collect();
+                    let pairs: Vec<Value> = all
+                        .map(|there| json!([there["id"], there["granted"]]))
+                        .collect();
                     Outcome::Ok(json!({ "connections": pairs, "revision": body["revision"] }))
                 }
                 Err(failure) => failure.of_read(),
             }
         };
-        client.perform(("lookup", user), json!({ "api": api }), LOOKUP_WITHIN * 2, doing).await;
+        client
+            .perform(
+                ("lookup", user),
+                json!({ "api": api }),
+                LOOKUP_WITHIN * 2,
+                doing,
+            )
+            .await;
     }
 
     /// Sends a POST request.
@@ -184,7 +216,9 @@ impl Service {
 pub async fn pause(wait: Duration, stop: &watch::Receiver<bool>) -> bool {
     let mut stop = stop.clone();
     // If the sender is gone, the run is over, too, and the wait ends at once.
-    tokio::time::timeout(wait, stop.wait_for(|stop| *stop)).await.is_err()
+    tokio::time::timeout(wait, stop.wait_for(|stop| *stop))
+        .await
+        .is_err()
 }
 
 #[cfg(test)]
@@ -201,16 +235,46 @@ mod tests {
 
     #[test]
     fn what_is_not_known_to_have_failed_is_unknown() {
-        assert_eq!(error(503, "unavailable", Some("no")), Outcome::Fail("unavailable: why".into()));
+        assert_eq!(
+            error(503, "unavailable", Some("no")),
+            Outcome::Fail("unavailable: why".into())
+        );
         assert_eq!(error(410, "gone", None), Outcome::Fail("gone: why".into()));
-        assert!(matches!(error(503, "unavailable", Some("unknown")), Outcome::Info(_)));
-        assert!(matches!(error(500, "oops", None), Outcome::Info(_)), "a server that failed may have done it before");
-        assert!(matches!(Failure::of_answer(404, &Value::Null).of_write(), Outcome::Info(_)), "who answers so?");
+        assert!(matches!(
+            error(503, "unavailable", Some("unknown")),
+            Outcome::Info(_)
+        ));
+        assert!(
+            matches!(error(500, "oops", None), Outcome::Info(_)),
+            "a server that failed may have done it before"
+        );
+        assert!(
+            matches!(
+                Failure::of_answer(404, &Value::Null).of_write(),
+                Outcome::Info(_)
+            ),
+            "who answers so?"
+        );
         let (address, within) = ("a:1".to_owned(), Duration::from_secs(1));
-        let late = RequestError::Timeout { address: address.clone(), within };
-        assert!(matches!(Failure::of_client(&late).of_write(), Outcome::Info(_)));
-        assert!(matches!(Failure::of_client(&late).of_read(), Outcome::Fail(_)));
-        let refused = RequestError::Connect { address, why: "refused".into() };
-        assert!(matches!(Failure::of_client(&refused).of_write(), Outcome::Fail(_)));
+        let late = RequestError::Timeout {
+            address: address.clone(),
+            within,
+        };
+        assert!(matches!(
+            Failure::of_client(&late).of_write(),
+            Outcome::Info(_)
+        ));
+        assert!(matches!(
+            Failure::of_client(&late).of_read(),
+            Outcome::Fail(_)
+        ));
+        let refused = RequestError::Connect {
+            address,
+            why: "refused".into(),
+        };
+        assert!(matches!(
+            Failure::of_client(&refused).of_write(),
+            Outcome::Fail(_)
+        ));
     }
 }

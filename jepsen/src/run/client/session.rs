@@ -77,7 +77,9 @@ impl Session {
                 }
             };
             // The nonce stays the same, so repeating the request after an unknown answer is safe.
-            let opened = client.perform(("open", name), body.clone(), ANSWER_WITHIN * 2, opening).await;
+            let opened = client
+                .perform(("open", name), body.clone(), ANSWER_WITHIN * 2, opening)
+                .await;
             if let Outcome::Ok(body) = opened
                 && let Some(epoch) = body["epoch"].as_u64()
             {
@@ -94,7 +96,10 @@ impl Session {
             lease,
             service: service.clone(),
             serial: AtomicU64::new(service.used_serials + 1),
-            numbered: Mutex::new(NumberedBatches { next: 1, unresolved: None }),
+            numbered: Mutex::new(NumberedBatches {
+                next: 1,
+                unresolved: None,
+            }),
             handled: AtomicU64::new(0),
             over: AtomicBool::new(false),
         }
@@ -132,7 +137,13 @@ impl Session {
         while lanes.join_next().await.is_some() {}
     }
 
-    async fn renew_for_ever(&self, mut client: Client, mut rng: Rng, lane: u32, stop: watch::Receiver<bool>) {
+    async fn renew_for_ever(
+        &self,
+        mut client: Client,
+        mut rng: Rng,
+        lane: u32,
+        stop: watch::Receiver<bool>,
+    ) {
         let every = self.lease / RENEWALS_PER_LEASE;
         let mut wait = every * lane / LANES;
         while pause(wait, &stop).await && !self.is_over() {
@@ -142,17 +153,35 @@ impl Session {
     }
 
     async fn renew(&self, client: &mut Client, rng: &mut Rng) {
-        let url = format!("{}/v1/sessions/{}/renew", self.service.any(rng), self.name());
+        let url = format!(
+            "{}/v1/sessions/{}/renew",
+            self.service.any(rng),
+            self.name()
+        );
         let body = json!({ "handled_revision": self.handled.load(Ordering::Relaxed) });
         let renewing = async {
-            match self.service.send(Method::PUT, &url, &[], Some(&body), ANSWER_WITHIN).await {
+            match self
+                .service
+                .send(Method::PUT, &url, &[], Some(&body), ANSWER_WITHIN)
+                .await
+            {
                 Ok(reply) => Outcome::Ok(reply.body),
                 Err(failure) => failure.of_write(),
             }
         };
-        match client.perform(("renew", &self.name()), Value::Null, ANSWER_WITHIN * 2, renewing).await {
+        match client
+            .perform(
+                ("renew", &self.name()),
+                Value::Null,
+                ANSWER_WITHIN * 2,
+                renewing,
+            )
+            .await
+        {
             Outcome::Ok(answer) => self.release(rng, &answer).await,
-            Outcome::Fail(why) if why.starts_with("gone") => self.over.store(true, Ordering::Relaxed),
+            Outcome::Fail(why) if why.starts_with("gone") => {
+                self.over.store(true, Ordering::Relaxed)
+            }
             Outcome::Fail(_) | Outcome::Info(_) => {}
         }
     }
@@ -160,9 +189,15 @@ impl Session {
     /// Unregisters the requested connections and confirms this with the next renewal. The directory
     /// hides them already, so readers see no change.
     async fn release(&self, rng: &mut Rng, answer: &Value) {
-        let asked = answer["release"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let asked = answer["release"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
         let serials = asked.filter_map(|id| id.rsplit_once('-')?.1.parse::<u64>().ok());
-        let ops: Vec<Value> = serials.map(|serial| json!({ "op": "unregister", "serial": serial })).collect();
+        let ops: Vec<Value> = serials
+            .map(|serial| json!({ "op": "unregister", "serial": serial }))
+            .collect();
         let done = ops.is_empty() || self.once(rng, &json!({ "ops": ops })).await.is_ok();
         if let Some(revision) = answer["revision"].as_u64().filter(|_| done) {
             self.handled.fetch_max(revision, Ordering::Relaxed);
@@ -199,7 +234,11 @@ impl Session {
                 Ok(reply) => return Ok(reply),
                 // The session may be over, for example. An earlier copy may still have been applied
                 // before.
-                Err(failure @ Failure::Refused { status: 400..=428, .. }) => return Err(unknown.unwrap_or(failure)),
+                Err(
+                    failure @ Failure::Refused {
+                        status: 400..=428, ..
+                    },
+                ) => return Err(unknown.unwrap_or(failure)),
                 Err(failure @ Failure::Unknown(_)) => unknown = Some(failure),
                 Err(Failure::Refused { .. }) => {}
             }
@@ -208,7 +247,11 @@ impl Session {
     }
 
     async fn once(&self, rng: &mut Rng, body: &Value) -> Result<Reply, Failure> {
-        let url = format!("{}/v1/sessions/{}/batch", self.service.any(rng), self.name());
+        let url = format!(
+            "{}/v1/sessions/{}/batch",
+            self.service.any(rng),
+            self.name()
+        );
         let answer = self.service.post(&url, body, ANSWER_WITHIN).await;
         if let Err(Failure::Refused { code, .. }) = &answer
             && code == "fenced"
@@ -223,11 +266,28 @@ impl Session {
         self.over.store(true, Ordering::Relaxed);
         let url = format!("{}/v1/sessions/{}", self.service.any(rng), self.name());
         let ending = async {
-            match self.service.send(Method::DELETE, &url, &[], Some(&json!({ "fenced": true })), ANSWER_WITHIN).await {
+            match self
+                .service
+                .send(
+                    Method::DELETE,
+                    &url,
+                    &[],
+                    Some(&json!({ "fenced": true })),
+                    ANSWER_WITHIN,
+                )
+                .await
+            {
                 Ok(_) => Outcome::Ok(Value::Null),
                 Err(failure) => failure.of_write(),
             }
         };
-        client.perform(("end", &self.name()), Value::Null, ANSWER_WITHIN * 2, ending).await
+        client
+            .perform(
+                ("end", &self.name()),
+                Value::Null,
+                ANSWER_WITHIN * 2,
+                ending,
+            )
+            .await
     }
 }

@@ -31,7 +31,9 @@ impl Claims {
 
     /// Whether a fault affects the process itself, and not only its links.
     pub fn is_harmed(&self, name: &str) -> bool {
-        self.held.iter().any(|(family, names)| *family != PARTITIONS && names.contains(name))
+        self.held
+            .iter()
+            .any(|(family, names)| *family != PARTITIONS && names.contains(name))
     }
 
     /// Processes harmed since the last call, including those that have recovered.
@@ -84,13 +86,20 @@ mod tests {
         claims.take("pause", ["node-2".to_owned()]);
         assert_eq!(claims.spare(voters.iter()), 0, "gateways don't count");
         claims.take("power", ["node-3".to_owned()]);
-        assert_eq!(claims.spare(voters.iter()), 0, "a fault that takes more may have been asked for");
+        assert_eq!(
+            claims.spare(voters.iter()),
+            0,
+            "a fault that takes more may have been asked for"
+        );
         assert_eq!(claims.release("kill").len(), 2);
         assert!(!claims.holds("node-1") && claims.holds("node-2") && !claims.is_empty());
         claims.release("power");
         assert_eq!(claims.spare(voters.iter()), 1);
         claims.take(PARTITIONS, ["node-4".to_owned()]);
-        assert!(claims.is_harmed("node-2") && !claims.is_harmed("node-4"), "it runs, and may reach others");
+        assert!(
+            claims.is_harmed("node-2") && !claims.is_harmed("node-4"),
+            "it runs, and may reach others"
+        );
         assert!(claims.harmed_lately().contains("node-3") && claims.harmed_lately().is_empty());
     }
 }

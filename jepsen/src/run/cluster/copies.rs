@@ -45,10 +45,19 @@ impl Cluster {
     /// Copies the data of each voter whose membership is new, if the plan asks for copies. The node
     /// is frozen meanwhile, so the copy is like a snapshot of its volume.
     pub(super) async fn keep_copies(&mut self) -> Result<(), HarnessError> {
-        let names = if self.plan.old_copies { self.free_members() } else { Vec::new() };
+        let names = if self.plan.old_copies {
+            self.free_members()
+        } else {
+            Vec::new()
+        };
         for name in names {
-            let Some((id, membership)) = self.membership_at(&name).await else { continue };
-            let is_kept = self.copies.get(&membership).is_some_and(|copies| copies.contains_key(&name));
+            let Some((id, membership)) = self.membership_at(&name).await else {
+                continue;
+            };
+            let is_kept = self
+                .copies
+                .get(&membership)
+                .is_some_and(|copies| copies.contains_key(&name));
             if is_kept || !membership.voters.contains(&id) {
                 continue;
             }
@@ -58,19 +67,40 @@ impl Cluster {
             let copied = copy(&self.data_dir_of(&name, id), &folder);
             self.process(&name).thaw()?;
             copied?;
-            self.copies.entry(membership).or_default().insert(name, OldCopy { id, folder });
+            self.copies
+                .entry(membership)
+                .or_default()
+                .insert(name, OldCopy { id, folder });
         }
         Ok(())
     }
 
     /// Id of the node on a host, and the members that it knows.
     async fn membership_at(&self, name: &str) -> Option<(u64, Membership)> {
-        let (_, cluster) = self.ask(Method::GET, name, "/v1/cluster", &Value::Null, ANSWER_WITHIN).await?;
+        let (_, cluster) = self
+            .ask(
+                Method::GET,
+                name,
+                "/v1/cluster",
+                &Value::Null,
+                ANSWER_WITHIN,
+            )
+            .await?;
         let members = cluster["members"].as_array()?;
         let ids = |role: &str| -> Vec<u64> {
-            members.iter().filter(|member| member["role"] == role).filter_map(|member| member["id"].as_u64()).collect()
+            members
+                .iter()
+                .filter(|member| member["role"] == role)
+                .filter_map(|member| member["id"].as_u64())
+                .collect()
         };
-        Some((cluster["node"].as_u64()?, Membership { voters: ids("voter"), learners: ids("learner") }))
+        Some((
+            cluster["node"].as_u64()?,
+            Membership {
+                voters: ids("voter"),
+                learners: ids("learner"),
+            },
+        ))
     }
 
     /// Starts the killed node of a host on a copy, with the list of the current members.
@@ -85,14 +115,23 @@ impl Cluster {
         copy(&old.folder, &data)?;
         let host = self.addresses.place(name).clone();
         let listed = arguments::listed_node(&host.ip, &data, &self.node_list());
-        let listed = listed.into_iter().chain([format!("--id={}", old.id)]).collect();
-        let launch = self.launch_with(&host, self.with_node_flags(listed), &format!("node/{}", old.id))?;
+        let listed = listed
+            .into_iter()
+            .chain([format!("--id={}", old.id)])
+            .collect();
+        let launch = self.launch_with(
+            &host,
+            self.with_node_flags(listed),
+            &format!("node/{}", old.id),
+        )?;
         let process = self.process(name);
         process.launch().arguments = launch.arguments;
         match process.restart().await {
             Ok(()) => process.excuse(REPLACED),
             Err(StartError::Ended(why)) if why.contains(REPLACED) => {}
-            Err(StartError::Ended(why)) => self.violation(format!("{name} did not start on an old copy: {why}")),
+            Err(StartError::Ended(why)) => {
+                self.violation(format!("{name} did not start on an old copy: {why}"))
+            }
             Err(StartError::Failed(why)) => return Err(HarnessError(why)),
         }
         Ok(())
@@ -100,5 +139,9 @@ impl Cluster {
 }
 
 fn copy(from: &Path, to: &Path) -> Result<(), HarnessError> {
-    command::done("cp", &["-a", &from.display().to_string(), &to.display().to_string()]).map(drop)
+    command::done(
+        "cp",
+        &["-a", &from.display().to_string(), &to.display().to_string()],
+    )
+    .map(drop)
 }

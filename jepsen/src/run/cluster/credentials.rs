@@ -43,7 +43,9 @@ pub struct Credentials {
 
 /// Random text that can be any secret.
 pub fn new_secret() -> String {
-    std::iter::repeat_with(fastrand::alphanumeric).take(40).collect()
+    std::iter::repeat_with(fastrand::alphanumeric)
+        .take(40)
+        .collect()
 }
 
 impl Credentials {
@@ -51,9 +53,14 @@ impl Credentials {
     pub(super) fn new(folder: &Path, prefix: &str, trust: PeerTrust) -> io::Result<Self> {
         let mut credentials = Self {
             folder: folder.to_owned(),
-            addresses: (1..=u8::MAX).map(|last| format!("{prefix}.{last}")).collect(),
+            addresses: (1..=u8::MAX)
+                .map(|last| format!("{prefix}.{last}"))
+                .collect(),
             listener_authority: Authority::new("listeners"),
-            peer_authorities: (trust == PeerTrust::Authority).then(new_authority).into_iter().collect(),
+            peer_authorities: (trust == PeerTrust::Authority)
+                .then(new_authority)
+                .into_iter()
+                .collect(),
             cluster_secrets: vec![new_secret()],
             peers: BTreeSet::new(),
             token_generation: 0,
@@ -80,7 +87,8 @@ impl Credentials {
 
     /// Paths of the certificate and the key of a process or of the listeners.
     fn certificate_files(&self, owner: &str) -> [String; 2] {
-        ["pem", "key"].map(|extension| self.path(&format!("{}.{extension}", owner.replace('/', "-"))))
+        ["pem", "key"]
+            .map(|extension| self.path(&format!("{}.{extension}", owner.replace('/', "-"))))
     }
 
     fn write_certificate(&self, owner: &str, certificate: &Certificate) -> io::Result<()> {
@@ -89,12 +97,22 @@ impl Credentials {
     }
 
     fn write_trust(&self) -> io::Result<()> {
-        self.write(PEER_AUTHORITIES, &self.peer_authorities.iter().map(Authority::pem).collect::<String>())?;
+        self.write(
+            PEER_AUTHORITIES,
+            &self
+                .peer_authorities
+                .iter()
+                .map(Authority::pem)
+                .collect::<String>(),
+        )?;
         self.write(CLUSTER_SECRET, &self.cluster_secrets.join("\n"))
     }
 
     fn issue(&self, peer: &str) -> io::Result<()> {
-        self.write_certificate(peer, &self.peer_authorities[0].issue(&[format!("spiffe://jepsen.test/{peer}")]))
+        self.write_certificate(
+            peer,
+            &self.peer_authorities[0].issue(&[format!("spiffe://jepsen.test/{peer}")]),
+        )
     }
 
     /// Flags of a process such as `node/1` or `gateway/gw-1`. Issues its certificate if it needs
@@ -102,7 +120,11 @@ impl Credentials {
     pub(super) fn flags(&mut self, peer: &str) -> io::Result<Vec<String>> {
         let [chain, key] = self.certificate_files(LISTENER);
         let secret = self.path(CLUSTER_SECRET);
-        let mut flags = vec![("--cluster-secret-file", secret), ("--tls-cert-file", chain), ("--tls-key-file", key)];
+        let mut flags = vec![
+            ("--cluster-secret-file", secret),
+            ("--tls-cert-file", chain),
+            ("--tls-key-file", key),
+        ];
         if peer.starts_with("node/") {
             flags.push(("--first-key-file", self.path(FIRST_KEY)));
         }
@@ -110,22 +132,36 @@ impl Credentials {
             if self.peers.insert(peer.to_owned()) {
                 self.issue(peer)?;
             }
-            let ([chain, key], authorities) = (self.certificate_files(peer), self.path(PEER_AUTHORITIES));
-            flags.extend([("--peer-ca-file", authorities), ("--peer-cert-file", chain), ("--peer-key-file", key)]);
+            let ([chain, key], authorities) =
+                (self.certificate_files(peer), self.path(PEER_AUTHORITIES));
+            flags.extend([
+                ("--peer-ca-file", authorities),
+                ("--peer-cert-file", chain),
+                ("--peer-key-file", key),
+            ]);
         }
-        Ok(flags.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).collect())
+        Ok(flags
+            .into_iter()
+            .flat_map(|(flag, value)| [flag.to_owned(), value])
+            .collect())
     }
 
     /// Flags of a gateway that accepts tokens of the two newest secrets.
     pub(super) fn token_flags(&self) -> [String; 2] {
         let files: Vec<String> = (0..2).filter_map(|age| self.token_secret(age)).collect();
-        ["--client-token-hmac-secret-file".to_owned(), files.join(",")]
+        [
+            "--client-token-hmac-secret-file".to_owned(),
+            files.join(","),
+        ]
     }
 
     /// Variables with which the command line trusts the listeners and has the key.
     pub(super) fn environment(&self) -> io::Result<[(&'static str, String); 2]> {
         self.write("current.key", &self.key)?;
-        Ok([("SWITCHBOARD_CA_FILE", self.path(LISTENER_AUTHORITY)), ("SWITCHBOARD_KEY_FILE", self.path("current.key"))])
+        Ok([
+            ("SWITCHBOARD_CA_FILE", self.path(LISTENER_AUTHORITY)),
+            ("SWITCHBOARD_KEY_FILE", self.path("current.key")),
+        ])
     }
 
     /// Client that trusts the listeners.
@@ -140,7 +176,8 @@ impl Credentials {
 
     /// File of the secret for client tokens that is `age` secrets older than the newest.
     pub fn token_secret(&self, age: u32) -> Option<String> {
-        (age < self.token_generation).then(|| self.path(&format!("token-{}.secret", self.token_generation - age)))
+        (age < self.token_generation)
+            .then(|| self.path(&format!("token-{}.secret", self.token_generation - age)))
     }
 
     /// Creates a secret for client tokens. Gateways accept it after their next start.
@@ -149,7 +186,10 @@ impl Credentials {
     /// When a file can't be written; so for the following functions.
     pub fn add_token_secret(&mut self) -> io::Result<()> {
         self.token_generation += 1;
-        self.write(&format!("token-{}.secret", self.token_generation), &new_secret())
+        self.write(
+            &format!("token-{}.secret", self.token_generation),
+            &new_secret(),
+        )
     }
 
     /// Replaces the certificate of the listeners.
@@ -160,7 +200,8 @@ impl Credentials {
     /// First step of a rotation: processes accept a new cluster secret and a new authority, too.
     pub fn add_trust(&mut self) -> io::Result<()> {
         self.cluster_secrets.push(new_secret());
-        self.peer_authorities.extend(self.has_peer_authority().then(new_authority));
+        self.peer_authorities
+            .extend(self.has_peer_authority().then(new_authority));
         self.write_trust()
     }
 

@@ -39,7 +39,9 @@ pub(super) fn missing() -> Option<String> {
     }
     let commands = ["mkfs.ext4", "mount", "umount", "fsfreeze"];
     let lacks = commands.into_iter().find(|name| !command::exists(name))?;
-    Some(format!("images of disks need the command {lacks}, which is not installed"))
+    Some(format!(
+        "images of disks need the command {lacks}, which is not installed"
+    ))
 }
 
 /// One file system. Dropping it unmounts and removes it.
@@ -53,13 +55,29 @@ pub struct Image {
 impl Image {
     /// Creates and mounts a file system in `folder`, which must be used for nothing else.
     pub(super) fn new(folder: PathBuf) -> Result<Self, HarnessError> {
-        let image = Self { folder, frozen: false };
-        let failed = |error: io::Error| HarnessError(format!("{}: {error}", image.folder.display()));
+        let image = Self {
+            folder,
+            frozen: false,
+        };
+        let failed =
+            |error: io::Error| HarnessError(format!("{}: {error}", image.folder.display()));
         fs::create_dir_all(image.place()).map_err(failed)?;
-        File::create(image.file()).and_then(|file| file.set_len(IMAGE_BYTES)).map_err(failed)?;
+        File::create(image.file())
+            .and_then(|file| file.set_len(IMAGE_BYTES))
+            .map_err(failed)?;
         let file = image.file().display().to_string();
         // No blocks are reserved for root, so that a full disk is full for every process.
-        command::done("mkfs.ext4", &["-q", "-m", "0", "-E", "lazy_itable_init=0,lazy_journal_init=0", &file])?;
+        command::done(
+            "mkfs.ext4",
+            &[
+                "-q",
+                "-m",
+                "0",
+                "-E",
+                "lazy_itable_init=0,lazy_journal_init=0",
+                &file,
+            ],
+        )?;
         image.mount()?;
         Ok(image)
     }
@@ -78,16 +96,23 @@ impl Image {
     }
 
     fn mount(&self) -> Result<(), HarnessError> {
-        let (file, place) = (self.file().display().to_string(), self.place().display().to_string());
+        let (file, place) = (
+            self.file().display().to_string(),
+            self.place().display().to_string(),
+        );
         command::done("mount", &["-o", "loop", &file, &place]).map(drop)
     }
 
     /// Cuts the power: nothing reaches the image from now on, and unsynced data is lost. All
     /// processes that write to the disk must be frozen before. Otherwise a sync that is in progress
     /// could be acknowledged and its data lost.
-    #[expect(unsafe_code, reason = "there is no other way to ask for it than an ioctl")]
+    #[expect(
+        unsafe_code,
+        reason = "there is no other way to ask for it than an ioctl"
+    )]
     pub fn cut(&self) -> Result<(), HarnessError> {
-        let failed = |error: io::Error| HarnessError(format!("cutting {}: {error}", self.place().display()));
+        let failed =
+            |error: io::Error| HarnessError(format!("cutting {}: {error}", self.place().display()));
         let place = File::open(self.place()).map_err(failed)?;
         // SAFETY: the request reads one u32 and returns nothing.
         let cut = unsafe {
@@ -106,13 +131,20 @@ impl Image {
     /// Freezes the disk: every write and sync waits until [`Self::thaw`].
     pub fn freeze(&mut self) -> Result<(), HarnessError> {
         self.frozen = true;
-        command::done("fsfreeze", &["--freeze", &self.place().display().to_string()]).map(drop)
+        command::done(
+            "fsfreeze",
+            &["--freeze", &self.place().display().to_string()],
+        )
+        .map(drop)
     }
 
     /// Thaws the disk, if it was frozen.
     pub fn thaw(&mut self) -> Result<(), HarnessError> {
         if std::mem::take(&mut self.frozen) {
-            command::done("fsfreeze", &["--unfreeze", &self.place().display().to_string()])?;
+            command::done(
+                "fsfreeze",
+                &["--unfreeze", &self.place().display().to_string()],
+            )?;
         }
         Ok(())
     }
@@ -141,7 +173,8 @@ impl Image {
             }
             Ok(())
         };
-        filled().map_err(|error| HarnessError(format!("filling {}: {error}", self.place().display())))
+        filled()
+            .map_err(|error| HarnessError(format!("filling {}: {error}", self.place().display())))
     }
 
     fn free(&self) -> io::Result<u64> {
@@ -152,16 +185,30 @@ impl Image {
     /// Copies all files on the disk.
     pub(super) fn copy_to(&self, folder: &Path) -> Result<(), HarnessError> {
         self.empty()?;
-        let (all, folder) = (self.place().display().to_string(), folder.display().to_string());
-        command::done("cp", &["-r", "--sparse=always", "--no-target-directory", &all, &folder]).map(drop)
+        let (all, folder) = (
+            self.place().display().to_string(),
+            folder.display().to_string(),
+        );
+        command::done(
+            "cp",
+            &[
+                "-r",
+                "--sparse=always",
+                "--no-target-directory",
+                &all,
+                &folder,
+            ],
+        )
+        .map(drop)
     }
 
     /// Frees the space that [`Self::fill`] took.
     pub fn empty(&self) -> Result<(), HarnessError> {
         match fs::remove_file(self.filler()) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(HarnessError(format!("{}: {error}", self.filler().display())))
-            }
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(HarnessError(format!(
+                "{}: {error}",
+                self.filler().display()
+            ))),
             _ => Ok(()),
         }
     }
@@ -209,7 +256,9 @@ mod tests {
         let image = Image::new(folder.path().join("node-1")).unwrap();
         let (synced, written) = (image.place().join("synced"), image.place().join("written"));
         let mut file = File::create(&synced).unwrap();
-        file.write_all(b"kept").and_then(|()| file.sync_all()).unwrap();
+        file.write_all(b"kept")
+            .and_then(|()| file.sync_all())
+            .unwrap();
         File::open(image.place()).unwrap().sync_all().unwrap();
         fs::write(&written, b"lost").unwrap();
         image.cut().unwrap();

@@ -31,27 +31,35 @@ impl Cluster {
     ///
     /// # Errors
     /// When a server does not do its part.
-    pub async fn promote_redis_replica(&mut self, rng: &mut Rng) -> Result<(usize, usize), HarnessError> {
+    pub async fn promote_redis_replica(
+        &mut self,
+        rng: &mut Rng,
+    ) -> Result<(usize, usize), HarnessError> {
         // A running server keeps its folder under a new name.
         fs::rename(self.store_folder(REDIS), self.folder.join(FORMER_FOLDER))?;
         let (mut next, ip) = (self.new_redis()?, self.redis_ip());
         let lasting = next.launch().arguments.clone();
         let as_replica = format!("--port {REPLICA_PORT} --replicaof {ip} {REDIS_PORT}");
-        next.launch().arguments.extend(as_replica.split(' ').map(str::to_owned));
+        next.launch()
+            .arguments
+            .extend(as_replica.split(' ').map(str::to_owned));
         next.spawn()?;
         next.launch().arguments = lasting;
         self.former_redis = self.redis.replace(next);
 
         self.wait_for_redis_replica().await?;
         self.ask_redis_at(REPLICA_PORT, "REPLICAOF NO ONE").await?;
-        self.ask_redis(&format!("CONFIG SET port {FORMER_PORT}")).await?;
-        self.ask_redis_at(REPLICA_PORT, &format!("CONFIG SET port {REDIS_PORT}")).await?;
+        self.ask_redis(&format!("CONFIG SET port {FORMER_PORT}"))
+            .await?;
+        self.ask_redis_at(REPLICA_PORT, &format!("CONFIG SET port {REDIS_PORT}"))
+            .await?;
 
         let mut clients = self.former_redis_clients().await?;
         rng.shuffle(&mut clients);
         let (moved, stayed) = clients.split_at(clients.len() / 2);
         for id in moved {
-            self.ask_redis_at(FORMER_PORT, &format!("CLIENT KILL ID {id}")).await?;
+            self.ask_redis_at(FORMER_PORT, &format!("CLIENT KILL ID {id}"))
+                .await?;
         }
         Ok((moved.len(), stayed.len()))
     }
@@ -60,13 +68,22 @@ impl Cluster {
     async fn wait_for_redis_replica(&self) -> Result<(), HarnessError> {
         let give_up = Instant::now() + READY_WITHIN;
         loop {
-            let info = self.ask_redis_at(REPLICA_PORT, "INFO").await.unwrap_or_default();
-            let signs = ["master_link_status:up", "aof_rewrite_in_progress:0", "aof_rewrite_scheduled:0"];
+            let info = self
+                .ask_redis_at(REPLICA_PORT, "INFO")
+                .await
+                .unwrap_or_default();
+            let signs = [
+                "master_link_status:up",
+                "aof_rewrite_in_progress:0",
+                "aof_rewrite_scheduled:0",
+            ];
             if signs.into_iter().all(|sign| info.contains(sign)) {
                 return Ok(());
             }
             if Instant::now() > give_up {
-                return Err(HarnessError("the replica of Redis does not follow its master".to_owned()));
+                return Err(HarnessError(
+                    "the replica of Redis does not follow its master".to_owned(),
+                ));
             }
             pause().await;
         }
@@ -77,9 +94,15 @@ impl Cluster {
     /// # Errors
     /// When that server does not answer, or its files can't be removed.
     pub async fn demote_former_redis(&mut self) -> Result<(), HarnessError> {
-        let Some(mut former) = self.former_redis.take() else { return Ok(()) };
+        let Some(mut former) = self.former_redis.take() else {
+            return Ok(());
+        };
         // Without a master to copy, the former one leaves no child process and no files behind.
-        self.ask_redis_at(FORMER_PORT, &format!("REPLICAOF {} {REPLICA_PORT}", self.redis_ip())).await?;
+        self.ask_redis_at(
+            FORMER_PORT,
+            &format!("REPLICAOF {} {REPLICA_PORT}", self.redis_ip()),
+        )
+        .await?;
         let give_up = Instant::now() + LEAVE_WITHIN;
         while !self.former_redis_clients().await?.is_empty() && Instant::now() < give_up {
             pause().await;
@@ -91,9 +114,15 @@ impl Cluster {
 
     /// Ids of the connections that reached the former master at the address of the store.
     async fn former_redis_clients(&self) -> Result<Vec<String>, HarnessError> {
-        let list = self.ask_redis_at(FORMER_PORT, "CLIENT LIST TYPE normal").await?;
+        let list = self
+            .ask_redis_at(FORMER_PORT, "CLIENT LIST TYPE normal")
+            .await?;
         let address = format!("laddr={}:{REDIS_PORT} ", self.redis_ip());
         let id = |line: &str| Some(line.strip_prefix("id=")?.split_once(' ')?.0.to_owned());
-        Ok(list.lines().filter(|line| line.contains(&address)).filter_map(id).collect())
+        Ok(list
+            .lines()
+            .filter(|line| line.contains(&address))
+            .filter_map(id)
+            .collect())
     }
 }

@@ -31,9 +31,20 @@ pub(super) struct Group {
 impl Group {
     /// Group of these founders, with ids from 1.
     pub(super) fn new(founders: &[Host]) -> Self {
-        let members: BTreeMap<String, u64> = founders.iter().map(|host| host.name.clone()).zip(1..).collect();
-        let founders: Vec<_> = (1..).zip(founders.iter().map(|host| host.peer.clone())).collect();
-        Self { next_id: founders.len() as u64 + 1, wanted: members.clone(), members, founders }
+        let members: BTreeMap<String, u64> = founders
+            .iter()
+            .map(|host| host.name.clone())
+            .zip(1..)
+            .collect();
+        let founders: Vec<_> = (1..)
+            .zip(founders.iter().map(|host| host.peer.clone()))
+            .collect();
+        Self {
+            next_id: founders.len() as u64 + 1,
+            wanted: members.clone(),
+            members,
+            founders,
+        }
     }
 
     pub(super) fn founders(&self) -> &[(u64, String)] {
@@ -42,12 +53,19 @@ impl Group {
 
     /// Hosts that have a member or will have one.
     pub(super) fn hosts(&self) -> impl Iterator<Item = &String> {
-        self.members.keys().filter(|name| !self.wanted.contains_key(*name)).chain(self.wanted.keys())
+        self.members
+            .keys()
+            .filter(|name| !self.wanted.contains_key(*name))
+            .chain(self.wanted.keys())
     }
 
     /// Id of the node that is or will be on this host; 0 for none.
     pub(super) fn id(&self, name: &str) -> u64 {
-        self.wanted.get(name).or_else(|| self.members.get(name)).copied().unwrap_or_default()
+        self.wanted
+            .get(name)
+            .or_else(|| self.members.get(name))
+            .copied()
+            .unwrap_or_default()
     }
 }
 
@@ -77,19 +95,34 @@ impl Cluster {
 
     /// Hosts of the members that are under no fault.
     pub fn free_members(&self) -> Vec<String> {
-        self.group.members.keys().filter(|name| !self.claims.holds(name)).cloned().collect()
+        self.group
+            .members
+            .keys()
+            .filter(|name| !self.claims.holds(name))
+            .cloned()
+            .collect()
     }
 
     /// Gateways that are under no fault.
     pub fn free_gateways(&self) -> Vec<String> {
         let names = self.addresses.gateways.iter().map(|place| &place.name);
-        names.filter(|name| !self.claims.holds(name)).cloned().collect()
+        names
+            .filter(|name| !self.claims.holds(name))
+            .cloned()
+            .collect()
     }
 
     /// Gateways and servers that are under no fault.
     pub fn free_gateways_and_servers(&self) -> Vec<String> {
-        let names = self.addresses.for_clients().into_iter().map(|place| &place.name);
-        names.filter(|name| !self.claims.holds(name)).cloned().collect()
+        let names = self
+            .addresses
+            .for_clients()
+            .into_iter()
+            .map(|place| &place.name);
+        names
+            .filter(|name| !self.claims.holds(name))
+            .cloned()
+            .collect()
     }
 
     /// Number of members that may still fail without a loss of the majority.
@@ -101,7 +134,15 @@ impl Cluster {
     pub async fn leader(&self) -> Option<String> {
         let mut latest: Option<(u64, u64)> = None;
         for name in self.free_members() {
-            let answer = self.ask(Method::GET, &name, "/v1/cluster", &Value::Null, Duration::from_secs(1)).await;
+            let answer = self
+                .ask(
+                    Method::GET,
+                    &name,
+                    "/v1/cluster",
+                    &Value::Null,
+                    Duration::from_secs(1),
+                )
+                .await;
             let Some((200, body)) = answer else { continue };
             let known = (body["term"].as_u64(), body["leader"].as_u64());
             if let (Some(term), Some(leader)) = known {
@@ -109,15 +150,38 @@ impl Cluster {
             }
         }
         let (_, leader) = latest?;
-        self.group.members.iter().find(|(_, id)| **id == leader).map(|(name, _)| name.clone())
+        self.group
+            .members
+            .iter()
+            .find(|(_, id)| **id == leader)
+            .map(|(name, _)| name.clone())
     }
 
     /// Term and revision of the cluster, according to its leader.
     pub async fn position(&self) -> Option<Position> {
         let leader = self.leader().await?;
-        let (_, cluster) = self.ask(Method::GET, &leader, "/v1/cluster", &Value::Null, ANSWER_WITHIN).await?;
-        let (_, stats) = self.ask(Method::GET, &leader, "/v1/stats", &Value::Null, ANSWER_WITHIN).await?;
-        Some(Position { term: cluster["term"].as_u64()?, revision: stats["revision"].as_u64()? })
+        let (_, cluster) = self
+            .ask(
+                Method::GET,
+                &leader,
+                "/v1/cluster",
+                &Value::Null,
+                ANSWER_WITHIN,
+            )
+            .await?;
+        let (_, stats) = self
+            .ask(
+                Method::GET,
+                &leader,
+                "/v1/stats",
+                &Value::Null,
+                ANSWER_WITHIN,
+            )
+            .await?;
+        Some(Position {
+            term: cluster["term"].as_u64()?,
+            revision: stats["revision"].as_u64()?,
+        })
     }
 
     /// Kills all nodes, and makes a new cluster of a backup on their hosts, with ids from 1 again.
@@ -133,8 +197,20 @@ impl Cluster {
         let (first, others) = names.split_first().ok_or("there is no member")?;
         self.group = Group::new(std::slice::from_ref(self.addresses.place(first)));
         let data = self.data_dir(first).display().to_string();
-        let restored = self.command(&["snapshot", "restore", backup, "--data-dir", &data, "-o", "json"]).await?;
-        self.start_process(first).await.map_err(|error| error.to_string())?;
+        let restored = self
+            .command(&[
+                "snapshot",
+                "restore",
+                backup,
+                "--data-dir",
+                &data,
+                "-o",
+                "json",
+            ])
+            .await?;
+        self.start_process(first)
+            .await
+            .map_err(|error| error.to_string())?;
         for name in others {
             self.want_new(name);
         }
@@ -144,7 +220,12 @@ impl Cluster {
 
     /// Starts the first node alone, and adds the others.
     pub(super) async fn grow_from_one(&mut self) -> Result<(), HarnessError> {
-        let names: Vec<String> = self.addresses.nodes.iter().map(|host| host.name.clone()).collect();
+        let names: Vec<String> = self
+            .addresses
+            .nodes
+            .iter()
+            .map(|host| host.name.clone())
+            .collect();
         self.start_process(&names[0]).await?;
         self.wait_ready(READY_WITHIN).await?;
         for name in &names[1..] {
@@ -156,7 +237,10 @@ impl Cluster {
 
     /// Kills the node of a host, and removes its data.
     async fn discard(&mut self, name: &str, id: u64) -> Result<(), String> {
-        let mut process = self.processes.remove(name).ok_or("a member has no process")?;
+        let mut process = self
+            .processes
+            .remove(name)
+            .ok_or("a member has no process")?;
         process.kill().await.map_err(|error| error.0)?;
         self.claims.note_harm(name);
         let _ = std::fs::remove_dir_all(self.data_dir_of(name, id));
@@ -193,7 +277,13 @@ impl Cluster {
         for (name, id) in self.group.members.clone() {
             if self.group.wanted.get(&name) != Some(&id) {
                 if !(self.plan.autopilot && self.group.wanted.contains_key(&name)) {
-                    self.change(Method::DELETE, &format!("/v1/cluster/members/{id}"), &Value::Null, give_up).await?;
+                    self.change(
+                        Method::DELETE,
+                        &format!("/v1/cluster/members/{id}"),
+                        &Value::Null,
+                        give_up,
+                    )
+                    .await?;
                 }
                 self.group.members.remove(&name);
                 self.discard(&name, id).await?;
@@ -203,7 +293,9 @@ impl Cluster {
         new.retain(|name, _| !self.group.members.contains_key(name));
         for name in new.keys() {
             if !self.processes.contains_key(name) {
-                self.start_process(name).await.map_err(|error| error.to_string())?;
+                self.start_process(name)
+                    .await
+                    .map_err(|error| error.to_string())?;
             }
         }
         for (name, id) in new {
@@ -214,10 +306,18 @@ impl Cluster {
                 let body = |role| json!({ "id": id, "peer": peer, "role": role });
                 if self.plan.old_copies {
                     // A node that votes already refuses this, and then has no such membership.
-                    let _ = self.change(Method::POST, "/v1/cluster/members", &body("learner"), give_up).await;
+                    let _ = self
+                        .change(
+                            Method::POST,
+                            "/v1/cluster/members",
+                            &body("learner"),
+                            give_up,
+                        )
+                        .await;
                     self.keep_copies().await.map_err(|error| error.0)?;
                 }
-                self.change(Method::POST, "/v1/cluster/members", &body("voter"), give_up).await?;
+                self.change(Method::POST, "/v1/cluster/members", &body("voter"), give_up)
+                    .await?;
             }
             self.group.members.insert(name, id);
         }
@@ -234,13 +334,27 @@ impl Cluster {
         let votes = |member: &Value| member["id"] == id && member["role"] == "voter";
         loop {
             self.keep_copies().await.map_err(|error| error.0)?;
-            let answer = self.ask(Method::GET, name, "/v1/cluster", &Value::Null, ANSWER_WITHIN).await;
+            let answer = self
+                .ask(
+                    Method::GET,
+                    name,
+                    "/v1/cluster",
+                    &Value::Null,
+                    ANSWER_WITHIN,
+                )
+                .await;
             let group = answer.map(|(_, body)| body).unwrap_or_default();
-            if group["changing"] == false && group["members"].as_array().is_some_and(|all| all.iter().any(votes)) {
+            if group["changing"] == false
+                && group["members"]
+                    .as_array()
+                    .is_some_and(|all| all.iter().any(votes))
+            {
                 return Ok(());
             }
             if Instant::now() > give_up {
-                return Err(format!("the autopilot has not made {name} a voter in time; its last answer was: {group}"));
+                return Err(format!(
+                    "the autopilot has not made {name} a voter in time; its last answer was: {group}"
+                ));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -252,25 +366,46 @@ impl Cluster {
     /// When the transfer does not complete in time, with the reason.
     pub async fn transfer_leader(&mut self, name: &str, within: Duration) -> Result<(), String> {
         let to = json!({ "to": self.group.id(name) });
-        self.change(Method::POST, "/v1/cluster/transfer-leader", &to, Instant::now() + within).await
+        self.change(
+            Method::POST,
+            "/v1/cluster/transfer-leader",
+            &to,
+            Instant::now() + within,
+        )
+        .await
     }
 
     /// Sends a membership change to one process after the other until it is done. Repeating it is
     /// safe.
-    async fn change(&self, method: Method, path: &str, body: &Value, give_up: Instant) -> Result<(), String> {
+    async fn change(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+        give_up: Instant,
+    ) -> Result<(), String> {
         let mut last = "nobody could be asked".to_owned();
         loop {
             let mut names = self.free_members();
             names.extend(self.free_gateways());
-            for name in names.iter().filter(|name| self.processes.contains_key(*name)) {
-                let answer = self.ask(method.clone(), name, path, body, ANSWER_WITHIN).await;
+            for name in names
+                .iter()
+                .filter(|name| self.processes.contains_key(*name))
+            {
+                let answer = self
+                    .ask(method.clone(), name, path, body, ANSWER_WITHIN)
+                    .await;
                 match answered(answer) {
                     ChangeOutcome::Done => return Ok(()),
                     ChangeOutcome::Again(why) => last = format!("{name}: {why}"),
-                    ChangeOutcome::Refused(why) => return Err(format!("{method} {path} {body}: {name}: {why}")),
+                    ChangeOutcome::Refused(why) => {
+                        return Err(format!("{method} {path} {body}: {name}: {why}"));
+                    }
                 }
                 if Instant::now() > give_up {
-                    return Err(format!("{method} {path} {body}: not done in time; the last answer was: {last}"));
+                    return Err(format!(
+                        "{method} {path} {body}: not done in time; the last answer was: {last}"
+                    ));
                 }
                 tokio::time::sleep(PAUSE).await;
             }
@@ -282,7 +417,9 @@ impl Cluster {
 }
 
 fn answered(answer: Option<(u16, Value)>) -> ChangeOutcome {
-    let Some((status, body)) = answer else { return ChangeOutcome::Again("no answer".to_owned()) };
+    let Some((status, body)) = answer else {
+        return ChangeOutcome::Again("no answer".to_owned());
+    };
     let passes = body["error"]["temporary"] == true || body["error"]["code"] == "unavailable";
     match status {
         200 => ChangeOutcome::Done,

@@ -38,14 +38,21 @@ impl Cluster {
     /// When a credential can't be written.
     pub fn passing_gateway(&mut self, nth: u64) -> Result<(Host, Process), HarnessError> {
         let host = self.addresses.passing_gateway(nth);
-        let launch = Launch { log: self.folder.join("passing.log"), ..self.launch(&host)? };
+        let launch = Launch {
+            log: self.folder.join("passing.log"),
+            ..self.launch(&host)?
+        };
         Ok((host, Process::new(launch)))
     }
 
     /// Gateway for clients of goim in a secured cluster, and its address for them. These clients
     /// have no tokens, so they need a gateway of their own.
     pub fn goim_gateway(&self) -> Option<(&Host, String)> {
-        let host = self.addresses.gateways.last().filter(|_| self.credentials.is_some())?;
+        let host = self
+            .addresses
+            .gateways
+            .last()
+            .filter(|_| self.credentials.is_some())?;
         Some((host, format!("{}:{GOIM_PORT}", host.ip)))
     }
 
@@ -55,7 +62,10 @@ impl Cluster {
             return self.launch_server(host);
         }
         let (arguments, peer) = match name.starts_with("node-") {
-            true => (self.node_arguments(host), format!("node/{}", self.group.id(name))),
+            true => (
+                self.node_arguments(host),
+                format!("node/{}", self.group.id(name)),
+            ),
             false => (self.gateway_arguments(host), format!("gateway/{name}")),
         };
         self.launch_with(host, arguments, &peer)
@@ -63,18 +73,37 @@ impl Cluster {
 
     /// Describes a server: this program, with the policy and the lease of the gateways.
     fn launch_server(&self, Host { name, clients, .. }: &Host) -> Result<Launch, HarnessError> {
-        let carriers: Vec<&str> = self.addresses.gateways.iter().map(Host::api_address).collect();
+        let carriers: Vec<&str> = self
+            .addresses
+            .gateways
+            .iter()
+            .map(Host::api_address)
+            .collect();
         let mut arguments = vec![
             "serve".to_owned(),
             format!("--name={name}"),
             format!("--listen={clients}"),
             format!("--carriers={}", carriers.join(",")),
             format!("--lease={}ms", self.plan.lease.as_millis()),
-            format!("--used-serials={}", self.plan.past().map_or(0, |past| past.serial)),
+            format!(
+                "--used-serials={}",
+                self.plan.past().map_or(0, |past| past.serial)
+            ),
         ];
-        arguments.extend(self.plan.gateway_flags.iter().skip_while(|flag| *flag != "--policy").take(2).cloned());
+        arguments.extend(
+            self.plan
+                .gateway_flags
+                .iter()
+                .skip_while(|flag| *flag != "--policy")
+                .take(2)
+                .cloned(),
+        );
         Ok(Launch {
-            prefix: self.namespaces.as_ref().map(|made| made.inside(name)).unwrap_or_default(),
+            prefix: self
+                .namespaces
+                .as_ref()
+                .map(|made| made.inside(name))
+                .unwrap_or_default(),
             program: std::env::current_exe()?,
             arguments,
             environment: vec![(sweep::OWNER.to_owned(), std::process::id().to_string())],
@@ -95,11 +124,19 @@ impl Cluster {
             Some(credentials) => arguments.extend(credentials.flags(peer)?),
             None => arguments.extend(self.namespaces.is_some().then(|| "--insecure".to_owned())),
         }
-        let mut environment = self.shims.get(name).map(Shim::environment).unwrap_or_default();
+        let mut environment = self
+            .shims
+            .get(name)
+            .map(Shim::environment)
+            .unwrap_or_default();
         environment.push((sweep::OWNER.to_owned(), std::process::id().to_string()));
         environment.push((LIMITS_VARIABLE.to_owned(), self.plan.limits.variable()));
         Ok(Launch {
-            prefix: self.namespaces.as_ref().map(|made| made.inside(name)).unwrap_or_default(),
+            prefix: self
+                .namespaces
+                .as_ref()
+                .map(|made| made.inside(name))
+                .unwrap_or_default(),
             program: self.plan.binary.clone(),
             arguments,
             environment,
@@ -120,7 +157,10 @@ impl Cluster {
 
     /// Peer addresses for `--nodes`.
     pub(super) fn node_list(&self) -> Vec<String> {
-        self.group.hosts().map(|name| self.addresses.place(name).peer.clone()).collect()
+        self.group
+            .hosts()
+            .map(|name| self.addresses.place(name).peer.clone())
+            .collect()
     }
 
     pub(super) fn with_node_flags(&self, mut arguments: Vec<String>) -> Vec<String> {
@@ -130,19 +170,34 @@ impl Cluster {
     }
 
     fn gateway_arguments(&self, host: &Host) -> Vec<String> {
-        let directory: Vec<String> =
-            self.members().iter().map(|name| self.addresses.place(name).peer.clone()).collect();
+        let directory: Vec<String> = self
+            .members()
+            .iter()
+            .map(|name| self.addresses.place(name).peer.clone())
+            .collect();
         let mut arguments = arguments::gateway(&host.name, &host.ip, &directory);
         if !self.plan.gateway_flags.iter().any(|flag| flag == "--lease") {
-            arguments.extend(["--lease".to_owned(), humantime::format_duration(self.plan.lease).to_string()]);
+            arguments.extend([
+                "--lease".to_owned(),
+                humantime::format_duration(self.plan.lease).to_string(),
+            ]);
         }
-        match self.goim_gateway().filter(|(goim, _)| goim.name == host.name) {
+        match self
+            .goim_gateway()
+            .filter(|(goim, _)| goim.name == host.name)
+        {
             Some((_, address)) => arguments.extend(["--listen-goim".to_owned(), address]),
-            None => arguments.extend(self.credentials.iter().flat_map(|credentials| credentials.token_flags())),
+            None => arguments.extend(
+                self.credentials
+                    .iter()
+                    .flat_map(|credentials| credentials.token_flags()),
+            ),
         }
         let may_be_partial = host.name != "gw-1";
         arguments.extend(self.plan.limits.gateway_flags(may_be_partial));
-        arguments.extend((self.plan.partial_replicas && may_be_partial).then(|| String::from("--replica=lru:4")));
+        arguments.extend(
+            (self.plan.partial_replicas && may_be_partial).then(|| String::from("--replica=lru:4")),
+        );
         arguments.extend(self.plan.gateway_flags.iter().cloned());
         arguments
     }
@@ -152,14 +207,24 @@ impl Cluster {
     /// # Errors
     /// When the command fails or does not end, with its message.
     pub async fn command(&self, words: &[&str]) -> Result<String, String> {
-        let failed = |why: &dyn std::fmt::Display| format!("switchboard {}: {why}", words.join(" "));
+        let failed =
+            |why: &dyn std::fmt::Display| format!("switchboard {}: {why}", words.join(" "));
         let mut command = Command::new(&self.plan.binary);
-        command.args(words).env_remove("SWITCHBOARD_CONFIG").env("SWITCHBOARD_API", &self.addresses.gateways[0].api);
+        command
+            .args(words)
+            .env_remove("SWITCHBOARD_CONFIG")
+            .env("SWITCHBOARD_API", &self.addresses.gateways[0].api);
         if let Some(credentials) = &self.credentials {
             command.envs(credentials.environment().map_err(|error| failed(&error))?);
         }
-        let output = tokio::time::timeout(READY_WITHIN, command.stdin(Stdio::null()).kill_on_drop(true).output()).await;
-        let output = output.map_err(|late| failed(&late))?.map_err(|error| failed(&error))?;
+        let output = tokio::time::timeout(
+            READY_WITHIN,
+            command.stdin(Stdio::null()).kill_on_drop(true).output(),
+        )
+        .await;
+        let output = output
+            .map_err(|late| failed(&late))?
+            .map_err(|error| failed(&error))?;
         if !output.status.success() {
             return Err(failed(&String::from_utf8_lossy(&output.stderr).trim()));
         }

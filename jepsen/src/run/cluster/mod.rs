@@ -155,9 +155,13 @@ impl Plan {
 
     /// Reason why this machine can't run the plan.
     fn refused(&self) -> Option<String> {
-        let namespaces = (self.network == Network::Namespaces).then(network::missing).flatten();
+        let namespaces = (self.network == Network::Namespaces)
+            .then(network::missing)
+            .flatten();
         let images = || (self.disks == Disks::Images).then(disk::missing).flatten();
-        let servers = || (self.servers > 0 && self.security.is_some()).then(|| "servers speak no TLS".to_owned());
+        let servers = || {
+            (self.servers > 0 && self.security.is_some()).then(|| "servers speak no TLS".to_owned())
+        };
         namespaces.or_else(images).or_else(servers)
     }
 }
@@ -191,7 +195,10 @@ impl Host {
 
     /// `host:port` of the HTTP API.
     pub fn api_address(&self) -> &str {
-        self.api.split_once("://").expect("addresses are made here").1
+        self.api
+            .split_once("://")
+            .expect("addresses are made here")
+            .1
     }
 }
 
@@ -210,28 +217,45 @@ pub struct Addresses {
 
 impl Addresses {
     fn of(plan: &Plan, prefix: &str) -> Self {
-        let scheme = if plan.security.is_some() { "https" } else { "http" };
+        let scheme = if plan.security.is_some() {
+            "https"
+        } else {
+            "http"
+        };
         let place = |name: String, last: u64| Host::new(name, scheme, format!("{prefix}.{last}"));
-        let nodes = |ids: std::ops::RangeInclusive<u64>| ids.map(|id| place(format!("node-{id}"), id)).collect();
+        let nodes = |ids: std::ops::RangeInclusive<u64>| {
+            ids.map(|id| place(format!("node-{id}"), id)).collect()
+        };
         Self {
             nodes: nodes(1..=plan.nodes),
             spares: nodes(plan.nodes + 1..=plan.nodes + plan.spares),
-            gateways: (1..=plan.gateways).map(|nth| place(format!("gw-{nth}"), GATEWAYS + nth)).collect(),
-            servers: (1..=plan.servers).map(|nth| place(format!("srv-{nth}"), FIRST_SERVER + nth)).collect(),
+            gateways: (1..=plan.gateways)
+                .map(|nth| place(format!("gw-{nth}"), GATEWAYS + nth))
+                .collect(),
+            servers: (1..=plan.servers)
+                .map(|nth| place(format!("srv-{nth}"), FIRST_SERVER + nth))
+                .collect(),
         }
     }
 
     /// Host of a gateway that comes and goes, in the network of the others.
     fn passing_gateway(&self, nth: u64) -> Host {
         let Host { api, ip, .. } = &self.nodes[0];
-        let ((scheme, _), (prefix, _)) = api.split_once(':').zip(ip.rsplit_once('.')).expect("addresses are made here");
+        let ((scheme, _), (prefix, _)) = api
+            .split_once(':')
+            .zip(ip.rsplit_once('.'))
+            .expect("addresses are made here");
         let last = PASSING.start + nth % (PASSING.end - PASSING.start);
         Host::new(format!("passing-{nth}"), scheme, format!("{prefix}.{last}"))
     }
 
     /// Base URLs of all HTTP APIs, nodes first.
     pub fn apis(&self) -> Vec<String> {
-        self.nodes.iter().chain(&self.gateways).map(|place| place.api.clone()).collect()
+        self.nodes
+            .iter()
+            .chain(&self.gateways)
+            .map(|place| place.api.clone())
+            .collect()
     }
 
     /// Hosts that take clients: gateways and servers.
@@ -241,7 +265,10 @@ impl Addresses {
 
     /// All hosts, including unused ones.
     pub fn all(&self) -> impl Iterator<Item = &Host> {
-        self.nodes.iter().chain(&self.spares).chain(self.for_clients())
+        self.nodes
+            .iter()
+            .chain(&self.spares)
+            .chain(self.for_clients())
     }
 
     /// Returns the host with this name.
@@ -249,7 +276,9 @@ impl Addresses {
     /// # Panics
     /// When no host has this name.
     pub fn place(&self, name: &str) -> &Host {
-        self.all().find(|place| place.name == name).unwrap_or_else(|| panic!("no place is called {name}"))
+        self.all()
+            .find(|place| place.name == name)
+            .unwrap_or_else(|| panic!("no place is called {name}"))
     }
 }
 
@@ -283,7 +312,9 @@ pub struct Cluster {
 }
 
 fn http_client(credentials: Option<&Credentials>) -> HttpClient {
-    credentials.map_or_else(HttpClient::default, |known| HttpClient::trusting(&known.tls()))
+    credentials.map_or_else(HttpClient::default, |known| {
+        HttpClient::trusting(&known.tls())
+    })
 }
 
 impl Cluster {
@@ -304,8 +335,14 @@ impl Cluster {
         if plan.old_copies {
             cluster.grow_from_one().await?;
         }
-        let places = cluster.addresses.nodes.iter().chain(&cluster.addresses.gateways);
-        let names = places.map(|place| place.name.clone()).filter(|name| !cluster.processes.contains_key(name));
+        let places = cluster
+            .addresses
+            .nodes
+            .iter()
+            .chain(&cluster.addresses.gateways);
+        let names = places
+            .map(|place| place.name.clone())
+            .filter(|name| !cluster.processes.contains_key(name));
         for name in names.collect::<Vec<_>>() {
             // On a busy machine, the TLS handshakes of all processes at once outlast their
             // time-outs.
@@ -328,7 +365,8 @@ impl Cluster {
     fn prepare(plan: &Plan, folder: &Path) -> Result<Self, HarnessError> {
         static CLUSTERS: AtomicU32 = AtomicU32::new(0);
         let nth = CLUSTERS.fetch_add(1, Ordering::Relaxed);
-        let workplace = Workplace::new(nth).map_err(|error| HarnessError(format!("a temporary folder: {error}")))?;
+        let workplace = Workplace::new(nth)
+            .map_err(|error| HarnessError(format!("a temporary folder: {error}")))?;
         let (namespaces, loopback, prefix) = match plan.network {
             Network::Namespaces => {
                 let made = Namespaces::new(nth)?;
@@ -336,14 +374,22 @@ impl Cluster {
                 (Some(made), None, prefix)
             }
             Network::Loopback => {
-                let reserved = Loopback::reserve().map_err(|error| HarnessError(error.to_string()))?;
+                let reserved =
+                    Loopback::reserve().map_err(|error| HarnessError(error.to_string()))?;
                 let prefix = reserved.prefix().to_owned();
                 (None, Some(reserved), prefix)
             }
         };
-        let library = if plan.shim { Some(shim::compile(workplace.path())?) } else { None };
+        let library = if plan.shim {
+            Some(shim::compile(workplace.path())?)
+        } else {
+            None
+        };
         let addresses = Addresses::of(plan, &prefix);
-        let credentials = plan.security.map(|trust| Credentials::new(workplace.path(), &prefix, trust)).transpose()?;
+        let credentials = plan
+            .security
+            .map(|trust| Credentials::new(workplace.path(), &prefix, trust))
+            .transpose()?;
         let mut cluster = Self {
             tasks: JoinSet::new(),
             processes: BTreeMap::new(),
@@ -355,7 +401,11 @@ impl Cluster {
             workplace,
             claims: Claims::default(),
             shims: BTreeMap::new(),
-            group: Group::new(if plan.old_copies { &addresses.nodes[..1] } else { &addresses.nodes }),
+            group: Group::new(if plan.old_copies {
+                &addresses.nodes[..1]
+            } else {
+                &addresses.nodes
+            }),
             copies: Copies::new(),
             addresses,
             http: http_client(credentials.as_ref()),
@@ -369,7 +419,11 @@ impl Cluster {
         for place in cluster.addresses.clone().all() {
             let (name, is_node) = (place.name.as_str(), place.name.starts_with("node-"));
             if let Some(namespaces) = &mut cluster.namespaces {
-                let last = place.ip.rsplit('.').next().and_then(|last| last.parse().ok());
+                let last = place
+                    .ip
+                    .rsplit('.')
+                    .next()
+                    .and_then(|last| last.parse().ok());
                 namespaces.add(name, last.expect("addresses are made here"))?;
             }
             if is_node && plan.disks == Disks::Images {
@@ -377,7 +431,12 @@ impl Cluster {
                 cluster.images.insert(name.to_owned(), image);
             }
             if let Some(library) = &library {
-                let shim = Shim::new(library, cluster.workplace.path(), name, &cluster.disk_of(name));
+                let shim = Shim::new(
+                    library,
+                    cluster.workplace.path(),
+                    name,
+                    &cluster.disk_of(name),
+                );
                 cluster.shims.insert(name.to_owned(), shim);
             }
         }
@@ -386,7 +445,9 @@ impl Cluster {
 
     /// Folder for the data of a process: the mount point of its disk, or a subfolder of the run.
     fn disk_of(&self, name: &str) -> PathBuf {
-        self.images.get(name).map_or_else(|| self.folder.join(name), Image::place)
+        self.images
+            .get(name)
+            .map_or_else(|| self.folder.join(name), Image::place)
     }
 
     /// Data directory of the directory node on this host.
@@ -400,15 +461,23 @@ impl Cluster {
 
     /// Creates the data directories of the founders, as those of a cluster with this past.
     async fn write_past(&self, past: Past) -> Result<(), HarnessError> {
-        let founders = self.addresses.nodes.iter().take(self.group.founders().len()).map(|host| node::Settings {
-            id: self.group.id(&host.name),
-            data_dir: self.data_dir(&host.name),
-            listen_api: format!("{}:{}", host.ip, arguments::API_PORT),
-            listen_peer: host.peer.clone(),
-            disk_reserve: 0,
-            ..node::Settings::default()
-        });
-        Ok(node::probe::write_aged(&founders.collect::<Vec<_>>(), past.term, past.revision).await?)
+        let founders = self
+            .addresses
+            .nodes
+            .iter()
+            .take(self.group.founders().len())
+            .map(|host| node::Settings {
+                id: self.group.id(&host.name),
+                data_dir: self.data_dir(&host.name),
+                listen_api: format!("{}:{}", host.ip, arguments::API_PORT),
+                listen_peer: host.peer.clone(),
+                disk_reserve: 0,
+                ..node::Settings::default()
+            });
+        Ok(
+            node::probe::write_aged(&founders.collect::<Vec<_>>(), past.term, past.revision)
+                .await?,
+        )
     }
 
     /// Path for a file that is removed with the cluster.
@@ -443,7 +512,11 @@ impl Cluster {
 
     /// Names of all nodes and gateways, running or not.
     pub fn names(&self) -> Vec<String> {
-        self.processes.keys().filter(|name| !name.starts_with("srv-")).cloned().collect()
+        self.processes
+            .keys()
+            .filter(|name| !name.starts_with("srv-"))
+            .cloned()
+            .collect()
     }
 
     /// Returns the process with this name.
@@ -452,7 +525,10 @@ impl Cluster {
     /// When no process has this name.
     pub fn process(&mut self, name: &str) -> &mut Process {
         let redis = self.redis.as_mut().filter(|_| name == REDIS);
-        self.processes.get_mut(name).or(redis).unwrap_or_else(|| panic!("no process is called {name}"))
+        self.processes
+            .get_mut(name)
+            .or(redis)
+            .unwrap_or_else(|| panic!("no process is called {name}"))
     }
 
     /// Ends a fault: thaws or restarts its processes.
@@ -475,7 +551,9 @@ impl Cluster {
         if name == REDIS {
             return self.bring_redis_back().await;
         }
-        let Some(process) = self.processes.get_mut(name) else { return Ok(()) };
+        let Some(process) = self.processes.get_mut(name) else {
+            return Ok(());
+        };
         process.thaw()?;
         if let Some(what) = process.ended_by_itself() {
             self.violations.push(format!("{name}: {what}"));
@@ -488,7 +566,8 @@ impl Cluster {
             Ok(()) => Ok(()),
             Err(StartError::Failed(why)) => Err(HarnessError(why)),
             Err(StartError::Ended(why)) => {
-                self.violations.push(format!("{name} did not come back: {why}"));
+                self.violations
+                    .push(format!("{name} did not come back: {why}"));
                 Ok(())
             }
         }
@@ -501,8 +580,13 @@ impl Cluster {
 
     /// Takes the violations since the last call, including processes that ended by themselves.
     pub fn violations(&mut self) -> Vec<String> {
-        let ended = self.processes.iter_mut().filter_map(|(name, process)| Some((name, process.ended_by_itself()?)));
-        let ended: Vec<String> = ended.map(|(name, what)| format!("{name}: {what}")).collect();
+        let ended = self
+            .processes
+            .iter_mut()
+            .filter_map(|(name, process)| Some((name, process.ended_by_itself()?)));
+        let ended: Vec<String> = ended
+            .map(|(name, what)| format!("{name}: {what}"))
+            .collect();
         self.violations.extend(ended);
         std::mem::take(&mut self.violations)
     }
@@ -512,7 +596,9 @@ impl Cluster {
     /// # Errors
     /// When the cluster has none.
     pub fn network(&mut self) -> Result<&mut Namespaces, HarnessError> {
-        self.namespaces.as_mut().ok_or_else(|| HarnessError("there are no network namespaces".to_owned()))
+        self.namespaces
+            .as_mut()
+            .ok_or_else(|| HarnessError("there are no network namespaces".to_owned()))
     }
 
     /// Disk of the directory node on this host.
@@ -520,7 +606,9 @@ impl Cluster {
     /// # Errors
     /// When the node has no disk of its own.
     pub fn disk(&mut self, name: &str) -> Result<&mut Image, HarnessError> {
-        self.images.get_mut(name).ok_or_else(|| HarnessError(format!("{name} has no disk of its own")))
+        self.images
+            .get_mut(name)
+            .ok_or_else(|| HarnessError(format!("{name} has no disk of its own")))
     }
 
     /// Control of the library that is preloaded into a process. Clones control the same library.
@@ -528,7 +616,10 @@ impl Cluster {
     /// # Errors
     /// When the process has no preloaded library.
     pub fn shim(&self, name: &str) -> Result<Shim, HarnessError> {
-        self.shims.get(name).cloned().ok_or_else(|| HarnessError(format!("nothing is preloaded into {name}")))
+        self.shims
+            .get(name)
+            .cloned()
+            .ok_or_else(|| HarnessError(format!("nothing is preloaded into {name}")))
     }
 
     /// Background tasks of active faults.
@@ -545,12 +636,18 @@ impl Cluster {
         body: &Value,
         within: Duration,
     ) -> impl Future<Output = Option<(u16, Value)>> + use<> {
-        let (http, url) = (self.http.clone(), format!("{}{path}", self.addresses.place(name).api));
+        let (http, url) = (
+            self.http.clone(),
+            format!("{}{path}", self.addresses.place(name).api),
+        );
         let key = self.credentials.as_ref().map(|known| known.key.clone());
         let body = Some(body).filter(|body| !body.is_null()).cloned();
         async move {
             let key: Vec<_> = key.iter().map(|key| ("x-api-key", key.as_str())).collect();
-            let answer = http.json(method, &url, &key, body.as_ref(), within).await.ok()?;
+            let answer = http
+                .json(method, &url, &key, body.as_ref(), within)
+                .await
+                .ok()?;
             Some((answer.status, answer.body))
         }
     }
@@ -574,7 +671,10 @@ impl Cluster {
         let give_up = Instant::now() + within;
         for name in &self.names() {
             let left = give_up.saturating_duration_since(Instant::now());
-            let ready = self.http.wait_ready(&self.addresses.place(name).api, left).await;
+            let ready = self
+                .http
+                .wait_ready(&self.addresses.place(name).api, left)
+                .await;
             ready.map_err(|why| HarnessError(format!("{name}: {why}")))?;
         }
         Ok(())
@@ -591,9 +691,16 @@ impl Cluster {
         for image in self.images.values_mut() {
             image.thaw()?;
         }
-        for process in self.processes.values_mut().chain(&mut self.redis).chain(&mut self.former_redis) {
+        for process in self
+            .processes
+            .values_mut()
+            .chain(&mut self.redis)
+            .chain(&mut self.former_redis)
+        {
             process.kill().await?;
         }
-        self.images.iter().try_for_each(|(name, image)| image.copy_to(&self.folder.join(name)))
+        self.images
+            .iter()
+            .try_for_each(|(name, image)| image.copy_to(&self.folder.join(name)))
     }
 }

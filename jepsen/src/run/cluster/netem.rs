@@ -51,11 +51,16 @@ impl Netem {
                 let _ = tell.send(Ok(()));
                 hold(queue, delay, &stopped);
             }
-            Err(error) => drop(tell.send(Err(HarnessError(format!("delaying packets in {path}: {error}"))))),
+            Err(error) => drop(tell.send(Err(HarnessError(format!(
+                "delaying packets in {path}: {error}"
+            ))))),
         });
         let ended = |_| HarnessError("the thread that delays packets ended".to_owned());
         told.recv().map_err(ended)??;
-        Ok(Self { stop: Some(stop), thread: Some(thread) })
+        Ok(Self {
+            stop: Some(stop),
+            thread: Some(thread),
+        })
     }
 }
 
@@ -106,7 +111,9 @@ fn hold(mut queue: Queue, delay: Delay, stopped: &Receiver<()>) {
         while let Some(Reverse((at, _))) = due.peek()
             && (stop || *at <= now)
         {
-            let Some(Reverse((_, nth))) = due.pop() else { break };
+            let Some(Reverse((_, nth))) = due.pop() else {
+                break;
+            };
             if let Some(mut message) = waiting.remove(&nth) {
                 message.set_verdict(Verdict::Accept);
                 let _ = queue.verdict(message);

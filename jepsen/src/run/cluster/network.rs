@@ -62,13 +62,19 @@ pub(super) fn missing() -> Option<String> {
     }
     let commands = ["ip", "iptables", "iptables-restore", "nsenter"];
     let lacks = commands.into_iter().find(|name| !command::exists(name))?;
-    Some(format!("network namespaces need the command {lacks}, which is not installed"))
+    Some(format!(
+        "network namespaces need the command {lacks}, which is not installed"
+    ))
 }
 
 impl Network {
     /// Namespaces if this machine supports them, else loopback addresses.
     pub fn best() -> Self {
-        if missing().is_none() { Self::Namespaces } else { Self::Loopback }
+        if missing().is_none() {
+            Self::Namespaces
+        } else {
+            Self::Loopback
+        }
     }
 }
 
@@ -96,7 +102,9 @@ impl Namespaces {
         ip(&format!("netns add {hub}"))?;
         ip(&format!("-n {hub} link add bridge type bridge"))?;
         ip(&format!("-n {hub} link set bridge up"))?;
-        ip(&format!("link add {token} type veth peer name harness netns {hub}"))?;
+        ip(&format!(
+            "link add {token} type veth peer name harness netns {hub}"
+        ))?;
         ip(&format!("-n {hub} link set harness master bridge up"))?;
         ip(&format!("addr add {}.254/24 dev {token}", made.prefix))?;
         ip(&format!("link set {token} up"))?;
@@ -107,7 +115,9 @@ impl Namespaces {
     pub(super) fn add(&mut self, name: &str, last: u64) -> Result<(), HarnessError> {
         let (hub, own, prefix) = (self.namespace("hub"), self.namespace(name), &self.prefix);
         ip(&format!("netns add {own}"))?;
-        ip(&format!("-n {hub} link add port{last} type veth peer name eth0 netns {own}"))?;
+        ip(&format!(
+            "-n {hub} link add port{last} type veth peer name eth0 netns {own}"
+        ))?;
         ip(&format!("-n {hub} link set port{last} master bridge up"))?;
         ip(&format!("-n {own} addr add {prefix}.{last}/24 dev eth0"))?;
         ip(&format!("-n {own} link set lo up"))?;
@@ -115,7 +125,11 @@ impl Namespaces {
         self.places.insert(name.to_owned(), last);
         let chains = ":INPUT ACCEPT [0:0]\n:CUT - [0:0]\n:PACKETS - [0:0]\n-A INPUT -j CUT\n-A INPUT -j PACKETS";
         self.restore(name, "filter", chains)?;
-        self.restore(name, "mangle", ":PACKETS - [0:0]\n-A POSTROUTING -j PACKETS")
+        self.restore(
+            name,
+            "mangle",
+            ":PACKETS - [0:0]\n-A POSTROUTING -j PACKETS",
+        )
     }
 
     /// Name of a process's namespace.
@@ -135,7 +149,11 @@ impl Namespaces {
     /// Command prefix that runs a program in the namespace of a process. The prefix replaces itself
     /// with the program, so the process id stays the same.
     pub(super) fn inside(&self, name: &str) -> Vec<String> {
-        vec!["nsenter".to_owned(), format!("--net=/run/netns/{}", self.namespace(name)), "--".to_owned()]
+        vec![
+            "nsenter".to_owned(),
+            format!("--net=/run/netns/{}", self.namespace(name)),
+            "--".to_owned(),
+        ]
     }
 
     /// Replaces all chains named in `rules` atomically.
@@ -168,7 +186,11 @@ impl Namespaces {
         } else {
             self.unplugged.insert(name.to_owned());
         }
-        ip(&format!("-n {} link set eth0 {}", self.namespace(name), if plugged { "up" } else { "down" }))
+        ip(&format!(
+            "-n {} link set eth0 {}",
+            self.namespace(name),
+            if plugged { "up" } else { "down" }
+        ))
     }
 
     /// Broken directions of links.
@@ -184,8 +206,13 @@ impl Namespaces {
     /// Name of the process with this address.
     pub(super) fn named(&self, address: Ipv4Addr) -> Option<&str> {
         let [.., last] = address.octets();
-        let found = self.places.iter().find(|(_, place)| **place == u64::from(last));
-        found.map(|(name, _)| name.as_str()).filter(|name| self.address(name) == address.to_string())
+        let found = self
+            .places
+            .iter()
+            .find(|(_, place)| **place == u64::from(last));
+        found
+            .map(|(name, _)| name.as_str())
+            .filter(|name| self.address(name) == address.to_string())
     }
 
     /// Applies a fault to the packets that the processes `of` receive from other processes, and
@@ -196,7 +223,12 @@ impl Namespaces {
     }
 
     /// Applies a fault like [`Self::packets`], but only to packets from `others`.
-    pub fn packets_between(&mut self, of: &[String], others: &[String], what: Packets) -> Result<(), HarnessError> {
+    pub fn packets_between(
+        &mut self,
+        of: &[String],
+        others: &[String],
+        what: Packets,
+    ) -> Result<(), HarnessError> {
         self.calm()?;
         if let Packets::Late(delay) = what {
             for name in of {
@@ -219,7 +251,9 @@ impl Namespaces {
                         rules,
                         "\n-A PACKETS -d {address} -m statistic --mode random --probability {chance:.3} -j TEE --gateway {address}"
                     ),
-                    Packets::Late(_) => write!(rules, "\n-A PACKETS -s {address} -j NFQUEUE --queue-num 0"),
+                    Packets::Late(_) => {
+                        write!(rules, "\n-A PACKETS -s {address} -j NFQUEUE --queue-num 0")
+                    }
                 };
             }
             self.restore(name, table, &rules)?;
@@ -243,7 +277,11 @@ impl Namespaces {
 impl Drop for Namespaces {
     fn drop(&mut self) {
         self.netem.clear();
-        let names: Vec<String> = self.places.keys().map(|name| self.namespace(name)).collect();
+        let names: Vec<String> = self
+            .places
+            .keys()
+            .map(|name| self.namespace(name))
+            .collect();
         let _ = ip(&format!("link del {}", self.token));
         for name in names.iter().chain([&self.namespace("hub")]) {
             let _ = ip(&format!("netns del {name}"));
@@ -255,8 +293,13 @@ impl Drop for Namespaces {
 /// has ended.
 pub(super) fn sweep(gone: impl Fn(&str) -> bool) {
     let listed = command::done("ip", &["netns", "list"]).unwrap_or_default();
-    for name in listed.lines().filter_map(|line| line.split_whitespace().next()) {
-        let owner = name.strip_prefix(PREFIX).and_then(|rest| rest.split('.').next());
+    for name in listed
+        .lines()
+        .filter_map(|line| line.split_whitespace().next())
+    {
+        let owner = name
+            .strip_prefix(PREFIX)
+            .and_then(|rest| rest.split('.').next());
         if owner.is_some_and(&gone) {
             // This also removes the harness's end of the link.
             let _ = ip(&format!("netns del {name}"));
@@ -283,7 +326,10 @@ mod tests {
     /// Opens a socket in the namespace of a process. The socket belongs to the namespace of the
     /// thread that opens it.
     fn socket(network: &Namespaces, name: &str) -> UdpSocket {
-        let (path, address) = (format!("/run/netns/{}", network.namespace(name)), network.address(name));
+        let (path, address) = (
+            format!("/run/netns/{}", network.namespace(name)),
+            network.address(name),
+        );
         let open = move || {
             let namespace = File::open(path).unwrap();
             move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
@@ -315,7 +361,10 @@ mod tests {
     fn recovers(from: &UdpSocket, to: &UdpSocket) {
         let began = Instant::now();
         while !reaches(from, to) {
-            assert!(began.elapsed() < COMES, "packets don't get through any more");
+            assert!(
+                began.elapsed() < COMES,
+                "packets don't get through any more"
+            );
         }
     }
 
@@ -334,8 +383,14 @@ mod tests {
         recovers(&a, &b);
         recovers(&c, &b);
 
-        network.cut(&BlockedLinks::from([("b".to_owned(), "a".to_owned())])).unwrap();
-        assert_eq!((reaches(&a, &b), reaches(&b, &a), reaches(&c, &b)), (false, true, true), "one way, one pair");
+        network
+            .cut(&BlockedLinks::from([("b".to_owned(), "a".to_owned())]))
+            .unwrap();
+        assert_eq!(
+            (reaches(&a, &b), reaches(&b, &a), reaches(&c, &b)),
+            (false, true, true),
+            "one way, one pair"
+        );
         network.cut(&BlockedLinks::new()).unwrap();
         recovers(&a, &b);
 
@@ -344,12 +399,20 @@ mod tests {
         let (arrived, _) = arrive(&a, &b, 400);
         assert!((100..300).contains(&arrived), "{arrived} of 400 arrived");
         assert_eq!(arrive(&b, &a, 100).0, 100, "what it sends is not lost");
-        network.packets(&["a".to_owned()], Packets::Twice(1.0)).unwrap();
+        network
+            .packets(&["a".to_owned()], Packets::Twice(1.0))
+            .unwrap();
         assert_eq!(arrive(&a, &b, 50).0, 100);
-        let delay = Delay { least: Duration::from_millis(120), jitter: Duration::from_millis(10) };
+        let delay = Delay {
+            least: Duration::from_millis(120),
+            jitter: Duration::from_millis(10),
+        };
         network.packets(&of, Packets::Late(delay)).unwrap();
         let (arrived, first) = arrive(&a, &b, 50);
-        assert!(arrived == 50 && first >= delay.least, "{arrived} arrived, the first one after {first:?}");
+        assert!(
+            arrived == 50 && first >= delay.least,
+            "{arrived} arrived, the first one after {first:?}"
+        );
         network.calm().unwrap();
         assert_eq!(arrive(&a, &b, 50).0, 50);
 
@@ -359,6 +422,10 @@ mod tests {
         recovers(&a, &b);
         let token = network.token.clone();
         drop((a, b, c, network));
-        assert!(!command::done("ip", &["netns", "list"]).unwrap().contains(&token));
+        assert!(
+            !command::done("ip", &["netns", "list"])
+                .unwrap()
+                .contains(&token)
+        );
     }
 }

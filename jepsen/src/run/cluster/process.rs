@@ -26,7 +26,11 @@ pub struct Process {
 impl Process {
     /// Describes a process without starting it.
     pub fn new(launch: Launch) -> Self {
-        Self { program: Program::new(launch), frozen: false, excuse: None }
+        Self {
+            program: Program::new(launch),
+            frozen: false,
+            excuse: None,
+        }
     }
 
     /// Settings of the next start.
@@ -64,7 +68,8 @@ impl Process {
         let status = self.program.exit_status()?;
         let said = self.last_message();
         let excused = self.excuse.take().is_some_and(|word| said.contains(word));
-        (!excused).then(|| format!("it ended by itself ({status}); the last thing that it said: {said}"))
+        (!excused)
+            .then(|| format!("it ended by itself ({status}); the last thing that it said: {said}"))
     }
 
     /// Waits until the process ends by itself, and returns its exit status; `None` if it still
@@ -84,7 +89,10 @@ impl Process {
     /// When the system refuses.
     pub async fn kill(&mut self) -> Result<(), HarnessError> {
         self.frozen = false;
-        self.program.kill().await.map_err(|error| HarnessError(format!("can't kill a process: {error}")))
+        self.program
+            .kill()
+            .await
+            .map_err(|error| HarnessError(format!("can't kill a process: {error}")))
     }
 
     /// Sends SIGSTOP and waits until every thread has stopped.
@@ -97,7 +105,9 @@ impl Process {
         let give_up = Instant::now() + READY_WITHIN;
         while !self.program.is_frozen() {
             if Instant::now() > give_up {
-                return Err(HarnessError("a frozen process does not stand still".to_owned()));
+                return Err(HarnessError(
+                    "a frozen process does not stand still".to_owned(),
+                ));
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -109,7 +119,11 @@ impl Process {
     /// # Errors
     /// When the system refuses.
     pub fn thaw(&mut self) -> Result<(), HarnessError> {
-        if std::mem::take(&mut self.frozen) { self.signal(Signal::CONT) } else { Ok(()) }
+        if std::mem::take(&mut self.frozen) {
+            self.signal(Signal::CONT)
+        } else {
+            Ok(())
+        }
     }
 
     /// Sends SIGTERM.
@@ -126,7 +140,11 @@ impl Process {
     /// # Errors
     /// When the process does not run.
     pub fn ask_to_reload(&self) -> Result<(), HarnessError> {
-        if self.program.has_terminal() { Ok(()) } else { self.signal(Signal::HUP) }
+        if self.program.has_terminal() {
+            Ok(())
+        } else {
+            self.signal(Signal::HUP)
+        }
     }
 
     /// Log of all starts.
@@ -140,6 +158,8 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) -> Result<(), HarnessError> {
-        self.program.signal(signal).map_err(|error| HarnessError(format!("can't send a signal: {error}")))
+        self.program
+            .signal(signal)
+            .map_err(|error| HarnessError(format!("can't send a signal: {error}")))
     }
 }

@@ -23,10 +23,24 @@ pub struct Shim {
 /// Compiles the library into a folder.
 pub(super) fn compile(folder: &Path) -> Result<PathBuf, HarnessError> {
     let (source, library) = (folder.join("shim.rs"), folder.join("shim.so"));
-    std::fs::write(&source, SOURCE).map_err(|error| HarnessError(format!("{}: {error}", source.display())))?;
+    std::fs::write(&source, SOURCE)
+        .map_err(|error| HarnessError(format!("{}: {error}", source.display())))?;
     let compiler = std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned());
     let (from, to) = (source.display().to_string(), library.display().to_string());
-    command::done(&compiler, &["--edition", "2024", "--crate-type", "cdylib", "-C", "opt-level=1", "-o", &to, &from])?;
+    command::done(
+        &compiler,
+        &[
+            "--edition",
+            "2024",
+            "--crate-type",
+            "cdylib",
+            "-C",
+            "opt-level=1",
+            "-o",
+            &to,
+            &from,
+        ],
+    )?;
     Ok(library)
 }
 
@@ -35,7 +49,12 @@ impl Shim {
     /// `folder`.
     pub(super) fn new(library: &Path, folder: &Path, name: &str, below: &Path) -> Self {
         let rules = folder.join(format!("{name}.rules"));
-        Self { library: library.to_owned(), rules, below: below.to_owned(), told: Arc::default() }
+        Self {
+            library: library.to_owned(),
+            rules,
+            below: below.to_owned(),
+            told: Arc::default(),
+        }
     }
 
     /// Environment variables that load and configure the library.
@@ -53,7 +72,8 @@ impl Shim {
     /// # Errors
     /// When the file can't be written.
     pub fn obey(&self, family: &'static str, rules: &str) -> Result<(), HarnessError> {
-        let failed = |error: std::io::Error| HarnessError(format!("{}: {error}", self.rules.display()));
+        let failed =
+            |error: std::io::Error| HarnessError(format!("{}: {error}", self.rules.display()));
         let mut told = self.told.lock().expect("nobody panics while telling");
         told.insert(family, rules.to_owned());
         let all: Vec<&str> = told.values().map(String::as_str).collect();
@@ -76,19 +96,35 @@ mod tests {
         let library = compile(folder.path()).unwrap();
         let shim = Shim::new(&library, folder.path(), "node-1", folder.path());
         let seconds = || -> i64 {
-            let output = Command::new("date").arg("+%s").envs(shim.environment()).output().unwrap();
-            String::from_utf8(output.stdout).unwrap().trim().parse().unwrap()
+            let output = Command::new("date")
+                .arg("+%s")
+                .envs(shim.environment())
+                .output()
+                .unwrap();
+            String::from_utf8(output.stdout)
+                .unwrap()
+                .trim()
+                .parse()
+                .unwrap()
         };
         let copies = |to: &str| {
             let to = folder.path().join(to);
             let mut copy = Command::new("dd");
-            copy.arg(format!("if={}", library.display())).arg(format!("of={}", to.display()));
-            copy.args(["count=1", "status=none"]).envs(shim.environment()).status().unwrap().success()
+            copy.arg(format!("if={}", library.display()))
+                .arg(format!("of={}", to.display()));
+            copy.args(["count=1", "status=none"])
+                .envs(shim.environment())
+                .status()
+                .unwrap()
+                .success()
         };
         let now = seconds();
         shim.obey("clock", "clock 86400").unwrap();
         shim.obey("disk", "write eio").unwrap();
-        assert!(seconds() >= now + 86_400 && !copies("one"), "both families are obeyed");
+        assert!(
+            seconds() >= now + 86_400 && !copies("one"),
+            "both families are obeyed"
+        );
         shim.obey("disk", "").unwrap();
         assert!(seconds() >= now + 86_400 && copies("two"));
         shim.obey("clock", "").unwrap();

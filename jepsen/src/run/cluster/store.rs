@@ -39,7 +39,10 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 impl Cluster {
     pub(super) fn redis_ip(&self) -> String {
-        let (prefix, _) = self.addresses.nodes[0].ip.rsplit_once('.').expect("addresses are made here");
+        let (prefix, _) = self.addresses.nodes[0]
+            .ip
+            .rsplit_once('.')
+            .expect("addresses are made here");
         format!("{prefix}.{REDIS_HOST}")
     }
 
@@ -68,12 +71,29 @@ impl Cluster {
 
     /// Describes a server at the address of the store, and creates its folder.
     pub(super) fn new_redis(&self) -> Result<Process, HarnessError> {
-        let (data, address) = (self.store_folder(REDIS), format!("{}:{REDIS_PORT}", self.redis_ip()));
+        let (data, address) = (
+            self.store_folder(REDIS),
+            format!("{}:{REDIS_PORT}", self.redis_ip()),
+        );
         std::fs::create_dir_all(&data)?;
-        let server = RedisServer::new(&self.folder, Some(&address), &format!("dir {data:?}\nappendonly yes"));
-        let mut launch = server.expect("the program was found before").process.launch().clone();
-        launch.prefix = self.namespaces.as_ref().map(|made| made.inside(REDIS)).unwrap_or_default();
-        launch.environment.push((sweep::OWNER.to_owned(), std::process::id().to_string()));
+        let server = RedisServer::new(
+            &self.folder,
+            Some(&address),
+            &format!("dir {data:?}\nappendonly yes"),
+        );
+        let mut launch = server
+            .expect("the program was found before")
+            .process
+            .launch()
+            .clone();
+        launch.prefix = self
+            .namespaces
+            .as_ref()
+            .map(|made| made.inside(REDIS))
+            .unwrap_or_default();
+        launch
+            .environment
+            .push((sweep::OWNER.to_owned(), std::process::id().to_string()));
         Ok(Process::new(launch))
     }
 
@@ -87,7 +107,10 @@ impl Cluster {
         let give_up = Instant::now() + READY_WITHIN;
         while self.ask_redis("PING").await.is_err() {
             if Instant::now() > give_up {
-                return Err(HarnessError(format!("Redis does not answer: {}", self.process(REDIS).last_message())));
+                return Err(HarnessError(format!(
+                    "Redis does not answer: {}",
+                    self.process(REDIS).last_message()
+                )));
             }
             pause().await;
         }
@@ -103,18 +126,31 @@ impl Cluster {
     }
 
     /// Sends a command to the server at this port, and returns the text of its answer.
-    pub(super) async fn ask_redis_at(&self, port: u16, command: &str) -> Result<String, HarnessError> {
+    pub(super) async fn ask_redis_at(
+        &self,
+        port: u16,
+        command: &str,
+    ) -> Result<String, HarnessError> {
         let (address, mut answer) = (format!("{}:{port}", self.redis_ip()), String::new());
         let asking = async {
             let mut stream = BufReader::new(TcpStream::connect(address).await?);
-            stream.write_all(format!("{command}\r\n").as_bytes()).await?;
+            stream
+                .write_all(format!("{command}\r\n").as_bytes())
+                .await?;
             stream.read_line(&mut answer).await?;
-            let length = answer.strip_prefix('$').and_then(|length| length.trim().parse().ok());
-            stream.take(length.unwrap_or(0)).read_to_string(&mut answer).await
+            let length = answer
+                .strip_prefix('$')
+                .and_then(|length| length.trim().parse().ok());
+            stream
+                .take(length.unwrap_or(0))
+                .read_to_string(&mut answer)
+                .await
         };
         match tokio::time::timeout(READY_WITHIN, asking).await {
             Ok(Ok(_)) if answer.starts_with(['+', ':', '$']) => Ok(answer),
-            asked => Err(HarnessError(format!("Redis, {command}: {answer} {asked:?}"))),
+            asked => Err(HarnessError(format!(
+                "Redis, {command}: {answer} {asked:?}"
+            ))),
         }
     }
 
@@ -122,11 +158,21 @@ impl Cluster {
     pub(super) async fn open_store(&self) -> Result<(), HarnessError> {
         // No client stays away for long enough to meet the usual limits.
         let count = self.plan.limits.get(RULE_COUNT).unwrap_or(10_000);
-        let (topics, users) = (["news-*", "quiet", "unheard"], ["ann", "bob", "eve", "ida", "joe", "guest-*"]);
+        let (topics, users) = (
+            ["news-*", "quiet", "unheard"],
+            ["ann", "bob", "eve", "ida", "joe", "guest-*"],
+        );
         let rule = json!({ "topics": topics, "users": users, "count": count, "bytes": 8 << 20 });
-        self.insist(Method::PUT, "node-1", "/v1/message-rules/all", &rule).await?;
+        self.insist(Method::PUT, "node-1", "/v1/message-rules/all", &rule)
+            .await?;
         for name in self.names() {
-            self.insist(Method::GET, &name, &format!("/v1/{QUIET_STREAM}/messages"), &Value::Null).await?;
+            self.insist(
+                Method::GET,
+                &name,
+                &format!("/v1/{QUIET_STREAM}/messages"),
+                &Value::Null,
+            )
+            .await?;
         }
         Ok(())
     }
@@ -140,16 +186,32 @@ impl Cluster {
             return Ok(());
         }
         let member = &self.members()[0];
-        self.insist(Method::PUT, member, "/v1/message-store", &json!({ "node": self.group.id(member) })).await
+        self.insist(
+            Method::PUT,
+            member,
+            "/v1/message-store",
+            &json!({ "node": self.group.id(member) }),
+        )
+        .await
     }
 
-    async fn insist(&self, method: Method, name: &str, path: &str, body: &Value) -> Result<(), HarnessError> {
+    async fn insist(
+        &self,
+        method: Method,
+        name: &str,
+        path: &str,
+        body: &Value,
+    ) -> Result<(), HarnessError> {
         let mut last = None;
         let succeeded = poll(READY_WITHIN, async || {
-            last = self.ask(method.clone(), name, path, body, ANSWER_WITHIN).await;
+            last = self
+                .ask(method.clone(), name, path, body, ANSWER_WITHIN)
+                .await;
             matches!(last, Some((200, _))).then_some(())
         });
-        succeeded.await.ok_or_else(|| HarnessError(format!("{method} {path} at {name}: {last:?}")))
+        succeeded
+            .await
+            .ok_or_else(|| HarnessError(format!("{method} {path} at {name}: {last:?}")))
     }
 
     /// Name of the process with the store; `None` if no member has it, or none tells.
@@ -158,10 +220,20 @@ impl Cluster {
             return Some(REDIS.to_owned());
         }
         for name in self.free_members() {
-            if let Some((200, store)) =
-                self.ask(Method::GET, &name, "/v1/message-store", &Value::Null, ANSWER_WITHIN).await
+            if let Some((200, store)) = self
+                .ask(
+                    Method::GET,
+                    &name,
+                    "/v1/message-store",
+                    &Value::Null,
+                    ANSWER_WITHIN,
+                )
+                .await
             {
-                return self.members().into_iter().find(|member| store["node"] == self.group.id(member));
+                return self
+                    .members()
+                    .into_iter()
+                    .find(|member| store["node"] == self.group.id(member));
             }
         }
         None
@@ -169,6 +241,10 @@ impl Cluster {
 
     /// Folder with the files of the store on this host.
     pub fn store_folder(&self, host: &str) -> PathBuf {
-        if host == REDIS { self.folder.join(REDIS) } else { self.data_dir(host).join("messages") }
+        if host == REDIS {
+            self.folder.join(REDIS)
+        } else {
+            self.data_dir(host).join("messages")
+        }
     }
 }

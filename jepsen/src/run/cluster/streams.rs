@@ -30,12 +30,24 @@ impl Cluster {
     /// Directory nodes to which a gateway has a stream. Empty without namespaces, because all
     /// processes then share one list.
     pub fn followed(&self) -> BTreeSet<String> {
-        let Some(namespaces) = &self.namespaces else { return BTreeSet::new() };
-        let gateways = self.addresses.gateways.iter().filter_map(|place| self.processes.get(&place.name)?.pid());
-        let lists = gateways.filter_map(|pid| std::fs::read_to_string(format!("/proc/{pid}/net/tcp")).ok());
+        let Some(namespaces) = &self.namespaces else {
+            return BTreeSet::new();
+        };
+        let gateways = self
+            .addresses
+            .gateways
+            .iter()
+            .filter_map(|place| self.processes.get(&place.name)?.pid());
+        let lists =
+            gateways.filter_map(|pid| std::fs::read_to_string(format!("/proc/{pid}/net/tcp")).ok());
         let addresses: BTreeSet<Ipv4Addr> = lists.flat_map(|list| peers(&list)).collect();
-        let names = addresses.into_iter().filter_map(|address| namespaces.named(address));
-        names.filter(|name| name.starts_with("node-")).map(str::to_owned).collect()
+        let names = addresses
+            .into_iter()
+            .filter_map(|address| namespaces.named(address));
+        names
+            .filter(|name| name.starts_with("node-"))
+            .map(str::to_owned)
+            .collect()
     }
 }
 

@@ -48,9 +48,15 @@ pub fn sweep() {
         let _ = kill_process(process, Signal::KILL);
     }
     network::sweep(gone);
-    for found in fs::read_dir(std::env::temp_dir()).into_iter().flatten().flatten() {
+    for found in fs::read_dir(std::env::temp_dir())
+        .into_iter()
+        .flatten()
+        .flatten()
+    {
         let name = found.file_name().to_string_lossy().into_owned();
-        let owner = name.strip_prefix(FOLDER).and_then(|rest| rest.split('.').next());
+        let owner = name
+            .strip_prefix(FOLDER)
+            .and_then(|rest| rest.split('.').next());
         if owner.is_some_and(gone) {
             disk::sweep(&found.path());
             let _ = fs::remove_dir_all(found.path());
@@ -63,10 +69,14 @@ fn orphans() -> Vec<Pid> {
     let mark = format!("{OWNER}=");
     let mut found = Vec::new();
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let Ok(pid) = process.file_name().to_string_lossy().parse::<i32>() else { continue };
+        let Ok(pid) = process.file_name().to_string_lossy().parse::<i32>() else {
+            continue;
+        };
         let environment = fs::read(process.path().join("environ")).unwrap_or_default();
         let environment = String::from_utf8_lossy(&environment);
-        let owner = environment.split('\0').find_map(|variable| variable.strip_prefix(&mark));
+        let owner = environment
+            .split('\0')
+            .find_map(|variable| variable.strip_prefix(&mark));
         if owner.is_some_and(gone) {
             found.extend(Pid::from_raw(pid));
         }

@@ -16,7 +16,11 @@ pub(super) fn some(cluster: &Cluster, rng: &mut Rng) -> Result<Vec<String>, Faul
     let least = usize::from(names.is_empty()).min(gateways.len());
     gateways.truncate(rng.usize(least..=gateways.len()));
     names.extend(gateways);
-    if names.is_empty() { Err(enough()) } else { Ok(names) }
+    if names.is_empty() {
+        Err(enough())
+    } else {
+        Ok(names)
+    }
 }
 
 /// Selects one node that may fail: the leader half of the time.
@@ -25,7 +29,11 @@ pub(super) async fn node(cluster: &Cluster, rng: &mut Rng) -> Result<String, Fau
         return Err(enough());
     }
     let free = cluster.free_members();
-    let leader = if rng.bool() { cluster.leader().await } else { None };
+    let leader = if rng.bool() {
+        cluster.leader().await
+    } else {
+        None
+    };
     let leader = leader.filter(|name| free.contains(name));
     leader.or_else(|| rng.choice(free)).ok_or_else(enough)
 }
@@ -33,7 +41,11 @@ pub(super) async fn node(cluster: &Cluster, rng: &mut Rng) -> Result<String, Fau
 /// Selects all members, if none of them is under a fault.
 pub(super) fn all_members(cluster: &Cluster) -> Result<Vec<String>, FaultError> {
     let free = cluster.free_members();
-    if free.len() == cluster.members().len() { Ok(free) } else { Err(enough()) }
+    if free.len() == cluster.members().len() {
+        Ok(free)
+    } else {
+        Err(enough())
+    }
 }
 
 /// Selects at least one of these processes.
@@ -52,13 +64,26 @@ pub(super) fn enough() -> FaultError {
 
 /// Selects the leader, if it may fail.
 pub(super) async fn leader(cluster: &Cluster) -> Result<String, FaultError> {
-    let leader = cluster.leader().await.filter(|name| !cluster.claims.holds(name) && cluster.spare() > 0);
-    leader.ok_or_else(|| FaultError::Skipped("there is no leader that may get out of order".to_owned()))
+    let leader = cluster
+        .leader()
+        .await
+        .filter(|name| !cluster.claims.holds(name) && cluster.spare() > 0);
+    leader.ok_or_else(|| {
+        FaultError::Skipped("there is no leader that may get out of order".to_owned())
+    })
 }
 
 /// Selects a member that does not lead, if it may fail.
-pub(super) fn follower(cluster: &Cluster, leader: &str, rng: &mut Rng) -> Result<String, FaultError> {
+pub(super) fn follower(
+    cluster: &Cluster,
+    leader: &str,
+    rng: &mut Rng,
+) -> Result<String, FaultError> {
     let mut free = cluster.free_members();
     free.retain(|name| name != leader);
-    if cluster.spare() == 0 { Err(enough()) } else { rng.choice(free).ok_or_else(enough) }
+    if cluster.spare() == 0 {
+        Err(enough())
+    } else {
+        rng.choice(free).ok_or_else(enough)
+    }
 }

@@ -12,20 +12,30 @@ use crate::run::cluster::{Cluster, HarnessError};
 const FAMILY: &str = "clock";
 
 const fn fault(name: &'static str, about: &'static str, start: Start) -> Fault {
-    Fault { name, about, colour: "#A0E9E3", family: FAMILY, needs: &[Need::Shim], start, stop }
+    Fault {
+        name,
+        about,
+        colour: "#A0E9E3",
+        family: FAMILY,
+        needs: &[Need::Shim],
+        start,
+        stop,
+    }
 }
 
 /// One jump.
-pub(super) const JUMP: Fault =
-    fault("clock-jump", "makes the wall clocks of some processes jump by up to a day", |cluster, rng| {
-        Box::pin(jump(cluster, rng))
-    });
+pub(super) const JUMP: Fault = fault(
+    "clock-jump",
+    "makes the wall clocks of some processes jump by up to a day",
+    |cluster, rng| Box::pin(jump(cluster, rng)),
+);
 
 /// Repeated jumps.
-pub(super) const STROBE: Fault =
-    fault("clock-strobe", "makes the wall clocks of some processes jump back and forth", |cluster, rng| {
-        Box::pin(strobe(cluster, rng))
-    });
+pub(super) const STROBE: Fault = fault(
+    "clock-strobe",
+    "makes the wall clocks of some processes jump back and forth",
+    |cluster, rng| Box::pin(strobe(cluster, rng)),
+);
 
 /// Wrong speed.
 pub(super) const DRIFT: Fault = Fault {
@@ -52,13 +62,19 @@ const JUMPS_S: [i64; 10] = [-86_400, -3_600, -60, -5, -1, 1, 5, 60, 3_600, 86_40
 const STROBE_MS: std::ops::Range<u64> = 10..200;
 
 fn everybody(cluster: &Cluster) -> Vec<String> {
-    cluster.addresses().all().map(|place| place.name.clone()).collect()
+    cluster
+        .addresses()
+        .all()
+        .map(|place| place.name.clone())
+        .collect()
 }
 
 fn stop(cluster: &mut Cluster) -> BoxFuture<'_, Result<(), HarnessError>> {
     Box::pin(async {
         cluster.tasks().shutdown().await;
-        everybody(cluster).iter().try_for_each(|name| cluster.shim(name)?.obey(FAMILY, ""))
+        everybody(cluster)
+            .iter()
+            .try_for_each(|name| cluster.shim(name)?.obey(FAMILY, ""))
     })
 }
 
@@ -67,7 +83,9 @@ async fn jump(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
     let mut jumps = Vec::new();
     for name in names {
         let seconds = JUMPS_S[rng.usize(..JUMPS_S.len())];
-        cluster.shim(&name)?.obey(FAMILY, &format!("clock {seconds}"))?;
+        cluster
+            .shim(&name)?
+            .obey(FAMILY, &format!("clock {seconds}"))?;
         jumps.push(json!([name, seconds]));
     }
     Ok(json!(jumps))
@@ -95,12 +113,19 @@ async fn drift(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError
     let mut speeds = Vec::new();
     for name in choice::any(cluster.members(), rng)? {
         let percent = rng.u32(DRIFT_PERCENT);
-        cluster.shim(&name)?.obey(DRIFT_FAMILY, &format!("drift {:.2}", f64::from(percent) / 100.0))?;
+        cluster.shim(&name)?.obey(
+            DRIFT_FAMILY,
+            &format!("drift {:.2}", f64::from(percent) / 100.0),
+        )?;
         speeds.push(json!([name, percent]));
     }
     Ok(json!({ "percent": speeds }))
 }
 
 fn stop_drift(cluster: &mut Cluster) -> BoxFuture<'_, Result<(), HarnessError>> {
-    Box::pin(async { everybody(cluster).iter().try_for_each(|name| cluster.shim(name)?.obey(DRIFT_FAMILY, "")) })
+    Box::pin(async {
+        everybody(cluster)
+            .iter()
+            .try_for_each(|name| cluster.shim(name)?.obey(DRIFT_FAMILY, ""))
+    })
 }

@@ -70,7 +70,9 @@ async fn torn_write(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, Fault
     cluster.shim(&name)?.obey(TORN, "")?;
     if ended.is_none() {
         cluster.claims.release(TORN);
-        return Err(FaultError::Skipped(format!("{name} wrote nothing within {END_WITHIN:?}, so nothing was torn")));
+        return Err(FaultError::Skipped(format!(
+            "{name} wrote nothing within {END_WITHIN:?}, so nothing was torn"
+        )));
     }
     Ok(json!(name))
 }
@@ -97,7 +99,9 @@ fn files(data: &Path) -> io::Result<Vec<PathBuf>> {
 /// Appends garbage to a log, and returns its description.
 fn tear(data: &Path, rng: &mut Rng) -> io::Result<String> {
     let files = files(data)?;
-    let newest = files.last().ok_or_else(|| io::Error::other("there is no log"))?;
+    let newest = files
+        .last()
+        .ok_or_else(|| io::Error::other("there is no log"))?;
     let (left, what) = if rng.bool() {
         let zeros = rng.usize(ZEROS);
         (vec![0; zeros], format!("{zeros} zeros"))
@@ -107,7 +111,10 @@ fn tear(data: &Path, rng: &mut Rng) -> io::Result<String> {
         let what = format!("{} bytes of a record", beginning.len());
         (beginning, what)
     };
-    OpenOptions::new().append(true).open(newest)?.write_all(&left)?;
+    OpenOptions::new()
+        .append(true)
+        .open(newest)?
+        .write_all(&left)?;
     Ok(what)
 }
 
@@ -115,15 +122,20 @@ async fn torn_tail(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultE
     let name = choice::node(cluster, rng).await?;
     cluster.claims.take(TAIL, [name.clone()]);
     cluster.process(&name).kill().await?;
-    let left = tear(&cluster.data_dir(&name), rng).map_err(|error| HarnessError(format!("tearing a log: {error}")))?;
+    let left = tear(&cluster.data_dir(&name), rng)
+        .map_err(|error| HarnessError(format!("tearing a log: {error}")))?;
     Ok(json!({ "of": name, "left": left }))
 }
 
 /// Flips a bit in the first half of a log's longest file, and returns its position. `None` if the
 /// log is too short.
 fn flip(data: &Path, rng: &mut Rng) -> io::Result<Option<Value>> {
-    let lengths = files(data)?.into_iter().map(|file| Ok((file.metadata()?.len(), file)));
-    let Some((length, file)) = lengths.collect::<io::Result<Vec<_>>>()?.into_iter().max() else { return Ok(None) };
+    let lengths = files(data)?
+        .into_iter()
+        .map(|file| Ok((file.metadata()?.len(), file)));
+    let Some((length, file)) = lengths.collect::<io::Result<Vec<_>>>()?.into_iter().max() else {
+        return Ok(None);
+    };
     if length / 2 < HALF_BYTES_MIN {
         return Ok(None);
     }
@@ -132,36 +144,46 @@ fn flip(data: &Path, rng: &mut Rng) -> io::Result<Option<Value>> {
     let mut byte = [0];
     opened.read_exact_at(&mut byte, at)?;
     opened.write_all_at(&[byte[0] ^ (1 << bit)], at)?;
-    let name = file.file_name().map(|name| name.to_string_lossy().into_owned());
+    let name = file
+        .file_name()
+        .map(|name| name.to_string_lossy().into_owned());
     Ok(Some(json!({ "file": name, "at": at, "bit": bit })))
 }
 
 async fn corrupt(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
     if !cluster.is_regrouped() {
-        return Err(FaultError::Skipped("an earlier change of the members is not done yet".to_owned()));
+        return Err(FaultError::Skipped(
+            "an earlier change of the members is not done yet".to_owned(),
+        ));
     }
     let name = choice::node(cluster, rng).await?;
     cluster.claims.take(REPLACED, [name.clone()]);
     cluster.process(&name).kill().await?;
-    let flipped =
-        flip(&cluster.data_dir(&name), rng).map_err(|error| HarnessError(format!("damaging a log: {error}")))?;
+    let flipped = flip(&cluster.data_dir(&name), rng)
+        .map_err(|error| HarnessError(format!("damaging a log: {error}")))?;
     let Some(flipped) = flipped else {
         cluster.bring_back(&name).await?;
         cluster.claims.release(REPLACED);
-        return Err(FaultError::Skipped(format!("the log of {name} is too short yet")));
+        return Err(FaultError::Skipped(format!(
+            "the log of {name} is too short yet"
+        )));
     };
     let said = match cluster.process(&name).restart().await {
         Err(StartError::Ended(_)) => cluster.process(&name).last_message(),
         Err(StartError::Failed(why)) => return Err(HarnessError(why).into()),
         Ok(()) => {
             cluster.process(&name).kill().await?;
-            cluster.violation(format!("{name} started although its log is damaged: {flipped}"));
+            cluster.violation(format!(
+                "{name} started although its log is damaged: {flipped}"
+            ));
             String::new()
         }
     };
     // The message must name the file and the remedy.
     if !said.contains(".wal") || !said.contains("new id") {
-        cluster.violation(format!("{name} refused to start for its damaged log without saying so: {said}"));
+        cluster.violation(format!(
+            "{name} refused to start for its damaged log without saying so: {said}"
+        ));
     }
     cluster.want_new(&name);
     Ok(json!({ "of": name, "flipped": flipped, "said": said }))

@@ -110,7 +110,9 @@ async fn full_at_once(cluster: &mut Cluster) -> Result<Value, FaultError> {
     let leader = choice::leader(cluster).await?;
     cluster.claims.take(AT_ONCE_FAMILY, [leader.clone()]);
     cluster.process(&leader).excuse("No space left");
-    cluster.shim(&leader)?.obey(AT_ONCE_FAMILY, "write enospc")?;
+    cluster
+        .shim(&leader)?
+        .obey(AT_ONCE_FAMILY, "write enospc")?;
     Ok(json!(leader))
 }
 
@@ -123,7 +125,11 @@ async fn stop_full_at_once(cluster: &mut Cluster) -> Result<(), HarnessError> {
 
 async fn slow_all(cluster: &mut Cluster) -> Result<Value, FaultError> {
     let names = cluster.members();
-    names.iter().try_for_each(|name| cluster.shim(name)?.obey(SLOW_FAMILY, &format!("fsync delay {SLOW_ALL_MS}")))?;
+    names.iter().try_for_each(|name| {
+        cluster
+            .shim(name)?
+            .obey(SLOW_FAMILY, &format!("fsync delay {SLOW_ALL_MS}"))
+    })?;
     Ok(json!({ "of": names, "milliseconds": SLOW_ALL_MS }))
 }
 
@@ -131,14 +137,22 @@ async fn slow(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
     let names = choice::any(cluster.members(), rng)?;
     let (milliseconds, part) = (rng.u64(20..800), [1.0, 0.3, 0.05][rng.usize(..3)]);
     for name in &names {
-        cluster.shim(name)?.obey(SLOW_FAMILY, &format!("fsync delay {milliseconds} {part}"))?;
+        cluster
+            .shim(name)?
+            .obey(SLOW_FAMILY, &format!("fsync delay {milliseconds} {part}"))?;
     }
     Ok(json!({ "of": names, "milliseconds": milliseconds, "part": part }))
 }
 
 async fn stop_slow(cluster: &mut Cluster) -> Result<(), HarnessError> {
-    let names: Vec<String> = cluster.addresses().all().map(|place| place.name.clone()).collect();
-    names.iter().try_for_each(|name| cluster.shim(name)?.obey(SLOW_FAMILY, ""))
+    let names: Vec<String> = cluster
+        .addresses()
+        .all()
+        .map(|place| place.name.clone())
+        .collect();
+    names
+        .iter()
+        .try_for_each(|name| cluster.shim(name)?.obey(SLOW_FAMILY, ""))
 }
 
 async fn error(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
@@ -149,11 +163,15 @@ async fn error(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError
     let process = cluster.process(&name);
     let Some(status) = process.ended(END_WITHIN).await else {
         stop_error(cluster).await?;
-        return Err(FaultError::Skipped(format!("{name} wrote nothing within {END_WITHIN:?}, so nothing failed")));
+        return Err(FaultError::Skipped(format!(
+            "{name} wrote nothing within {END_WITHIN:?}, so nothing failed"
+        )));
     };
     let said = process.last_message();
     if status.code() != Some(1) || !said.contains("Input/output error") {
-        cluster.violation(format!("{name}: its disk failed, and it ended with {status} without saying so: {said}"));
+        cluster.violation(format!(
+            "{name}: its disk failed, and it ended with {status} without saying so: {said}"
+        ));
     }
     Ok(json!({ "of": name, "rule": rule, "said": said }))
 }

@@ -53,7 +53,8 @@ impl From<HarnessError> for FaultError {
 }
 
 /// Injects a fault, and returns its details for the history.
-pub type Start = for<'a> fn(&'a mut Cluster, &'a mut Rng) -> BoxFuture<'a, Result<Value, FaultError>>;
+pub type Start =
+    for<'a> fn(&'a mut Cluster, &'a mut Rng) -> BoxFuture<'a, Result<Value, FaultError>>;
 
 /// Heals everything that the fault broke, which may be nothing.
 pub type Stop = for<'a> fn(&'a mut Cluster) -> BoxFuture<'a, Result<(), HarnessError>>;
@@ -175,7 +176,9 @@ pub const FAULTS: &[Fault] = &[
 /// message store, it has the faults of the store in place of those of clocks: after a loss, only a
 /// steady clock makes offsets grow, and the checker places gaps by their offsets.
 pub fn all(other_version: bool, store: Option<Engine>) -> impl Iterator<Item = Fault> {
-    let alone = |fault: &Fault| ![network::PARTITION.name, packets::PACKETS.name, OLD_COPY].contains(&fault.name);
+    let alone = |fault: &Fault| {
+        ![network::PARTITION.name, packets::PACKETS.name, OLD_COPY].contains(&fault.name)
+    };
     let fits = move |fault: &Fault| match store {
         _ if fault.needs.contains(&Need::Redis) => store == Some(Engine::Redis),
         _ if fault.needs.contains(&Need::Embedded) => store == Some(Engine::Embedded),
@@ -194,7 +197,9 @@ pub fn all(other_version: bool, store: Option<Engine>) -> impl Iterator<Item = F
 pub fn told(names: &[String]) -> String {
     let has = |fault: Fault| names.iter().any(|name| name == fault.name);
     let has_all = |other_version| {
-        [None, Some(Engine::Embedded), Some(Engine::Redis)].into_iter().any(|store| all(other_version, store).all(has))
+        [None, Some(Engine::Embedded), Some(Engine::Redis)]
+            .into_iter()
+            .any(|store| all(other_version, store).all(has))
     };
     match names {
         [] => "none".to_owned(),
@@ -273,7 +278,11 @@ struct Deck<'a> {
 
 impl<'a> Deck<'a> {
     fn new(faults: &'a [Fault]) -> Self {
-        Self { faults, left: Vec::new(), put_back: Vec::new() }
+        Self {
+            faults,
+            left: Vec::new(),
+            put_back: Vec::new(),
+        }
     }
 
     /// Draws the next fault that belongs to none of the families `up`.
@@ -283,14 +292,23 @@ impl<'a> Deck<'a> {
             self.put_back.clear();
             rng.shuffle(&mut self.left);
         }
-        let nth = self.left.iter().position(|fault| !up.contains(&fault.family))?;
+        let nth = self
+            .left
+            .iter()
+            .position(|fault| !up.contains(&fault.family))?;
         Some(self.left.remove(nth))
     }
 
     /// Returns a skipped fault, which is drawn again after the others.
     fn put_back(&mut self, fault: Fault) {
         self.put_back.push(fault.name);
-        if self.put_back.iter().filter(|name| **name == fault.name).count() < TRIES {
+        if self
+            .put_back
+            .iter()
+            .filter(|name| **name == fault.name)
+            .count()
+            < TRIES
+        {
             self.left.push(fault);
         }
     }
@@ -329,7 +347,10 @@ pub async fn haunt(
             note_violations(cluster, recorder);
             heal(cluster, &[fault], recorder).await?;
         }
-        tokio::time::sleep_until((Instant::now() + Duration::from_millis(rng.u64(REST_MS))).min(until)).await;
+        tokio::time::sleep_until(
+            (Instant::now() + Duration::from_millis(rng.u64(REST_MS))).min(until),
+        )
+        .await;
     }
     Ok(())
 }
@@ -366,7 +387,9 @@ async fn inject(
         Ok(what) => {
             println!("  {} {what}", fault.name);
             recorder.fault(Kind::Ok, fault.name, what);
-            Ok(Some(Instant::now() + Duration::from_millis(rng.u64(FAULT_MS))))
+            Ok(Some(
+                Instant::now() + Duration::from_millis(rng.u64(FAULT_MS)),
+            ))
         }
         Err(FaultError::Skipped(why)) => {
             println!("  {} skipped: {why}", fault.name);
@@ -386,12 +409,20 @@ async fn inject(
 ///
 /// # Errors
 /// When a fault can't be healed.
-pub async fn heal(cluster: &mut Cluster, faults: &[Fault], recorder: &Recorder) -> Result<(), HarnessError> {
+pub async fn heal(
+    cluster: &mut Cluster,
+    faults: &[Fault],
+    recorder: &Recorder,
+) -> Result<(), HarnessError> {
     for fault in faults {
         let name = format!("{}-end", fault.name);
         recorder.fault(Kind::Invoke, &name, Value::Null);
         let healed = (fault.stop)(cluster).await;
-        recorder.fault(if healed.is_ok() { Kind::Ok } else { Kind::Info }, &name, Value::Null);
+        recorder.fault(
+            if healed.is_ok() { Kind::Ok } else { Kind::Info },
+            &name,
+            Value::Null,
+        );
         note_reach(cluster, recorder);
         healed?;
         note_violations(cluster, recorder);
@@ -404,7 +435,11 @@ pub async fn heal(cluster: &mut Cluster, faults: &[Fault], recorder: &Recorder) 
 ///
 /// # Errors
 /// When a fault can't be healed.
-pub async fn heal_all(cluster: &mut Cluster, faults: &[Fault], recorder: &Recorder) -> Result<bool, HarnessError> {
+pub async fn heal_all(
+    cluster: &mut Cluster,
+    faults: &[Fault],
+    recorder: &Recorder,
+) -> Result<bool, HarnessError> {
     heal(cluster, faults, recorder).await?;
     members::regroup_at_last(cluster).await;
     let ready = cluster.wait_ready(READY_WITHIN).await;
@@ -427,7 +462,11 @@ pub const REACH: &str = "reach";
 /// which may have been down for a part of that time.
 pub fn note_reach(cluster: &mut Cluster, recorder: &Recorder) {
     let (served, harmed) = (cluster.served(), cluster.claims.harmed_lately());
-    recorder.fault(Kind::Info, REACH, json!({ "served": served, "harmed": harmed }));
+    recorder.fault(
+        Kind::Info,
+        REACH,
+        json!({ "served": served, "harmed": harmed }),
+    );
 }
 
 /// Records the term and the revision of the cluster, if a leader is known in time.
@@ -466,39 +505,92 @@ mod tests {
     fn every_fault_has_a_name_of_its_own_and_says_what_it_does() {
         let names: BTreeSet<&str> = FAULTS.iter().map(|fault| fault.name).collect();
         assert_eq!(names.len(), FAULTS.len());
-        assert!(FAULTS.iter().all(|fault| !fault.about.is_empty() && fault.colour.starts_with('#')));
+        assert!(
+            FAULTS
+                .iter()
+                .all(|fault| !fault.about.is_empty() && fault.colour.starts_with('#'))
+        );
     }
 
     #[test]
     fn all_faults_are_told_in_a_word() {
-        let names = |faults: &[Fault]| faults.iter().map(|fault| fault.name.to_owned()).collect::<Vec<_>>();
-        assert_eq!((told(&[]), told(&names(&[named("kill"), named("grow")]))), ("none".into(), "kill, grow".into()));
-        let (without, with): (Vec<_>, Vec<_>) = (all(false, None).collect(), all(true, Some(Engine::Redis)).collect());
-        assert_eq!((told(&names(&without)), told(&names(&with))), ("all".into(), "all, upgrade among them".into()));
+        let names = |faults: &[Fault]| {
+            faults
+                .iter()
+                .map(|fault| fault.name.to_owned())
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            (told(&[]), told(&names(&[named("kill"), named("grow")]))),
+            ("none".into(), "kill, grow".into())
+        );
+        let (without, with): (Vec<_>, Vec<_>) = (
+            all(false, None).collect(),
+            all(true, Some(Engine::Redis)).collect(),
+        );
+        assert_eq!(
+            (told(&names(&without)), told(&names(&with))),
+            ("all".into(), "all, upgrade among them".into())
+        );
         assert_ne!(told(&names(&without[1..])), "all");
     }
 
     #[test]
     fn a_plan_provides_what_faults_need_and_nothing_else() {
-        let mut plan = Plan { network: Network::Namespaces, ..Plan::of(PathBuf::from("switchboard")) };
+        let mut plan = Plan {
+            network: Network::Namespaces,
+            ..Plan::of(PathBuf::from("switchboard"))
+        };
         prepare(&mut plan, &[named("kill"), named("partition-half")]).unwrap();
-        assert_eq!((plan.disks, plan.shim, plan.spares), (Disks::Folder, false, 0));
+        assert_eq!(
+            (plan.disks, plan.shim, plan.spares),
+            (Disks::Folder, false, 0)
+        );
         plan.node_flags = vec!["--snapshot-every".to_owned(), "50".to_owned()];
-        prepare(&mut plan, &[named("power-all"), named("clock-jump"), named("grow"), named("compact")]).unwrap();
-        assert_eq!((plan.disks, plan.shim, plan.spares), (Disks::Images, true, SPARES));
-        assert_eq!(plan.node_flags, ["--snapshot-every", "50", "--retain-events", "1000"], "what is set is left");
+        prepare(
+            &mut plan,
+            &[
+                named("power-all"),
+                named("clock-jump"),
+                named("grow"),
+                named("compact"),
+            ],
+        )
+        .unwrap();
+        assert_eq!(
+            (plan.disks, plan.shim, plan.spares),
+            (Disks::Images, true, SPARES)
+        );
+        assert_eq!(
+            plan.node_flags,
+            ["--snapshot-every", "50", "--retain-events", "1000"],
+            "what is set is left"
+        );
     }
 
     #[test]
     fn what_can_not_be_done_is_refused_before_anything_starts() {
-        let mut plan = Plan { network: Network::Loopback, ..Plan::of(PathBuf::from("switchboard")) };
-        for fault in FAULTS.iter().filter(|fault| fault.needs.contains(&Need::Namespaces)) {
+        let mut plan = Plan {
+            network: Network::Loopback,
+            ..Plan::of(PathBuf::from("switchboard"))
+        };
+        for fault in FAULTS
+            .iter()
+            .filter(|fault| fault.needs.contains(&Need::Namespaces))
+        {
             let refused = prepare(&mut plan, &[*fault]).unwrap_err().to_string();
-            assert!(refused.contains(fault.name) && refused.contains("--network namespaces"), "{refused}");
+            assert!(
+                refused.contains(fault.name) && refused.contains("--network namespaces"),
+                "{refused}"
+            );
         }
-        let refused = prepare(&mut plan, &[named("upgrade")]).unwrap_err().to_string();
+        let refused = prepare(&mut plan, &[named("upgrade")])
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("--previous"), "{refused}");
-        let refused = prepare(&mut plan, &[named("store-flush")]).unwrap_err().to_string();
+        let refused = prepare(&mut plan, &[named("store-flush")])
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("workload messages"), "{refused}");
     }
 
@@ -513,12 +605,18 @@ mod tests {
         assert_eq!(drawn.len(), FAULTS.len());
         let two = [named("kill"), named("kill-all")];
         let mut kills = Deck::new(&two);
-        assert!(kills.draw(&mut rng, &["kill"]).is_none(), "one of a kind at a time");
+        assert!(
+            kills.draw(&mut rng, &["kill"]).is_none(),
+            "one of a kind at a time"
+        );
     }
 
     #[test]
     fn a_fault_that_can_not_be_had_comes_again_soon_but_not_for_ever() {
-        let (mut rng, three) = (Rng::with_seed(7), [named("kill"), named("grow"), named("pause")]);
+        let (mut rng, three) = (
+            Rng::with_seed(7),
+            [named("kill"), named("grow"), named("pause")],
+        );
         let mut deck = Deck::new(&three);
         let mut tried = 0;
         for _ in 0..2 + TRIES {

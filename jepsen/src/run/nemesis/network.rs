@@ -12,12 +12,23 @@ use crate::run::cluster::{BlockedLinks, Cluster, HarnessError, Host, PARTITIONS}
 const FAMILY: &str = PARTITIONS;
 
 pub(super) const fn fault(name: &'static str, about: &'static str, start: Start) -> Fault {
-    Fault { name, about, colour: "#E9DCA0", family: FAMILY, needs: &[Need::Namespaces], start, stop }
+    Fault {
+        name,
+        about,
+        colour: "#E9DCA0",
+        family: FAMILY,
+        needs: &[Need::Namespaces],
+        start,
+        stop,
+    }
 }
 
 /// Any other partition.
-pub(super) const PARTITION: Fault =
-    fault("partition", "any one of the partitions below, by chance", |cluster, rng| Box::pin(partition(cluster, rng)));
+pub(super) const PARTITION: Fault = fault(
+    "partition",
+    "any one of the partitions below, by chance",
+    |cluster, rng| Box::pin(partition(cluster, rng)),
+);
 
 /// Two halves.
 pub(super) const HALF: Fault = fault(
@@ -34,34 +45,39 @@ pub(super) const RING: Fault = fault(
 );
 
 /// Loss in one direction.
-pub(super) const ONE_WAY: Fault =
-    fault("partition-one-way", "a node does not hear all others any more, or is not heard by them", |cluster, rng| {
-        Box::pin(one_way(cluster, rng))
-    });
+pub(super) const ONE_WAY: Fault = fault(
+    "partition-one-way",
+    "a node does not hear all others any more, or is not heard by them",
+    |cluster, rng| Box::pin(one_way(cluster, rng)),
+);
 
 /// Two halves that share one node.
-pub(super) const BRIDGE: Fault =
-    fault("partition-bridge", "two halves that reach each other through one node only", |cluster, rng| {
-        Box::pin(bridge(cluster, rng))
-    });
+pub(super) const BRIDGE: Fault = fault(
+    "partition-bridge",
+    "two halves that reach each other through one node only",
+    |cluster, rng| Box::pin(bridge(cluster, rng)),
+);
 
 /// An isolated leader.
-pub(super) const LEADER: Fault =
-    fault("partition-leader", "cuts the leader off from all nodes and gateways", |cluster, rng| {
-        Box::pin(leader(cluster, rng))
-    });
+pub(super) const LEADER: Fault = fault(
+    "partition-leader",
+    "cuts the leader off from all nodes and gateways",
+    |cluster, rng| Box::pin(leader(cluster, rng)),
+);
 
 /// Gateways without a directory.
-pub(super) const GATEWAY_DIRECTORY: Fault =
-    fault("partition-gateway", "cuts some gateways off from all directory nodes", |cluster, rng| {
-        Box::pin(gateway_from_directory(cluster, rng))
-    });
+pub(super) const GATEWAY_DIRECTORY: Fault = fault(
+    "partition-gateway",
+    "cuts some gateways off from all directory nodes",
+    |cluster, rng| Box::pin(gateway_from_directory(cluster, rng)),
+);
 
 /// Gateways without each other.
-pub(super) const GATEWAYS: Fault =
-    fault("partition-gateways", "cuts all gateways and servers off from each other", |cluster, _| {
-        Box::pin(gateways(cluster))
-    });
+pub(super) const GATEWAYS: Fault = fault(
+    "partition-gateways",
+    "cuts all gateways and servers off from each other",
+    |cluster, _| Box::pin(gateways(cluster)),
+);
 
 /// A link that is down.
 pub(super) const LINK: Fault = fault(
@@ -81,7 +97,16 @@ fn stop(cluster: &mut Cluster) -> BoxFuture<'_, Result<(), HarnessError>> {
 }
 
 async fn partition(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
-    let whole = [HALF, RING, ONE_WAY, BRIDGE, LEADER, GATEWAY_DIRECTORY, GATEWAYS, LINK];
+    let whole = [
+        HALF,
+        RING,
+        ONE_WAY,
+        BRIDGE,
+        LEADER,
+        GATEWAY_DIRECTORY,
+        GATEWAYS,
+        LINK,
+    ];
     let kinds = [whole.as_slice(), &pairs::PAIRS].concat();
     let kind = kinds[rng.usize(..kinds.len())];
     let what = (kind.start)(cluster, rng).await?;
@@ -90,13 +115,18 @@ async fn partition(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultE
 
 /// Directions of links on which `these` would hear `those`.
 pub(super) fn deaf(these: &[String], those: &[String]) -> BlockedLinks {
-    let pairs = these.iter().flat_map(|a| those.iter().map(move |b| (a.clone(), b.clone())));
+    let pairs = these
+        .iter()
+        .flat_map(|a| those.iter().map(move |b| (a.clone(), b.clone())));
     pairs.filter(|(a, b)| a != b).collect()
 }
 
 /// Links between the two sides, in both directions.
 pub(super) fn apart(these: &[String], those: &[String]) -> BlockedLinks {
-    deaf(these, those).into_iter().chain(deaf(those, these)).collect()
+    deaf(these, those)
+        .into_iter()
+        .chain(deaf(those, these))
+        .collect()
 }
 
 fn names<'a>(places: impl IntoIterator<Item = &'a Host>) -> Vec<String> {
@@ -104,7 +134,11 @@ fn names<'a>(places: impl IntoIterator<Item = &'a Host>) -> Vec<String> {
 }
 
 /// Breaks these directions of links, and claims the processes `out` for the fault.
-pub(super) fn cut(cluster: &mut Cluster, deaf: &BlockedLinks, out: &[String]) -> Result<(), HarnessError> {
+pub(super) fn cut(
+    cluster: &mut Cluster,
+    deaf: &BlockedLinks,
+    out: &[String],
+) -> Result<(), HarnessError> {
     cluster.claims.take(FAMILY, out.iter().cloned());
     cluster.network()?.cut(deaf)
 }
@@ -123,7 +157,11 @@ async fn half(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
     those.retain(|name| !minority.contains(name));
     let mut these = minority.clone();
     for name in names(cluster.addresses().for_clients()) {
-        if rng.bool() { these.push(name) } else { those.push(name) }
+        if rng.bool() {
+            these.push(name)
+        } else {
+            those.push(name)
+        }
     }
     cut(cluster, &apart(&these, &those), &minority)?;
     Ok(json!([these, those]))
@@ -142,7 +180,8 @@ fn circle(nodes: &[String]) -> BlockedLinks {
     let first_two = |a: usize, b: usize| count == 3 && a + b == 1;
     let pairs = (0..count).flat_map(|a| (0..count).map(move |b| (a, b)));
     let deaf = pairs.filter(|(a, b)| a != b && (far(*a, *b) || first_two(*a, *b)));
-    deaf.map(|(a, b)| (nodes[a].clone(), nodes[b].clone())).collect()
+    deaf.map(|(a, b)| (nodes[a].clone(), nodes[b].clone()))
+        .collect()
 }
 
 async fn ring(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
@@ -158,8 +197,11 @@ async fn one_way(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultErr
     let mut others = cluster.members();
     others.extend(names(&cluster.addresses().gateways));
     let one = [node.clone()];
-    let (what, pairs) =
-        if rng.bool() { ("does not hear", deaf(&one, &others)) } else { ("is not heard by", deaf(&others, &one)) };
+    let (what, pairs) = if rng.bool() {
+        ("does not hear", deaf(&one, &others))
+    } else {
+        ("is not heard by", deaf(&others, &one))
+    };
     cut(cluster, &pairs, &one)?;
     others.retain(|name| *name != node);
     Ok(json!([node, what, others]))
@@ -169,7 +211,9 @@ async fn bridge(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultErro
     let mut nodes = choice::all_members(cluster)?;
     rng.shuffle(&mut nodes);
     let all = nodes.clone();
-    let Some(middle) = nodes.pop() else { return Err(choice::enough()) };
+    let Some(middle) = nodes.pop() else {
+        return Err(choice::enough());
+    };
     let (these, those) = nodes.split_at(nodes.len() / 2);
     cut(cluster, &apart(these, those), &all)?;
     Ok(json!({ "bridge": middle, "sides": [these, those] }))
@@ -199,15 +243,23 @@ async fn gateway_from_directory(cluster: &mut Cluster, rng: &mut Rng) -> Result<
 async fn gateways(cluster: &mut Cluster) -> Result<Value, FaultError> {
     let gateways = names(cluster.addresses().for_clients());
     if gateways.len() < 2 {
-        return Err(FaultError::Skipped("there are fewer than two gateways".to_owned()));
+        return Err(FaultError::Skipped(
+            "there are fewer than two gateways".to_owned(),
+        ));
     }
     cut(cluster, &deaf(&gateways, &gateways), &[])?;
     Ok(json!(gateways))
 }
 
 async fn link(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
-    let node = if rng.bool() { choice::node(cluster, rng).await.ok() } else { None };
-    let name = node.or_else(|| rng.choice(cluster.free_gateways_and_servers())).ok_or_else(choice::enough)?;
+    let node = if rng.bool() {
+        choice::node(cluster, rng).await.ok()
+    } else {
+        None
+    };
+    let name = node
+        .or_else(|| rng.choice(cluster.free_gateways_and_servers()))
+        .ok_or_else(choice::enough)?;
     cluster.claims.take(FAMILY, BTreeSet::from([name.clone()]));
     cluster.network()?.plug(&name, false)?;
     Ok(json!(name))
@@ -224,13 +276,29 @@ mod tests {
             let deaf = circle(&nodes);
             let heard: Vec<BTreeSet<&String>> = nodes
                 .iter()
-                .map(|node| nodes.iter().filter(|other| !deaf.contains(&(node.clone(), (*other).clone()))).collect())
+                .map(|node| {
+                    nodes
+                        .iter()
+                        .filter(|other| !deaf.contains(&(node.clone(), (*other).clone())))
+                        .collect()
+                })
                 .collect();
-            assert!(heard.iter().all(|heard| heard.len() > count / 2), "{count}: {heard:?}");
-            assert!(deaf.iter().all(|(a, b)| deaf.contains(&(b.clone(), a.clone()))), "both ways");
+            assert!(
+                heard.iter().all(|heard| heard.len() > count / 2),
+                "{count}: {heard:?}"
+            );
+            assert!(
+                deaf.iter()
+                    .all(|(a, b)| deaf.contains(&(b.clone(), a.clone()))),
+                "both ways"
+            );
             assert!(!deaf.is_empty(), "{count}");
             if count > 3 {
-                assert_eq!(heard.iter().collect::<BTreeSet<_>>().len(), count, "{count}: {heard:?}");
+                assert_eq!(
+                    heard.iter().collect::<BTreeSet<_>>().len(),
+                    count,
+                    "{count}: {heard:?}"
+                );
             }
         }
     }

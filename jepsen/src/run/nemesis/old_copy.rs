@@ -43,8 +43,8 @@ async fn start(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError
         // A copy forgets entries, which only a whole cluster is sure to have elsewhere.
         return Err(FaultError::Skipped("another fault is active".to_owned()));
     }
-    let (membership, copies) =
-        choose(cluster, rng).ok_or_else(|| FaultError::Skipped("no earlier membership has a copy".to_owned()))?;
+    let (membership, copies) = choose(cluster, rng)
+        .ok_or_else(|| FaultError::Skipped("no earlier membership has a copy".to_owned()))?;
     let hosts: Vec<String> = copies.iter().map(|(name, _)| name.clone()).collect();
     cluster.claims.take(NAME, hosts.clone());
     for name in &hosts {
@@ -56,13 +56,17 @@ async fn start(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError
     if rng.u8(..3) == 0 {
         unreachable.truncate(rng.usize(..unreachable.len()));
     }
-    cluster.network()?.cut(&network::apart(&hosts, &unreachable))?;
+    cluster
+        .network()?
+        .cut(&network::apart(&hosts, &unreachable))?;
     for (name, copy) in &copies {
         cluster.start_on_copy(name, copy).await?;
     }
     tokio::time::sleep(LEAST).await;
     let Membership { voters, learners } = membership;
-    Ok(json!({ "copies": hosts, "voters": voters, "learners": learners, "unreachable": unreachable }))
+    Ok(
+        json!({ "copies": hosts, "voters": voters, "learners": learners, "unreachable": unreachable }),
+    )
 }
 
 /// Chooses an earlier membership, and as many of its voters as may fail. Three times in four these
@@ -71,9 +75,19 @@ fn choose(cluster: &Cluster, rng: &mut Rng) -> Option<Choice> {
     let (hosts, mut current) = (cluster.members(), cluster.member_ids());
     current.sort_unstable();
     let mut choices: Vec<Choice> = Vec::new();
-    for (membership, copies) in cluster.copies().iter().filter(|(membership, _)| membership.voters != current) {
-        let copies = copies.clone().into_iter().filter(|(name, _)| hosts.contains(name));
-        choices.push((membership.clone(), rng.choose_multiple(copies, cluster.spare())));
+    for (membership, copies) in cluster
+        .copies()
+        .iter()
+        .filter(|(membership, _)| membership.voters != current)
+    {
+        let copies = copies
+            .clone()
+            .into_iter()
+            .filter(|(name, _)| hosts.contains(name));
+        choices.push((
+            membership.clone(),
+            rng.choose_multiple(copies, cluster.spare()),
+        ));
     }
     choices.retain(|(_, copies)| !copies.is_empty());
     let is_majority = |(membership, copies): &Choice| copies.len() > membership.voters.len() / 2;
@@ -97,7 +111,9 @@ async fn stop(cluster: &mut Cluster) -> Result<(), HarnessError> {
             continue;
         }
         if outcome.is_none() {
-            cluster.violation(format!("{name} on an old copy neither caught up nor asked for an empty directory"));
+            cluster.violation(format!(
+                "{name} on an old copy neither caught up nor asked for an empty directory"
+            ));
         }
         cluster.claims.take(members::REPLACED, [name.clone()]);
         cluster.process(&name).kill().await?;
@@ -135,14 +151,35 @@ async fn outcome(cluster: &mut Cluster, name: &str) -> Option<Outcome> {
     if !cluster.process(name).runs() {
         return Some(Outcome::GaveUp);
     }
-    let (status, readiness) = cluster.ask(Method::GET, name, "/readyz", &Value::Null, ANSWER_WITHIN).await?;
+    let (status, readiness) = cluster
+        .ask(Method::GET, name, "/readyz", &Value::Null, ANSWER_WITHIN)
+        .await?;
     if status != 200 {
         let why = readiness["error"]["message"].as_str()?;
-        return ["is an old copy:", "was removed"].iter().any(|words| why.contains(words)).then_some(Outcome::GaveUp);
+        return ["is an old copy:", "was removed"]
+            .iter()
+            .any(|words| why.contains(words))
+            .then_some(Outcome::GaveUp);
     }
-    let (_, known) = cluster.ask(Method::GET, name, "/v1/cluster", &Value::Null, ANSWER_WITHIN).await?;
+    let (_, known) = cluster
+        .ask(
+            Method::GET,
+            name,
+            "/v1/cluster",
+            &Value::Null,
+            ANSWER_WITHIN,
+        )
+        .await?;
     let votes = |id: &u64| {
-        known["members"].as_array().into_iter().flatten().any(|member| member["id"] == *id && member["role"] == "voter")
+        known["members"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .any(|member| member["id"] == *id && member["role"] == "voter")
     };
-    cluster.member_ids().iter().all(votes).then_some(Outcome::CaughtUp)
+    cluster
+        .member_ids()
+        .iter()
+        .all(votes)
+        .then_some(Outcome::CaughtUp)
 }

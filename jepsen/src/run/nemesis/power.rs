@@ -13,7 +13,15 @@ use crate::run::cluster::{Cluster, HarnessError};
 const FAMILY: &str = "power";
 
 const fn fault(name: &'static str, about: &'static str, start: Start) -> Fault {
-    Fault { name, about, colour: "#C8A2C8", family: FAMILY, needs: &[Need::Images], start, stop }
+    Fault {
+        name,
+        about,
+        colour: "#C8A2C8",
+        family: FAMILY,
+        needs: &[Need::Images],
+        start,
+        stop,
+    }
 }
 
 fn stop(cluster: &mut Cluster) -> BoxFuture<'_, Result<(), HarnessError>> {
@@ -21,23 +29,30 @@ fn stop(cluster: &mut Cluster) -> BoxFuture<'_, Result<(), HarnessError>> {
 }
 
 /// One node.
-pub(super) const ONE: Fault = fault("power", "cuts the power of a node", |cluster, rng| Box::pin(one(cluster, rng)));
+pub(super) const ONE: Fault = fault("power", "cuts the power of a node", |cluster, rng| {
+    Box::pin(one(cluster, rng))
+});
 
 /// All nodes.
-pub(super) const ALL: Fault =
-    fault("power-all", "cuts the power of all nodes at the same moment", |cluster, _| Box::pin(all(cluster)));
+pub(super) const ALL: Fault = fault(
+    "power-all",
+    "cuts the power of all nodes at the same moment",
+    |cluster, _| Box::pin(all(cluster)),
+);
 
 /// All nodes, and again during their start.
-pub(super) const TWICE: Fault =
-    fault("power-twice", "cuts the power of all nodes, and again when they have just started", |cluster, rng| {
-        Box::pin(twice(cluster, rng))
-    });
+pub(super) const TWICE: Fault = fault(
+    "power-twice",
+    "cuts the power of all nodes, and again when they have just started",
+    |cluster, rng| Box::pin(twice(cluster, rng)),
+);
 
 /// All nodes, during a snapshot.
-pub(super) const SNAPSHOT: Fault =
-    fault("power-snapshot", "cuts the power of all nodes while they take a snapshot", |cluster, rng| {
-        Box::pin(during_a_snapshot(cluster, rng))
-    });
+pub(super) const SNAPSHOT: Fault = fault(
+    "power-snapshot",
+    "cuts the power of all nodes while they take a snapshot",
+    |cluster, rng| Box::pin(during_a_snapshot(cluster, rng)),
+);
 
 /// Maximum delay of the cut after a start, in ms. A quarter of it applies after the start of a
 /// snapshot.
@@ -92,8 +107,15 @@ async fn during_a_snapshot(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value
     let after_ms = rng.u64(..SOON_MS / 4);
     let within = Duration::from_millis(after_ms.max(1));
     let asked = &*cluster;
-    let snapshots =
-        names.iter().map(|name| asked.ask(Method::POST, name, "/v1/cluster/snapshot", &Value::Null, within));
+    let snapshots = names.iter().map(|name| {
+        asked.ask(
+            Method::POST,
+            name,
+            "/v1/cluster/snapshot",
+            &Value::Null,
+            within,
+        )
+    });
     // The random delay determines whether the snapshots are complete.
     let done = futures_util::future::join_all(snapshots).await;
     let done = done.iter().filter(|answer| answer.is_some()).count();

@@ -31,35 +31,55 @@ pub(super) const KILL_ALL: Fault = Fault {
 };
 
 /// SIGKILL to the leader.
-pub(super) const KILL_LEADER: Fault = kill_of("kill-leader", "kills the leader, and starts it again", |cluster, _| {
-    Box::pin(async {
-        let leader = choice::leader(cluster).await?;
-        kill_one(cluster, leader).await
-    })
-});
+pub(super) const KILL_LEADER: Fault = kill_of(
+    "kill-leader",
+    "kills the leader, and starts it again",
+    |cluster, _| {
+        Box::pin(async {
+            let leader = choice::leader(cluster).await?;
+            kill_one(cluster, leader).await
+        })
+    },
+);
 
 /// SIGKILL to a follower.
-pub(super) const KILL_FOLLOWER: Fault =
-    kill_of("kill-follower", "kills a directory node that does not lead, and starts it again", |cluster, rng| {
+pub(super) const KILL_FOLLOWER: Fault = kill_of(
+    "kill-follower",
+    "kills a directory node that does not lead, and starts it again",
+    |cluster, rng| {
         Box::pin(async {
             let leader = choice::leader(cluster).await?;
             let follower = choice::follower(cluster, &leader, rng)?;
             kill_one(cluster, follower).await
         })
-    });
+    },
+);
 
 /// SIGKILL to a gateway.
-pub(super) const KILL_GATEWAY: Fault =
-    kill_of("kill-gateway", "kills one gateway, and starts it again", |cluster, rng| {
+pub(super) const KILL_GATEWAY: Fault = kill_of(
+    "kill-gateway",
+    "kills one gateway, and starts it again",
+    |cluster, rng| {
         Box::pin(async {
-            let gateway = rng.choice(cluster.free_gateways()).ok_or_else(choice::enough)?;
+            let gateway = rng
+                .choice(cluster.free_gateways())
+                .ok_or_else(choice::enough)?;
             kill_one(cluster, gateway).await
         })
-    });
+    },
+);
 
 const fn kill_of(name: &'static str, about: &'static str, start: Start) -> Fault {
     let stop: Stop = |cluster| Box::pin(cluster.revive("kill"));
-    Fault { name, about, colour: "#E9A4A0", family: "kill", needs: &[], start, stop }
+    Fault {
+        name,
+        about,
+        colour: "#E9A4A0",
+        family: "kill",
+        needs: &[],
+        start,
+        stop,
+    }
 }
 
 /// SIGSTOP, then SIGCONT.
@@ -164,17 +184,26 @@ async fn pause_followed(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, F
     let leader = choice::leader(cluster).await?;
     let followed = |cluster: &Cluster, leader: &str| {
         let followed = cluster.followed();
-        let free = cluster.free_members().into_iter().filter(|name| name != leader);
-        free.filter(|name| followed.contains(name)).collect::<Vec<_>>()
+        let free = cluster
+            .free_members()
+            .into_iter()
+            .filter(|name| name != leader);
+        free.filter(|name| followed.contains(name))
+            .collect::<Vec<_>>()
     };
     let mut names = followed(cluster, &leader);
     if names.is_empty() {
         // All gateways have a stream to the leader. They keep it when another node leads.
         let next = choice::follower(cluster, &leader, rng)?;
-        cluster.transfer_leader(&next, END_WITHIN).await.map_err(FaultError::Skipped)?;
+        cluster
+            .transfer_leader(&next, END_WITHIN)
+            .await
+            .map_err(FaultError::Skipped)?;
         names = followed(cluster, &next);
     }
-    let name = rng.choice(names).ok_or_else(|| FaultError::Skipped("gateways follow the leader only".to_owned()))?;
+    let name = rng
+        .choice(names)
+        .ok_or_else(|| FaultError::Skipped("gateways follow the leader only".to_owned()))?;
     freeze(cluster, std::slice::from_ref(&name)).await?;
     Ok(json!(name))
 }
@@ -223,11 +252,15 @@ pub(crate) async fn restart_in_order(
             Some(status) if status.success() => {}
             Some(status) => {
                 let said = process.last_message();
-                cluster.violation(format!("{name} was told to stop and ended with {status}: {said}"));
+                cluster.violation(format!(
+                    "{name} was told to stop and ended with {status}: {said}"
+                ));
             }
             None => {
                 process.kill().await?;
-                cluster.violation(format!("{name} was told to stop and still ran {END_WITHIN:?} later"));
+                cluster.violation(format!(
+                    "{name} was told to stop and still ran {END_WITHIN:?} later"
+                ));
             }
         }
     }

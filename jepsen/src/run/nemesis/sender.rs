@@ -17,10 +17,11 @@ use super::{Fault, FaultError, choice};
 use crate::check::messages::{KILL_SENDER, ORPHAN};
 use crate::run::cluster::{BUSY_STREAMS, Cluster, QUIET_STREAM};
 
-pub(super) const KILL: Fault =
-    fault(KILL_SENDER, "kills a node or gateway that has stored messages and not routed them", |cluster, rng| {
-        Box::pin(kill(cluster, rng))
-    });
+pub(super) const KILL: Fault = fault(
+    KILL_SENDER,
+    "kills a node or gateway that has stored messages and not routed them",
+    |cluster, rng| Box::pin(kill(cluster, rng)),
+);
 
 /// Time for the process to send its appends, in ms, for each attempt. The first one causes no
 /// election if the frozen store is the leader, and the others are for a slow machine.
@@ -43,49 +44,95 @@ async fn kill(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
     outcome
 }
 
-async fn attempt(cluster: &mut Cluster, rng: &mut Rng, append_within: Duration) -> Result<Value, FaultError> {
+async fn attempt(
+    cluster: &mut Cluster,
+    rng: &mut Rng,
+    append_within: Duration,
+) -> Result<Value, FaultError> {
     let store = host(cluster).await?;
     let mut senders = cluster.free_gateways();
-    senders.extend(cluster.free_members().into_iter().filter(|name| *name != store && cluster.spare() > 0));
+    senders.extend(
+        cluster
+            .free_members()
+            .into_iter()
+            .filter(|name| *name != store && cluster.spare() > 0),
+    );
     rng.shuffle(&mut senders);
-    let [sender, witness, ..] = &senders[..] else { return Err(choice::enough()) };
-    let (message, streams) =
-        (format!("{ORPHAN}{:08x}", rng.u32(..)), [QUIET_STREAM, BUSY_STREAMS[rng.usize(..BUSY_STREAMS.len())]]);
+    let [sender, witness, ..] = &senders[..] else {
+        return Err(choice::enough());
+    };
+    let (message, streams) = (
+        format!("{ORPHAN}{:08x}", rng.u32(..)),
+        [QUIET_STREAM, BUSY_STREAMS[rng.usize(..BUSY_STREAMS.len())]],
+    );
     // After a push, the process has a connection to the store.
     push(cluster, sender, "topics/unheard", &message, ANSWER_WITHIN).await;
     cluster.claims.take(FAMILY, [store.clone(), sender.clone()]);
     cluster.process(&store).freeze().await?;
-    let answered = join_all(streams.map(|stream| push(cluster, sender, stream, &message, append_within))).await;
+    let answered =
+        join_all(streams.map(|stream| push(cluster, sender, stream, &message, append_within)))
+            .await;
     cluster.process(sender).freeze().await?;
     cluster.process(&store).thaw()?;
     cluster.claims.release(FAMILY);
     cluster.claims.take(FAMILY, [sender.clone()]);
     if answered.contains(&true) {
-        return Err(FaultError::Skipped(format!("{sender} did not wait for the store")));
+        return Err(FaultError::Skipped(format!(
+            "{sender} did not wait for the store"
+        )));
     }
     let found = join_all(streams.map(|stream| stored(cluster, witness, stream, &message))).await;
     if found[0].is_none() {
-        return Err(FaultError::Skipped(format!("{witness} does not find the message of {sender} in the store")));
+        return Err(FaultError::Skipped(format!(
+            "{witness} does not find the message of {sender} in the store"
+        )));
     }
     cluster.process(sender).kill().await?;
     Ok(json!({ "sender": sender, "orphans": found.into_iter().flatten().collect::<Vec<_>>() }))
 }
 
 /// Returns whether an answer came in time.
-async fn push(cluster: &Cluster, name: &str, stream: &str, message: &str, within: Duration) -> bool {
+async fn push(
+    cluster: &Cluster,
+    name: &str,
+    stream: &str,
+    message: &str,
+    within: Duration,
+) -> bool {
     let body = json!({ "data": { "message": message }, "store": true });
-    cluster.ask(Method::POST, name, &format!("/v1/{stream}/push"), &body, within).await.is_some()
+    cluster
+        .ask(
+            Method::POST,
+            name,
+            &format!("/v1/{stream}/push"),
+            &body,
+            within,
+        )
+        .await
+        .is_some()
 }
 
 /// Waits until a process reads the message, and describes it for the checker.
 async fn stored(cluster: &Cluster, name: &str, stream: &str, message: &str) -> Option<Value> {
-    let (path, give_up) = (format!("/v1/{stream}/messages?last=50"), tokio::time::Instant::now() + STORED_WITHIN);
+    let (path, give_up) = (
+        format!("/v1/{stream}/messages?last=50"),
+        tokio::time::Instant::now() + STORED_WITHIN,
+    );
     while tokio::time::Instant::now() < give_up {
-        let page = cluster.ask(Method::GET, name, &path, &Value::Null, ANSWER_WITHIN).await.unwrap_or_default().1;
-        if let Some(found) =
-            page["messages"].as_array().into_iter().flatten().find(|one| one["data"]["message"] == message)
+        let page = cluster
+            .ask(Method::GET, name, &path, &Value::Null, ANSWER_WITHIN)
+            .await
+            .unwrap_or_default()
+            .1;
+        if let Some(found) = page["messages"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .find(|one| one["data"]["message"] == message)
         {
-            return Some(json!({ "stream": stream, "message": message, "position": found["position"] }));
+            return Some(
+                json!({ "stream": stream, "message": message, "position": found["position"] }),
+            );
         }
         pause().await;
     }

@@ -41,8 +41,20 @@ fn stop(_: &mut Cluster) -> BoxFuture<'_, Result<(), HarnessError>> {
 async fn snapshot(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
     let mut taken = Vec::new();
     for name in choice::any(cluster.free_members(), rng)? {
-        let answer = cluster.ask(Method::POST, &name, "/v1/cluster/snapshot", &Value::Null, ANSWER_WITHIN).await;
-        taken.extend(answer.filter(|(status, _)| *status == 200).map(|(_, body)| json!([name, body["revision"]])));
+        let answer = cluster
+            .ask(
+                Method::POST,
+                &name,
+                "/v1/cluster/snapshot",
+                &Value::Null,
+                ANSWER_WITHIN,
+            )
+            .await;
+        taken.extend(
+            answer
+                .filter(|(status, _)| *status == 200)
+                .map(|(_, body)| json!([name, body["revision"]])),
+        );
     }
     if taken.is_empty() {
         return Err(FaultError::Skipped("no node took one in time".to_owned()));

@@ -18,20 +18,30 @@ pub(super) const FAMILY: &str = "store";
 
 pub(super) const fn fault(name: &'static str, about: &'static str, start: Start) -> Fault {
     let stop: Stop = |cluster| Box::pin(cluster.revive(FAMILY));
-    Fault { name, about, colour: "#A0E9B4", family: FAMILY, needs: &[Need::Store], start, stop }
+    Fault {
+        name,
+        about,
+        colour: "#A0E9B4",
+        family: FAMILY,
+        needs: &[Need::Store],
+        start,
+        stop,
+    }
 }
 
 /// SIGKILL, then a restart.
-pub(super) const KILL: Fault =
-    fault("store-kill", "kills the process of the message store, and starts it again", |cluster, _| {
-        Box::pin(kill(cluster))
-    });
+pub(super) const KILL: Fault = fault(
+    "store-kill",
+    "kills the process of the message store, and starts it again",
+    |cluster, _| Box::pin(kill(cluster)),
+);
 
 /// SIGSTOP, then SIGCONT.
-pub(super) const PAUSE: Fault =
-    fault("store-pause", "freezes the process of the message store, and thaws it", |cluster, _| {
-        Box::pin(pause(cluster))
-    });
+pub(super) const PAUSE: Fault = fault(
+    "store-pause",
+    "freezes the process of the message store, and thaws it",
+    |cluster, _| Box::pin(pause(cluster)),
+);
 
 /// A restart with older files.
 pub(super) const ROLLBACK: Fault = fault(
@@ -61,9 +71,11 @@ pub(super) const FAILOVER: Fault = Fault {
 /// A copy of the embedded store that replaces the original.
 pub(super) const MOVE: Fault = Fault {
     needs: &[Need::Embedded],
-    ..fault(MOVE_STORE, "moves or compacts the embedded store, and restarts nodes meanwhile", |cluster, rng| {
-        Box::pin(copy_repeatedly(cluster, rng))
-    })
+    ..fault(
+        MOVE_STORE,
+        "moves or compacts the embedded store, and restarts nodes meanwhile",
+        |cluster, rng| Box::pin(copy_repeatedly(cluster, rng)),
+    )
 };
 
 /// Copies in one fault. Each step of a copy is short, so few kills hit a given one.
@@ -79,9 +91,16 @@ const LOST_MS: std::ops::Range<u64> = 500..2_000;
 
 /// Selects the process with the store, if it may fail.
 pub(super) async fn host(cluster: &Cluster) -> Result<String, FaultError> {
-    let host = cluster.store_host().await.ok_or_else(|| FaultError::Skipped("no member has the store".to_owned()))?;
+    let host = cluster
+        .store_host()
+        .await
+        .ok_or_else(|| FaultError::Skipped("no member has the store".to_owned()))?;
     let may_fail = !cluster.claims.holds(&host) && (host == REDIS || cluster.spare() > 0);
-    if may_fail { Ok(host) } else { Err(choice::enough()) }
+    if may_fail {
+        Ok(host)
+    } else {
+        Err(choice::enough())
+    }
 }
 
 async fn claimed_host(cluster: &mut Cluster) -> Result<String, FaultError> {
@@ -139,16 +158,40 @@ async fn copy_repeatedly(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, 
 /// one or the leader is killed meanwhile, and started again at once.
 async fn copy(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
     let from = host(cluster).await?;
-    let to = rng.choice(cluster.free_members()).ok_or_else(choice::enough)?;
-    let asked = rng.choice(cluster.free_gateways()).ok_or_else(choice::enough)?;
-    let victims = [None, Some(from.clone()), Some(to.clone()), cluster.leader().await];
-    let victim = rng.choice(victims).flatten().filter(|name| !cluster.claims.holds(name));
+    let to = rng
+        .choice(cluster.free_members())
+        .ok_or_else(choice::enough)?;
+    let asked = rng
+        .choice(cluster.free_gateways())
+        .ok_or_else(choice::enough)?;
+    let victims = [
+        None,
+        Some(from.clone()),
+        Some(to.clone()),
+        cluster.leader().await,
+    ];
+    let victim = rng
+        .choice(victims)
+        .flatten()
+        .filter(|name| !cluster.claims.holds(name));
     cluster.claims.take(FAMILY, victim.clone());
     let answer = if from == to {
-        cluster.ask(Method::POST, &asked, "/v1/message-store/compact", &Value::Null, COPIED_WITHIN)
+        cluster.ask(
+            Method::POST,
+            &asked,
+            "/v1/message-store/compact",
+            &Value::Null,
+            COPIED_WITHIN,
+        )
     } else {
         let body = json!({ "node": cluster.member_id(&to) });
-        cluster.ask(Method::PUT, &asked, "/v1/message-store", &body, COPIED_WITHIN)
+        cluster.ask(
+            Method::PUT,
+            &asked,
+            "/v1/message-store",
+            &body,
+            COPIED_WITHIN,
+        )
     };
     let restart = async {
         if let Some(victim) = &victim {
@@ -159,7 +202,9 @@ async fn copy(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
     };
     let (answer, restarted) = tokio::join!(answer, restart);
     restarted?;
-    let is_kept = |(status, body): &(u16, Value)| (*status == 200 && body["message"].is_null()) || *status == 409;
+    let is_kept = |(status, body): &(u16, Value)| {
+        (*status == 200 && body["message"].is_null()) || *status == 409
+    };
     let kept = from == to || answer.as_ref().is_some_and(is_kept);
     Ok(json!({ "from": from, "to": to, "killed": victim, "answer": answer, "kept": kept }))
 }
@@ -198,6 +243,10 @@ fn read_files(folder: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
 
 fn restore(folder: &Path, copy: &BTreeMap<PathBuf, Vec<u8>>, is_in_place: bool) -> io::Result<()> {
     let files = read_files(folder)?;
-    files.keys().filter(|file| !is_in_place || !copy.contains_key(*file)).try_for_each(fs::remove_file)?;
-    copy.iter().try_for_each(|(file, bytes)| fs::write(file, bytes))
+    files
+        .keys()
+        .filter(|file| !is_in_place || !copy.contains_key(*file))
+        .try_for_each(fs::remove_file)?;
+    copy.iter()
+        .try_for_each(|(file, bytes)| fs::write(file, bytes))
 }

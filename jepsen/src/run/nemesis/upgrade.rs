@@ -25,13 +25,25 @@ async fn upgrade(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultErr
     let mut names = cluster.free_members();
     names.extend(cluster.free_gateways());
     // Half of the time only some processes change, so that both versions run together for a while.
-    let names = if rng.bool() { choice::any(names, rng)? } else { names };
-    let (now, previous) = (cluster.plan().binary.clone(), cluster.plan().previous.clone());
-    let previous = previous.ok_or_else(|| FaultError::Skipped("there is no other version".to_owned()))?;
+    let names = if rng.bool() {
+        choice::any(names, rng)?
+    } else {
+        names
+    };
+    let (now, previous) = (
+        cluster.plan().binary.clone(),
+        cluster.plan().previous.clone(),
+    );
+    let previous =
+        previous.ok_or_else(|| FaultError::Skipped("there is no other version".to_owned()))?;
     let mut changed = Vec::new();
     for name in &names {
         let launch = cluster.process(name).launch();
-        launch.program = if launch.program == now { previous.clone() } else { now.clone() };
+        launch.program = if launch.program == now {
+            previous.clone()
+        } else {
+            now.clone()
+        };
         changed.push(json!([name, launch.program.display().to_string()]));
         restart_in_order(cluster, name, "rolling").await?;
     }

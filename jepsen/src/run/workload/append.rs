@@ -24,8 +24,13 @@ pub(super) const APPEND: Workload = Workload {
     about: "registers as many connections as possible, and lists them on every node at the end",
     proves: &["I10"],
     plan: |_| {},
-    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |context| Box::pin(settle(context)) },
-    checkers: &[durable::check, |history| enough::check(history, &[("append", 200), ("list", 2)])],
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |context| Box::pin(settle(context)),
+    },
+    checkers: &[durable::check, |history| {
+        enough::check(history, &[("append", 200), ("list", 2)])
+    }],
 };
 
 const LEASE: Duration = Duration::from_secs(60);
@@ -63,11 +68,26 @@ async fn append(context: &Context, users: &AtomicU64, number: u64, mut rng: Rng)
     let mut client = context.recorder.client();
     let gateway = format!("own-{number}");
     // Half of the sessions never repeat a batch.
-    let how = if number.is_multiple_of(2) { BatchMode::Numbered } else { BatchMode::Once };
-    while let Some(session) = Session::open(&service, &mut client, &mut rng, (&gateway, LEASE), &context.stop).await {
-        let keeping = Arc::clone(&session).keep(context.recorder.clone(), rng.u64(..), context.stop.clone());
+    let how = if number.is_multiple_of(2) {
+        BatchMode::Numbered
+    } else {
+        BatchMode::Once
+    };
+    while let Some(session) = Session::open(
+        &service,
+        &mut client,
+        &mut rng,
+        (&gateway, LEASE),
+        &context.stop,
+    )
+    .await
+    {
+        let keeping =
+            Arc::clone(&session).keep(context.recorder.clone(), rng.u64(..), context.stop.clone());
         let registering = async {
-            while pause(Duration::from_millis(rng.u64(PACE_MS)), &context.stop).await && !session.is_over() {
+            while pause(Duration::from_millis(rng.u64(PACE_MS)), &context.stop).await
+                && !session.is_over()
+            {
                 register(&session, &mut client, users, how, &mut rng).await;
             }
         };
@@ -75,17 +95,28 @@ async fn append(context: &Context, users: &AtomicU64, number: u64, mut rng: Rng)
     }
 }
 
-async fn register(session: &Session, client: &mut Client, users: &AtomicU64, how: BatchMode, rng: &mut Rng) {
+async fn register(
+    session: &Session,
+    client: &mut Client,
+    users: &AtomicU64,
+    how: BatchMode,
+    rng: &mut Rng,
+) {
     let count = rng.u64(BATCH);
-    let (first, user) = (session.serials(count), users.fetch_add(count, Ordering::Relaxed));
-    let op =
-        |n: u64| json!({ "op": "register", "serial": first + n, "user": format!("user-{}", user + n), "device": "d" });
+    let (first, user) = (
+        session.serials(count),
+        users.fetch_add(count, Ordering::Relaxed),
+    );
+    let op = |n: u64| json!({ "op": "register", "serial": first + n, "user": format!("user-{}", user + n), "device": "d" });
     let ops: Vec<Value> = (0..count).map(op).collect();
     let asked = json!({ "first": session.connection(first), "count": count });
     let doing = async {
         match session.batch(rng, how, json!(ops)).await {
             Ok(reply) => {
-                let results = reply.body["results"].as_array().cloned().unwrap_or_default();
+                let results = reply.body["results"]
+                    .as_array()
+                    .cloned()
+                    .unwrap_or_default();
                 // One session sends one batch after the other, and each user is new, so there is no
                 // reason for a refusal.
                 match results.iter().find(|result| result["ok"] != true) {
@@ -96,7 +127,9 @@ async fn register(session: &Session, client: &mut Client, users: &AtomicU64, how
             Err(failure) => failure.of_write(),
         }
     };
-    client.perform(("append", &session.name()), asked, WITHIN, doing).await;
+    client
+        .perform(("append", &session.name()), asked, WITHIN, doing)
+        .await;
 }
 
 /// Lists all connections on every process, first linearizably and then from memory.
@@ -117,7 +150,9 @@ async fn settle(context: Context) {
                     Err(failure) => failure.of_read(),
                 }
             };
-            client.perform(("list", "all"), asked, LIST_WITHIN, listing).await;
+            client
+                .perform(("list", "all"), asked, LIST_WITHIN, listing)
+                .await;
         }
     }
 }

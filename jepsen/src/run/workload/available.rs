@@ -27,7 +27,10 @@ pub(crate) const AVAILABLE: Workload = Workload {
     about: "registers, renews, reads and pushes through each process at a steady pace, and measures the pauses",
     proves: &["I3"],
     plan: |plan| plan.tolerance = Tolerance::Nothing,
-    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |_| Box::pin(async {}) },
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |_| Box::pin(async {}),
+    },
     checkers: &[availability::check],
 };
 
@@ -52,7 +55,14 @@ pub(crate) async fn act(context: Context) {
     }
     for place in context.addresses.nodes.iter().chain(&gateways) {
         let probes = Arc::new(Probes::new(&context, place));
-        work.spawn(probe(context.clone(), probes, gateways.iter().map(|gateway| gateway.name.clone()).collect()));
+        work.spawn(probe(
+            context.clone(),
+            probes,
+            gateways
+                .iter()
+                .map(|gateway| gateway.name.clone())
+                .collect(),
+        ));
     }
     while let Some(ended) = work.join_next().await {
         ended.expect("no probe panics");
@@ -69,19 +79,35 @@ async fn probe(context: Context, probes: Arc<Probes>, gateways: Vec<String>) {
     let mut kinds: Vec<BoxFuture<'_, ()>> = Vec::new();
     let of = vec![name.clone()];
     let probing = |f: &'static str, key: String, of: Vec<String>| (f, key, json!({ "of": of }));
-    kinds.push(Box::pin(steadily(&context, probing("read", name.clone(), of.clone()), || probes.clone().read())));
-    kinds.push(Box::pin(steadily(&context, probing("register", name.clone(), of.clone()), || {
-        probes.clone().register()
-    })));
+    kinds.push(Box::pin(steadily(
+        &context,
+        probing("read", name.clone(), of.clone()),
+        || probes.clone().read(),
+    )));
+    kinds.push(Box::pin(steadily(
+        &context,
+        probing("register", name.clone(), of.clone()),
+        || probes.clone().register(),
+    )));
     kinds.push(if probes.is_gateway() {
         Box::pin(probes.clone().follow_lease())
     } else {
-        Box::pin(steadily(&context, probing("renew", name.clone(), of), || probes.clone().renew()))
+        Box::pin(steadily(
+            &context,
+            probing("renew", name.clone(), of),
+            || probes.clone().renew(),
+        ))
     });
     for gateway in gateways.into_iter().filter(|gateway| *gateway != name) {
-        let pair = probing("push", format!("{name} to {gateway}"), vec![name.clone(), gateway.clone()]);
+        let pair = probing(
+            "push",
+            format!("{name} to {gateway}"),
+            vec![name.clone(), gateway.clone()],
+        );
         let probes = &probes;
-        kinds.push(Box::pin(steadily(&context, pair, move || probes.clone().push(gateway.clone()))));
+        kinds.push(Box::pin(steadily(&context, pair, move || {
+            probes.clone().push(gateway.clone())
+        })));
     }
     futures_util::future::join_all(kinds).await;
 }
@@ -123,7 +149,11 @@ async fn note_stalls(context: Context) {
         sleep(TICK).await;
         let late = due.elapsed();
         if late > LATE {
-            client.observe(availability::STALL, "harness", json!({ "ms": late.as_millis() }));
+            client.observe(
+                availability::STALL,
+                "harness",
+                json!({ "ms": late.as_millis() }),
+            );
         }
     }
 }

@@ -37,7 +37,11 @@ const WRITERS: usize = 3;
 const READERS: u64 = 6;
 
 /// A small number of users, so that an outdated answer is also a wrong one.
-const STYLE: WriterSettings = WriterSettings { users: 20, topics: 0, every: Duration::from_millis(60) };
+const STYLE: WriterSettings = WriterSettings {
+    users: 20,
+    topics: 0,
+    every: Duration::from_millis(60),
+};
 
 /// Maximum wait for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -51,7 +55,9 @@ async fn act(context: Context) {
         clients.spawn(Writer::new(&context, &format!("writer-{nth}"), STYLE).write());
     }
     spawn_watchers(&mut clients, &context, 2, 0);
-    let users: Vec<String> = (0..STYLE.users).map(|user| format!("user-{user}")).collect();
+    let users: Vec<String> = (0..STYLE.users)
+        .map(|user| format!("user-{user}"))
+        .collect();
     spawn_readers(&mut clients, &context, READERS, &users);
     while let Some(ended) = clients.join_next().await {
         ended.expect("no client panics");
@@ -59,17 +65,36 @@ async fn act(context: Context) {
 }
 
 /// Starts `count` readers of these users.
-pub(super) fn spawn_readers(clients: &mut JoinSet<()>, context: &Context, count: u64, users: &[String]) {
+pub(super) fn spawn_readers(
+    clients: &mut JoinSet<()>,
+    context: &Context,
+    count: u64,
+    users: &[String],
+) {
     let newest = Arc::new(AtomicU64::new(0));
     for nth in 0..count {
-        clients.spawn(read(context.clone(), nth, users.to_vec(), Arc::clone(&newest)));
+        clients.spawn(read(
+            context.clone(),
+            nth,
+            users.to_vec(),
+            Arc::clone(&newest),
+        ));
     }
 }
 
 /// Reads random users. All readers share the newest revision that any of them has seen.
 async fn read(context: Context, nth: u64, users: Vec<String>, newest: Arc<AtomicU64>) {
-    let (mut client, mut rng) = (context.recorder.client(), Rng::with_seed(context.seed ^ nth));
-    let places: Vec<Host> = context.addresses.nodes.iter().chain(&context.addresses.gateways).cloned().collect();
+    let (mut client, mut rng) = (
+        context.recorder.client(),
+        Rng::with_seed(context.seed ^ nth),
+    );
+    let places: Vec<Host> = context
+        .addresses
+        .nodes
+        .iter()
+        .chain(&context.addresses.gateways)
+        .cloned()
+        .collect();
     while pause(Duration::from_millis(rng.u64(10..60)), &context.stop).await {
         let place = &places[rng.usize(..places.len())];
         let mut asked = json!({ "process": place.name });
@@ -87,14 +112,21 @@ async fn read(context: Context, nth: u64, users: Vec<String>, newest: Arc<Atomic
         let user = &users[rng.usize(..users.len())];
         let url = format!("{}/v1/users/{user}?{query}", place.api);
         let reading = look(&context, &url);
-        if let Outcome::Ok(answer) = client.perform(("read", user), asked, ANSWER_WITHIN * 2, reading).await {
+        if let Outcome::Ok(answer) = client
+            .perform(("read", user), asked, ANSWER_WITHIN * 2, reading)
+            .await
+        {
             newest.fetch_max(answer["revision"].as_u64().unwrap_or(0), Ordering::Relaxed);
         }
     }
 }
 
 async fn look(context: &Context, url: &str) -> Outcome {
-    let answer = match context.http.json(Method::GET, url, &[], None, ANSWER_WITHIN).await {
+    let answer = match context
+        .http
+        .json(Method::GET, url, &[], None, ANSWER_WITHIN)
+        .await
+    {
         Ok(answer) => answer,
         Err(error) => return Outcome::Fail(error.to_string()),
     };
@@ -102,13 +134,23 @@ async fn look(context: &Context, url: &str) -> Outcome {
     if answer.status != 200 {
         return Outcome::Fail(format!("{}: {}", answer.status, body["error"]["message"]));
     }
-    let stale = answer.headers.get("x-staleness-ms").and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
-    let ids: Vec<&Value> = body["connections"].as_array().into_iter().flatten().map(|found| &found["id"]).collect();
+    let stale = answer
+        .headers
+        .get("x-staleness-ms")
+        .and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    let ids: Vec<&Value> = body["connections"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|found| &found["id"])
+        .collect();
     match stale {
-        Some(stale) => Outcome::Ok(json!({ "revision": body["revision"], "staleness_ms": stale, "connections": ids })),
+        Some(stale) => Outcome::Ok(
+            json!({ "revision": body["revision"], "staleness_ms": stale, "connections": ids }),
+        ),
         // An answer without a stated age must be current.
-        None => {
-            Outcome::Ok(json!({ "revision": body["revision"], "staleness_ms": 0, "connections": ids, "unsaid": true }))
-        }
+        None => Outcome::Ok(
+            json!({ "revision": body["revision"], "staleness_ms": 0, "connections": ids, "unsaid": true }),
+        ),
     }
 }

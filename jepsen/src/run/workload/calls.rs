@@ -18,7 +18,10 @@ pub(super) const CALLS: Workload = Workload {
     about: "agents hop between gateways, while services call them through any process",
     proves: &["I16"],
     plan,
-    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |_| Box::pin(async {}) },
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |_| Box::pin(async {}),
+    },
     checkers: &[check::calls::check],
 };
 
@@ -30,7 +33,8 @@ const AFTERMATH: Duration = Duration::from_secs(2);
 fn plan(plan: &mut Plan) {
     plan.tolerance = Tolerance::Visible;
     if plan.seed % 2 == 1 {
-        plan.gateway_flags.extend(["--policy", "newest_wins"].map(str::to_owned));
+        plan.gateway_flags
+            .extend(["--policy", "newest_wins"].map(str::to_owned));
     }
 }
 
@@ -38,11 +42,28 @@ async fn act(mut context: Context) {
     let addresses = &context.addresses;
     let api = |host: &Host| host.api_address().to_owned();
     let targets = Targets {
-        gateways: addresses.for_clients().iter().map(|host| host.clients.clone()).collect(),
-        apis: addresses.nodes.iter().chain(&addresses.gateways).map(api).collect(),
+        gateways: addresses
+            .for_clients()
+            .iter()
+            .map(|host| host.clients.clone())
+            .collect(),
+        apis: addresses
+            .nodes
+            .iter()
+            .chain(&addresses.gateways)
+            .map(api)
+            .collect(),
     };
-    let clients = CallClients::new(USERS, &targets, &context.recorder, &mut Rng::with_seed(context.seed));
-    let (mut agents, mut callers) = (JoinSet::from_iter(clients.agents), JoinSet::from_iter(clients.callers));
+    let clients = CallClients::new(
+        USERS,
+        &targets,
+        &context.recorder,
+        &mut Rng::with_seed(context.seed),
+    );
+    let (mut agents, mut callers) = (
+        JoinSet::from_iter(clients.agents),
+        JoinSet::from_iter(clients.callers),
+    );
     tokio::select! {
         _ = context.stop.wait_for(|stop| *stop) => {}
         ended = agents.join_next() => panic!("an agent has ended: {ended:?}"),

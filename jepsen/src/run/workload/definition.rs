@@ -40,7 +40,13 @@ pub enum Course {
     },
     /// The workload operates the cluster itself, without a nemesis. The last argument selects the
     /// short form.
-    Stages(for<'a> fn(&'a mut Cluster, &'a Recorder, bool) -> LocalBoxFuture<'a, Result<(), HarnessError>>),
+    Stages(
+        for<'a> fn(
+            &'a mut Cluster,
+            &'a Recorder,
+            bool,
+        ) -> LocalBoxFuture<'a, Result<(), HarnessError>>,
+    ),
 }
 
 impl Workload {

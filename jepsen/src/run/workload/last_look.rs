@@ -34,7 +34,13 @@ const PRESENT: u64 = 100;
 
 /// Reads the final state of every process that existed from the start.
 pub(super) async fn everywhere(context: Context) {
-    let places = context.addresses.nodes.iter().chain(&context.addresses.gateways).cloned().collect();
+    let places = context
+        .addresses
+        .nodes
+        .iter()
+        .chain(&context.addresses.gateways)
+        .cloned()
+        .collect();
     at(context, places).await;
 }
 
@@ -52,12 +58,19 @@ pub(super) async fn at(context: Context, places: Vec<Host>) {
     }
     let mut readers = JoinSet::new();
     for place in listed.iter().cloned() {
-        let watcher =
-            Watcher::new(&context, &format!("last-{}", place.name), WatchScope::All, &NewestRevision::default());
+        let watcher = Watcher::new(
+            &context,
+            &format!("last-{}", place.name),
+            WatchScope::All,
+            &NewestRevision::default(),
+        );
         readers.spawn(async move { watcher.catch_up(&place.api, newest, CATCH_UP_WITHIN).await });
     }
     while readers.join_next().await.is_some() {}
-    for place in listed.iter().filter(|place| place.name.starts_with("node-")) {
+    for place in listed
+        .iter()
+        .filter(|place| place.name.starts_with("node-"))
+    {
         hash(&service, &mut client, place, None).await;
     }
 }
@@ -68,18 +81,30 @@ async fn register(context: &Context, service: &Service, client: &mut Client) {
     // The other clients had to stop; this one needs its own signal.
     let (_go_on, stop) = watch::channel(false);
     let name = ("last-look", LEASE);
-    let Some(session) = Session::open(service, client, &mut rng, name, &stop).await else { return };
+    let Some(session) = Session::open(service, client, &mut rng, name, &stop).await else {
+        return;
+    };
     let first = session.serials(PRESENT);
     let register = |serial| json!({ "op": "register", "serial": serial, "user": format!("last-{serial}"), "meta": {} });
     let ops: Vec<Value> = (first..first + PRESENT).map(register).collect();
     let asked = json!({ "epoch": session.epoch, "ops": ops });
     let batching = async {
-        match session.batch(&mut rng, BatchMode::Numbered, Value::Array(ops)).await {
+        match session
+            .batch(&mut rng, BatchMode::Numbered, Value::Array(ops))
+            .await
+        {
             Ok(Reply { body, .. }) => Outcome::Ok(body),
             Err(failure) => failure.of_write(),
         }
     };
-    client.perform(("batch", &session.name()), asked, ANSWER_WITHIN * 2, batching).await;
+    client
+        .perform(
+            ("batch", &session.name()),
+            asked,
+            ANSWER_WITHIN * 2,
+            batching,
+        )
+        .await;
 }
 
 /// Lists the connections of a process and returns the revision of the list. A removed member has no
@@ -91,11 +116,20 @@ async fn list(service: &Service, client: &mut Client, place: &Host) -> Option<u6
             match service.get(&url, ANSWER_WITHIN).await {
                 // Pages have different revisions, so only a list of one page shows one state.
                 Ok(reply) if reply.body["next_cursor"].is_null() => Outcome::Ok(reply.body),
-                Ok(_) => Outcome::Fail("there are more connections than fit into a page".to_owned()),
+                Ok(_) => {
+                    Outcome::Fail("there are more connections than fit into a page".to_owned())
+                }
                 Err(failure) => failure.of_read(),
             }
         };
-        let listed = client.perform(("list", &place.name), Value::Null, ANSWER_WITHIN * 2, listing).await;
+        let listed = client
+            .perform(
+                ("list", &place.name),
+                Value::Null,
+                ANSWER_WITHIN * 2,
+                listing,
+            )
+            .await;
         if let Outcome::Ok(listed) = listed {
             return listed["revision"].as_u64();
         }
@@ -114,7 +148,15 @@ async fn hash(service: &Service, client: &mut Client, place: &Host, revision: Op
             Err(failure) => failure.of_read(),
         }
     };
-    match client.perform(("hash", &place.name), json!({ "revision": revision }), ANSWER_WITHIN * 2, asking).await {
+    match client
+        .perform(
+            ("hash", &place.name),
+            json!({ "revision": revision }),
+            ANSWER_WITHIN * 2,
+            asking,
+        )
+        .await
+    {
         Outcome::Ok(hash) => hash["revision"].as_u64().unwrap_or(0),
         Outcome::Fail(_) | Outcome::Info(_) => 0,
     }
@@ -129,14 +171,21 @@ pub(super) async fn compare_hashes(context: Context) {
     let mut rng = Rng::with_seed(context.seed);
     while pause(Duration::from_millis(1_500), &context.stop).await {
         let nodes = &context.addresses.nodes;
-        let now = hash(&service, &mut client, &nodes[rng.usize(..nodes.len())], None).await;
+        let now = hash(
+            &service,
+            &mut client,
+            &nodes[rng.usize(..nodes.len())],
+            None,
+        )
+        .await;
         if now == 0 {
             continue;
         }
         let mut asking = JoinSet::new();
         for place in nodes.clone() {
             let (service, mut client) = (service.clone(), context.recorder.client());
-            asking.spawn(async move { hash(&service, &mut client, &place, Some(now + AHEAD)).await });
+            asking
+                .spawn(async move { hash(&service, &mut client, &place, Some(now + AHEAD)).await });
         }
         while asking.join_next().await.is_some() {}
     }

@@ -25,8 +25,13 @@ pub(super) const LEASE: Workload = Workload {
     about: "holds sessions and gateways, some of which fall silent, and watches them with lookups",
     proves: &["I3", "I4"],
     plan: |_| {},
-    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |_| Box::pin(async {}) },
-    checkers: &[lease::check, |history| enough::check(history, &[("look", 200), ("renew", 200), ("register", 20)])],
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |_| Box::pin(async {}),
+    },
+    checkers: &[lease::check, |history| {
+        enough::check(history, &[("look", 200), ("renew", 200), ("register", 20)])
+    }],
 };
 
 const LEASE_TIME: Duration = Duration::from_secs(3);
@@ -60,15 +65,21 @@ async fn act(context: Context) {
     let mut work = JoinSet::new();
     let mut users = Vec::new();
     for number in 0..HOLDING + SILENT {
-        let names: Vec<String> = (0..CONNECTIONS).map(|n| format!("own-{number}-{n}")).collect();
+        let names: Vec<String> = (0..CONNECTIONS)
+            .map(|n| format!("own-{number}-{n}"))
+            .collect();
         users.extend(names.iter().cloned());
         let (context, rng) = (context.clone(), rng.fork());
         work.spawn(async move { hold(&context, number, &names, rng).await });
     }
     for (number, gateway) in context.addresses.gateways.iter().enumerate() {
         for n in 0..CONNECTIONS {
-            let (user, clients, context, rng) =
-                (format!("client-{number}-{n}"), gateway.clients.clone(), context.clone(), rng.fork());
+            let (user, clients, context, rng) = (
+                format!("client-{number}-{n}"),
+                gateway.clients.clone(),
+                context.clone(),
+                rng.fork(),
+            );
             users.push(user.clone());
             let gateway = gateway.name.clone();
             work.spawn(async move { stay(&context, (&gateway, &clients), &user, rng).await });
@@ -96,13 +107,24 @@ async fn hold(context: &Context, number: usize, users: &[String], mut rng: Rng) 
         // A silent session keeps its name until it ends, so the next one needs another name.
         round += 1;
         let name = format!("own-{number}-{round}");
-        let Some(session) = Session::open(&service, &mut client, &mut rng, (&name, LEASE_TIME), &context.stop).await
+        let Some(session) = Session::open(
+            &service,
+            &mut client,
+            &mut rng,
+            (&name, LEASE_TIME),
+            &context.stop,
+        )
+        .await
         else {
             return;
         };
         let renews = Duration::from_millis(rng.u64(RENEWS_MS));
         let (silence, silent) = watch::channel(false);
-        let until = if number < HOLDING { context.stop.clone() } else { silent };
+        let until = if number < HOLDING {
+            context.stop.clone()
+        } else {
+            silent
+        };
         let keeping = Arc::clone(&session).keep(context.recorder.clone(), rng.u64(..), until);
         let registering = async {
             for user in users {
@@ -127,12 +149,16 @@ async fn register(session: &Session, client: &mut Client, user: &str, rng: &mut 
     let asked = json!({ "connection": session.connection(serial) });
     let doing = async {
         match session.batch(rng, BatchMode::Numbered, op).await {
-            Ok(reply) if reply.body["results"][0]["ok"] == true => Outcome::Ok(reply.body["results"][0].clone()),
+            Ok(reply) if reply.body["results"][0]["ok"] == true => {
+                Outcome::Ok(reply.body["results"][0].clone())
+            }
             Ok(reply) => Outcome::Fail(reply.body["results"][0]["error"].to_string()),
             Err(failure) => failure.of_write(),
         }
     };
-    client.perform(("register", user), asked, WITHIN, doing).await;
+    client
+        .perform(("register", user), asked, WITHIN, doing)
+        .await;
 }
 
 /// Keeps a client connected, which reconnects after every close.
@@ -142,7 +168,13 @@ async fn stay(context: &Context, (gateway, clients): (&str, &str), user: &str, m
     while pause(Duration::from_millis(rng.u64(50..300)), &context.stop).await {
         let mut opened = None;
         let doing = async {
-            let mut socket = match Socket::open(clients, &format!("/ws?user={user}&device=d"), WELCOME_WITHIN).await {
+            let mut socket = match Socket::open(
+                clients,
+                &format!("/ws?user={user}&device=d"),
+                WELCOME_WITHIN,
+            )
+            .await
+            {
                 Ok(socket) => socket,
                 Err(why) => return Outcome::Fail(why.to_string()),
             };
@@ -154,7 +186,14 @@ async fn stay(context: &Context, (gateway, clients): (&str, &str), user: &str, m
                 other => Outcome::Fail(format!("{other:?}")),
             }
         };
-        client.perform(("connect", user), json!({ "gateway": gateway }), WELCOME_WITHIN, doing).await;
+        client
+            .perform(
+                ("connect", user),
+                json!({ "gateway": gateway }),
+                WELCOME_WITHIN,
+                doing,
+            )
+            .await;
         let Some(mut socket) = opened else { continue };
         loop {
             let heard = tokio::select! {
@@ -187,15 +226,28 @@ async fn look(context: &Context, users: &[String], mut rng: Rng) {
         let doing = async {
             match service.post(&url, &body, LOOK_WITHIN).await {
                 Ok(reply) => {
-                    let users = reply.body["users"].as_object().into_iter().flat_map(|users| users.values());
-                    let connections = users.filter_map(|user| user["connections"].as_array()).flatten();
-                    let ids: Vec<&Value> = connections.map(|connection| &connection["id"]).collect();
+                    let users = reply.body["users"]
+                        .as_object()
+                        .into_iter()
+                        .flat_map(|users| users.values());
+                    let connections = users
+                        .filter_map(|user| user["connections"].as_array())
+                        .flatten();
+                    let ids: Vec<&Value> =
+                        connections.map(|connection| &connection["id"]).collect();
                     Outcome::Ok(json!({ "connections": ids, "revision": reply.body["revision"] }))
                 }
                 Err(failure) => failure.of_read(),
             }
         };
-        client.perform(("look", "all"), json!({ "api": api }), LOOK_WITHIN * 2, doing).await;
+        client
+            .perform(
+                ("look", "all"),
+                json!({ "api": api }),
+                LOOK_WITHIN * 2,
+                doing,
+            )
+            .await;
     }
 }
 
@@ -206,7 +258,9 @@ async fn follow_leader(context: &Context, node: &str, api: &str) {
     let mut last: BTreeMap<&str, Value> = BTreeMap::new();
     let url = format!("{api}/v1/cluster");
     while pause(LEADER_EVERY, &context.stop).await {
-        let Ok(reply) = service.get(&url, LOOK_WITHIN).await else { continue };
+        let Ok(reply) = service.get(&url, LOOK_WITHIN).await else {
+            continue;
+        };
         let now = BTreeMap::from(["term", "leader"].map(|name| (name, reply.body[name].clone())));
         if now != last {
             client.observe("term", node, json!(now));

@@ -24,7 +24,10 @@ pub(super) const NEWEST: Workload = Workload {
     about: "clients claim the same exclusive users at several gateways; the newest wins",
     proves: &["I2", "I5"],
     plan: |plan| exclusive(plan, "newest_wins"),
-    course: Course::UnderFaults { act: |context| Box::pin(act(context, 6)), settle: |_| Box::pin(async {}) },
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context, 6)),
+        settle: |_| Box::pin(async {}),
+    },
     checkers: &[ownership::check, asked_enough],
 };
 
@@ -34,7 +37,10 @@ pub(super) const OLDEST: Workload = Workload {
     about: "like ownership, but the oldest wins",
     plan: |plan| exclusive(plan, "oldest_wins"),
     // No other client gets in during a long stay, so long stays are rarer.
-    course: Course::UnderFaults { act: |context| Box::pin(act(context, 40)), settle: |_| Box::pin(async {}) },
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context, 40)),
+        settle: |_| Box::pin(async {}),
+    },
     ..NEWEST
 };
 
@@ -65,7 +71,8 @@ const PUSH_WITHIN: Duration = Duration::from_millis(1_500);
 const REMEMBERED: usize = 4;
 
 fn exclusive(plan: &mut Plan, policy: &str) {
-    plan.gateway_flags.extend(["--policy".to_owned(), policy.to_owned()]);
+    plan.gateway_flags
+        .extend(["--policy".to_owned(), policy.to_owned()]);
 }
 
 fn asked_enough(history: &History) -> CheckResult {
@@ -106,8 +113,16 @@ async fn act(context: Context, long_in: u32) {
         let (common, mut rng) = (common.clone(), rng.fork());
         work.spawn(async move {
             let mut client = common.context.recorder.client();
-            while pause(Duration::from_millis(rng.u64(LOOKUP_MS)), &common.context.stop).await {
-                common.service.look_up(&mut client, &name(user), &mut rng).await;
+            while pause(
+                Duration::from_millis(rng.u64(LOOKUP_MS)),
+                &common.context.stop,
+            )
+            .await
+            {
+                common
+                    .service
+                    .look_up(&mut client, &name(user), &mut rng)
+                    .await;
             }
         });
     }
@@ -123,24 +138,43 @@ fn name(user: usize) -> String {
 async fn come_and_go(common: &SharedState, user: usize, mut rng: Rng, long_in: u32) {
     let mut client = common.context.recorder.client();
     let user_name = name(user);
-    while pause(Duration::from_millis(rng.u64(AWAY_MS)), &common.context.stop).await {
+    while pause(
+        Duration::from_millis(rng.u64(AWAY_MS)),
+        &common.context.stop,
+    )
+    .await
+    {
         let number = common.sockets.fetch_add(1, Ordering::Relaxed);
         let gateways = common.context.addresses.for_clients();
         let gateway = gateways[rng.usize(..gateways.len())];
         let mut opened = None;
         let asked = json!({ "socket": number, "gateway": gateway.name });
         let doing = connect(&gateway.clients, &user_name, number, &mut opened);
-        let outcome = client.perform(("connect", &user_name), asked, WELCOME_WITHIN, doing).await;
-        let (Outcome::Ok(welcome), Some(socket)) = (outcome, opened) else { continue };
+        let outcome = client
+            .perform(("connect", &user_name), asked, WELCOME_WITHIN, doing)
+            .await;
+        let (Outcome::Ok(welcome), Some(socket)) = (outcome, opened) else {
+            continue;
+        };
         remember(&common.latest[user], &welcome);
-        let range = if rng.u32(..long_in) == 0 { LONG_MS } else { STAY_MS };
+        let range = if rng.u32(..long_in) == 0 {
+            LONG_MS
+        } else {
+            STAY_MS
+        };
         let stay = Duration::from_millis(rng.u64(range));
         listen(common, user, socket, number, &client, stay).await;
     }
 }
 
 async fn connect(address: &str, user: &str, number: u64, opened: &mut Option<Socket>) -> Outcome {
-    let mut socket = match Socket::open(address, &format!("/ws?user={user}&device=d"), UPGRADE_WITHIN).await {
+    let mut socket = match Socket::open(
+        address,
+        &format!("/ws?user={user}&device=d"),
+        UPGRADE_WITHIN,
+    )
+    .await
+    {
         Ok(socket) => socket,
         Err(why) => return Outcome::Fail(why.to_string()),
     };
@@ -165,14 +199,27 @@ fn remember(latest: &Mutex<Vec<String>>, welcome: &Value) {
 
 /// Records all frames of a socket until it is closed or the stay is over. The client then still
 /// closes the connection in an orderly way.
-async fn listen(common: &SharedState, user: usize, mut socket: Socket, number: u64, client: &Client, stay: Duration) {
+async fn listen(
+    common: &SharedState,
+    user: usize,
+    mut socket: Socket,
+    number: u64,
+    client: &Client,
+    stay: Duration,
+) {
     let user_name = name(user);
     let listening = async {
         loop {
             match socket.event().await {
-                SocketEvent::Frame(frame) => note(client, &user_name, number, &frame, &common.latest[user]),
+                SocketEvent::Frame(frame) => {
+                    note(client, &user_name, number, &frame, &common.latest[user])
+                }
                 SocketEvent::Closed(code) => {
-                    client.observe("closed", &user_name, json!({ "socket": number, "code": code }));
+                    client.observe(
+                        "closed",
+                        &user_name,
+                        json!({ "socket": number, "code": code }),
+                    );
                     return;
                 }
             }
@@ -187,7 +234,8 @@ async fn listen(common: &SharedState, user: usize, mut socket: Socket, number: u
 fn note(client: &Client, user: &str, number: u64, frame: &Value, latest: &Mutex<Vec<String>>) {
     match frame["type"].as_str() {
         Some("push") => {
-            let value = json!({ "socket": number, "payload": frame["data"], "granted": frame["granted"] });
+            let value =
+                json!({ "socket": number, "payload": frame["data"], "granted": frame["granted"] });
             client.observe("frame", user, value);
         }
         Some("rebound") => {
@@ -195,7 +243,11 @@ fn note(client: &Client, user: &str, number: u64, frame: &Value, latest: &Mutex<
             remember(latest, &value);
             client.observe("rebound", user, value);
         }
-        Some("goodbye") => client.observe("goodbye", user, json!({ "socket": number, "code": frame["code"] })),
+        Some("goodbye") => client.observe(
+            "goodbye",
+            user,
+            json!({ "socket": number, "code": frame["code"] }),
+        ),
         _ => client.observe("other", user, json!({ "socket": number, "frame": frame })),
     }
 }
@@ -203,13 +255,27 @@ fn note(client: &Client, user: &str, number: u64, frame: &Value, latest: &Mutex<
 /// Pushes to a user, and to current and former connections of the user.
 async fn push(common: &SharedState, user: usize, mut rng: Rng) {
     let mut client = common.context.recorder.client();
-    while pause(Duration::from_millis(rng.u64(PUSH_MS)), &common.context.stop).await {
+    while pause(
+        Duration::from_millis(rng.u64(PUSH_MS)),
+        &common.context.stop,
+    )
+    .await
+    {
         let payload = common.payloads.fetch_add(1, Ordering::Relaxed);
         let connection = {
-            let latest = common.latest[user].lock().expect("nobody panics while noting");
-            if latest.is_empty() || rng.bool() { None } else { Some(latest[rng.usize(..latest.len())].clone()) }
+            let latest = common.latest[user]
+                .lock()
+                .expect("nobody panics while noting");
+            if latest.is_empty() || rng.bool() {
+                None
+            } else {
+                Some(latest[rng.usize(..latest.len())].clone())
+            }
         };
-        let to = connection.map_or_else(|| format!("users/{}", name(user)), |id| format!("connections/{id}"));
+        let to = connection.map_or_else(
+            || format!("users/{}", name(user)),
+            |id| format!("connections/{id}"),
+        );
         let url = format!("{}/v1/{to}/push", common.service.any(&mut rng));
         let body = json!({ "data": payload, "timeout_ms": 1_000 });
         let doing = async {
@@ -219,6 +285,8 @@ async fn push(common: &SharedState, user: usize, mut rng: Rng) {
             }
         };
         let asked = json!({ "payload": payload, "to": to });
-        client.perform(("push", &name(user)), asked, PUSH_WITHIN * 2, doing).await;
+        client
+            .perform(("push", &name(user)), asked, PUSH_WITHIN * 2, doing)
+            .await;
     }
 }

@@ -50,7 +50,13 @@ impl Probes {
     pub(super) fn new(context: &Context, place: &Host) -> Self {
         let service = Service::of(context, [place.api.clone()]);
         let (session, count) = (OnceLock::new(), AtomicU64::new(0));
-        Self { context: context.clone(), place: place.clone(), service, session, count }
+        Self {
+            context: context.clone(),
+            place: place.clone(),
+            service,
+            session,
+            count,
+        }
     }
 
     pub(super) fn name(&self) -> &str {
@@ -69,8 +75,14 @@ impl Probes {
         }
         let name = format!("probe-{}", self.name());
         let (mut client, mut rng) = (self.context.recorder.client(), Rng::new());
-        let opened =
-            Session::open(&self.service, &mut client, &mut rng, (name.as_str(), LEASE), &self.context.stop).await;
+        let opened = Session::open(
+            &self.service,
+            &mut client,
+            &mut rng,
+            (name.as_str(), LEASE),
+            &self.context.stop,
+        )
+        .await;
         opened.is_some_and(|session| self.session.set(session).is_ok())
     }
 
@@ -90,7 +102,11 @@ impl Probes {
     /// Connects a client to a gateway, or registers a connection through the API of a directory
     /// node.
     pub(super) async fn register(self: Arc<Self>) -> Outcome {
-        if self.is_gateway() { self.connect().await } else { self.register_own().await }
+        if self.is_gateway() {
+            self.connect().await
+        } else {
+            self.register_own().await
+        }
     }
 
     async fn connect(&self) -> Outcome {
@@ -106,7 +122,9 @@ impl Probes {
                 SocketEvent::Frame(frame) if frame["type"] == "welcome" => {
                     return Outcome::Ok(json!({ "epoch": frame["epoch"] }));
                 }
-                SocketEvent::Frame(frame) if frame["type"] == "goodbye" => return Outcome::Fail(frame.to_string()),
+                SocketEvent::Frame(frame) if frame["type"] == "goodbye" => {
+                    return Outcome::Fail(frame.to_string());
+                }
                 SocketEvent::Frame(_) => {}
                 SocketEvent::Closed(code) => return Outcome::Fail(format!("closed with {code:?}")),
             }
@@ -131,9 +149,17 @@ impl Probes {
 
     /// Renews the session through the API of a directory node.
     pub(super) async fn renew(self: Arc<Self>) -> Outcome {
-        let url = format!("{}/v1/sessions/{}/renew", self.place.api, self.session().name());
+        let url = format!(
+            "{}/v1/sessions/{}/renew",
+            self.place.api,
+            self.session().name()
+        );
         let body = json!({ "handled_revision": 0 });
-        match self.service.send(Method::PUT, &url, &[], Some(&body), WITHIN).await {
+        match self
+            .service
+            .send(Method::PUT, &url, &[], Some(&body), WITHIN)
+            .await
+        {
             Ok(_) => Outcome::Ok(Value::Null),
             Err(failure) => failure.of_write(),
         }
@@ -155,7 +181,9 @@ impl Probes {
                 }
             };
             let asked = json!({ "of": [self.name()] });
-            client.perform(("renew", self.name()), asked, RENEWED_WITHIN, renewing).await;
+            client
+                .perform(("renew", self.name()), asked, RENEWED_WITHIN, renewing)
+                .await;
         }
     }
 
@@ -164,7 +192,12 @@ impl Probes {
         let url = format!("{}/metrics", self.place.api);
         let answer = self.context.http.get(&url, WITHIN).await.ok()?;
         let text = std::str::from_utf8(&answer.body).ok()?;
-        text.lines().find(|line| line.starts_with(LEASE_LEFT))?.rsplit(' ').next()?.parse().ok()
+        text.lines()
+            .find(|line| line.starts_with(LEASE_LEFT))?
+            .rsplit(' ')
+            .next()?
+            .parse()
+            .ok()
     }
 
     /// Pushes to the user that stays at a gateway, with an acknowledgement by the client.
@@ -187,7 +220,10 @@ pub(super) struct PushTarget {
 
 impl PushTarget {
     pub(super) fn new(context: &Context, gateway: &Host) -> Self {
-        Self { context: context.clone(), place: gateway.clone() }
+        Self {
+            context: context.clone(),
+            place: gateway.clone(),
+        }
     }
 
     pub(super) async fn stay(self) {
@@ -201,7 +237,11 @@ impl PushTarget {
                     _ = stop.wait_for(|stop| *stop) => return,
                 }
             }
-            pause(LOOK_EVERY.saturating_sub(began.elapsed()), &self.context.stop).await;
+            pause(
+                LOOK_EVERY.saturating_sub(began.elapsed()),
+                &self.context.stop,
+            )
+            .await;
         }
     }
 }
@@ -211,7 +251,10 @@ async fn acknowledge(mut socket: Socket) {
     while let SocketEvent::Frame(frame) = socket.event().await {
         if frame["type"] == "push"
             && frame["ack"] == true
-            && socket.send(&json!({ "type": "ack", "seq": frame["seq"] })).await.is_err()
+            && socket
+                .send(&json!({ "type": "ack", "seq": frame["seq"] }))
+                .await
+                .is_err()
         {
             return;
         }

@@ -49,13 +49,15 @@ async fn act(context: Context) {
 /// Starts the users and the services that push to them.
 pub(super) fn spawn(clients: &mut JoinSet<()>, context: &Context) {
     let recent = RecentConnections::default();
-    let devices =
-        (0..SINGLE).map(|user| (user, 0)).chain((SINGLE..SINGLE + DOUBLE).flat_map(|user| [(user, 0), (user, 1)]));
+    let devices = (0..SINGLE)
+        .map(|user| (user, 0))
+        .chain((SINGLE..SINGLE + DOUBLE).flat_map(|user| [(user, 0), (user, 1)]));
     let mut sockets = 0;
     for (user, device) in devices {
         // Each device numbers its sockets in its own range.
         sockets += 1_000_000;
-        clients.spawn(User::new(context, &format!("p{user}"), device, sockets, &recent).come_and_go());
+        clients
+            .spawn(User::new(context, &format!("p{user}"), device, sockets, &recent).come_and_go());
     }
     for caller in 0..PUSHERS {
         clients.spawn(Pusher::new(context, caller, users(), EVERY, &recent).push());
@@ -64,5 +66,7 @@ pub(super) fn spawn(clients: &mut JoinSet<()>, context: &Context) {
 
 /// Names of all users.
 pub(super) fn users() -> Vec<String> {
-    (0..SINGLE + DOUBLE).map(|user| format!("p{user}")).collect()
+    (0..SINGLE + DOUBLE)
+        .map(|user| format!("p{user}"))
+        .collect()
 }

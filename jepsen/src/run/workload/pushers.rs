@@ -93,7 +93,10 @@ impl Pusher {
     fn item(&mut self, ack: &str) -> Value {
         self.made += 1;
         let id = format!("p-{}-{}", self.caller, self.made);
-        let connection = self.recent.any(&mut self.rng).filter(|_| self.rng.u8(..4) == 0);
+        let connection = self
+            .recent
+            .any(&mut self.rng)
+            .filter(|_| self.rng.u8(..4) == 0);
         let mut item = json!({ "data": { "id": id }, "ack": ack, "timeout_ms": TIMEOUT_MS });
         match connection {
             Some(connection) => item["connection"] = json!(connection),
@@ -124,22 +127,29 @@ impl Pusher {
         let key = format!("key-{}-{}", self.caller, self.made);
         let asked = json!({ "caller": self.caller, "ack": ack, "items": told });
         let (path, body) = request(items, is_batch);
-        let (first, second) = (self.service.any(&mut self.rng), self.service.any(&mut self.rng));
+        let (first, second) = (
+            self.service.any(&mut self.rng),
+            self.service.any(&mut self.rng),
+        );
         let again = self.rng.bool();
         let context = &self.context;
         let pushing = async {
             let once = send(context, &format!("{first}{path}"), &body, &key).await;
             match once {
                 // The same key identifies the same push, which is delivered only once.
-                Outcome::Info(_) if again => match send(context, &format!("{second}{path}"), &body, &key).await {
-                    // A refused repetition says nothing about the first request.
-                    Outcome::Fail(why) => Outcome::Info(why),
-                    other => other,
-                },
+                Outcome::Info(_) if again => {
+                    match send(context, &format!("{second}{path}"), &body, &key).await {
+                        // A refused repetition says nothing about the first request.
+                        Outcome::Fail(why) => Outcome::Info(why),
+                        other => other,
+                    }
+                }
                 once => once,
             }
         };
-        self.client.perform(("push", &path), asked, ANSWER_WITHIN * 3, pushing).await;
+        self.client
+            .perform(("push", &path), asked, ANSWER_WITHIN * 3, pushing)
+            .await;
     }
 }
 
@@ -156,7 +166,13 @@ fn request(mut items: Vec<Value>, is_batch: bool) -> (String, Value) {
     let path = match (body.remove("user"), body.remove("connection")) {
         (Some(Value::String(user)), _) => format!("/v1/users/{user}/push"),
         (_, connection) => {
-            format!("/v1/connections/{}/push", connection.as_ref().and_then(Value::as_str).unwrap_or_default())
+            format!(
+                "/v1/connections/{}/push",
+                connection
+                    .as_ref()
+                    .and_then(Value::as_str)
+                    .unwrap_or_default()
+            )
         }
     };
     (path, item)
@@ -164,7 +180,11 @@ fn request(mut items: Vec<Value>, is_batch: bool) -> (String, Value) {
 
 async fn send(context: &Context, url: &str, body: &Value, key: &str) -> Outcome {
     let headers = [("idempotency-key", key)];
-    match context.http.json(Method::POST, url, &headers, Some(body), ANSWER_WITHIN).await {
+    match context
+        .http
+        .json(Method::POST, url, &headers, Some(body), ANSWER_WITHIN)
+        .await
+    {
         Ok(answer) => outcome(answer.status, &answer.body),
         Err(error) if error.not_sent() => Outcome::Fail(error.to_string()),
         Err(error) => Outcome::Info(error.to_string()),
@@ -184,7 +204,12 @@ fn outcome(status: u16, body: &Value) -> Outcome {
     };
     match (status, body["error"]["code"].as_str()) {
         (200, _) if body["outcome"].is_null() => {
-            let results: Vec<Value> = body["results"].as_array().into_iter().flatten().map(one).collect();
+            let results: Vec<Value> = body["results"]
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(one)
+                .collect();
             Outcome::Ok(json!({ "results": results }))
         }
         (200, _) | (404, Some("offline")) => Outcome::Ok(json!({ "results": [one(body)] })),
@@ -200,25 +225,45 @@ mod tests {
     #[test]
     fn only_what_says_offline_is_offline() {
         let error = |code: &str| json!({ "error": { "code": code }, "as_of_revision": 7 });
-        assert_eq!(outcome(404, &error("offline")), Outcome::Ok(json!({ "results": [{ "offline": 7 }] })));
+        assert_eq!(
+            outcome(404, &error("offline")),
+            Outcome::Ok(json!({ "results": [{ "offline": 7 }] }))
+        );
         assert!(matches!(outcome(404, &Value::Null), Outcome::Info(_)));
-        assert!(matches!(outcome(503, &error("unavailable")), Outcome::Info(_)));
+        assert!(matches!(
+            outcome(503, &error("unavailable")),
+            Outcome::Info(_)
+        ));
         assert!(matches!(outcome(504, &error("timeout")), Outcome::Info(_)));
-        assert!(matches!(outcome(429, &error("rate_limited")), Outcome::Fail(_)));
-        let batch =
-            json!({ "results": [{ "outcome": "delivered", "results": [1] }, error("offline"), error("timeout")] });
+        assert!(matches!(
+            outcome(429, &error("rate_limited")),
+            Outcome::Fail(_)
+        ));
+        let batch = json!({ "results": [{ "outcome": "delivered", "results": [1] }, error("offline"), error("timeout")] });
         let results = json!([{ "results": [1] }, { "offline": 7 }, { "error": "timeout" }]);
-        assert_eq!(outcome(200, &batch), Outcome::Ok(json!({ "results": results })));
+        assert_eq!(
+            outcome(200, &batch),
+            Outcome::Ok(json!({ "results": results }))
+        );
     }
 
     #[test]
     fn requests_name_their_target_where_it_belongs() {
         let item = json!({ "data": 1, "user": "a" });
         let (path, body) = request(vec![item.clone()], false);
-        assert_eq!((path.as_str(), body), ("/v1/users/a/push", json!({ "data": 1 })));
-        let (path, _) = request(vec![json!({ "data": 1, "user": null, "connection": "c-1-2" })], false);
+        assert_eq!(
+            (path.as_str(), body),
+            ("/v1/users/a/push", json!({ "data": 1 }))
+        );
+        let (path, _) = request(
+            vec![json!({ "data": 1, "user": null, "connection": "c-1-2" })],
+            false,
+        );
         assert_eq!(path, "/v1/connections/c-1-2/push");
-        let (_, body) = request(vec![item, json!({ "user": null, "connection": "c-1-2" })], true);
+        let (_, body) = request(
+            vec![item, json!({ "user": null, "connection": "c-1-2" })],
+            true,
+        );
         assert_eq!(body["items"][1], json!({ "connection": "c-1-2" }));
     }
 }

@@ -37,16 +37,23 @@ async fn act(context: Context) {
 }
 
 async fn probe_again_and_again(context: &Context, nth: u64) {
-    let (mut client, mut rng) = (context.recorder.client(), Rng::with_seed(context.seed ^ (nth << 24)));
+    let (mut client, mut rng) = (
+        context.recorder.client(),
+        Rng::with_seed(context.seed ^ (nth << 24)),
+    );
     for round in 0_u64.. {
         if !pause(Duration::from_millis(rng.u64(0..100)), &context.stop).await {
             return;
         }
         let name = format!("probe-{nth}-{round}");
         let probing = async {
-            probe(context, &name, &mut rng).await.map_or_else(|| Outcome::Fail(String::from("no answer")), Outcome::Ok)
+            probe(context, &name, &mut rng)
+                .await
+                .map_or_else(|| Outcome::Fail(String::from("no answer")), Outcome::Ok)
         };
-        client.perform(("probe", &name), Value::Null, STEP_WITHIN * 2, probing).await;
+        client
+            .perform(("probe", &name), Value::Null, STEP_WITHIN * 2, probing)
+            .await;
     }
 }
 
@@ -54,21 +61,37 @@ async fn probe_again_and_again(context: &Context, nth: u64) {
 async fn probe(context: &Context, name: &str, rng: &mut Rng) -> Option<Value> {
     let (service, is_user) = (Service::new(context), rng.bool());
     let (_first, _) = connect(context, &format!("user={name}&topics={name}"), rng).await?;
-    let (mut second, welcome) =
-        connect(context, &format!("user={name}{}", if is_user { "" } else { "-b" }), rng).await?;
+    let (mut second, welcome) = connect(
+        context,
+        &format!("user={name}{}", if is_user { "" } else { "-b" }),
+        rng,
+    )
+    .await?;
     let mut revision = welcome["revision"].clone();
     if !is_user {
-        second.send(&json!({ "type": "subscribe", "id": 1, "topics": [name] })).await.ok()?;
+        second
+            .send(&json!({ "type": "subscribe", "id": 1, "topics": [name] }))
+            .await
+            .ok()?;
         revision = frame(&mut second, "ok").await?["revision"].take();
     }
-    let url = format!("{}/v1/{}/{name}/push", service.any(rng), if is_user { "users" } else { "topics" });
-    let answer = service.post(&url, &json!({ "data": 1, "timeout_ms": 1000 }), STEP_WITHIN).await.ok()?;
+    let url = format!(
+        "{}/v1/{}/{name}/push",
+        service.any(rng),
+        if is_user { "users" } else { "topics" }
+    );
+    let answer = service
+        .post(&url, &json!({ "data": 1, "timeout_ms": 1000 }), STEP_WITHIN)
+        .await
+        .ok()?;
     Some(json!({ "welcome": welcome, "revision": revision, "answer": answer.body }))
 }
 
 async fn connect(context: &Context, query: &str, rng: &mut Rng) -> Option<(Socket, Value)> {
     let gateway = rng.choice(context.addresses.for_clients())?;
-    let mut socket = Socket::open(&gateway.clients, &format!("/ws?{query}"), STEP_WITHIN).await.ok()?;
+    let mut socket = Socket::open(&gateway.clients, &format!("/ws?{query}"), STEP_WITHIN)
+        .await
+        .ok()?;
     let welcome = frame(&mut socket, "welcome").await?;
     Some((socket, welcome))
 }

@@ -26,9 +26,15 @@ pub(super) const REGISTER: Workload = Workload {
     about: "registers, unregisters and looks up the same few users through any process",
     proves: &["I1"],
     plan: |_| {},
-    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |context| Box::pin(settle(context)) },
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |context| Box::pin(settle(context)),
+    },
     checkers: &[wgl::check, versioned::check, |history| {
-        enough::check(history, &[("register", 200), ("unregister", 200), ("lookup", 200)])
+        enough::check(
+            history,
+            &[("register", 200), ("unregister", 200), ("lookup", 200)],
+        )
     }],
 };
 
@@ -60,7 +66,10 @@ struct Users {
 impl Users {
     fn new() -> Self {
         let now = (0..USERS).map(|number| (number, 0)).collect();
-        Self { now: Mutex::new(now), next: AtomicUsize::new(USERS) }
+        Self {
+            now: Mutex::new(now),
+            next: AtomicUsize::new(USERS),
+        }
     }
 
     fn any(&self, rng: &mut Rng) -> usize {
@@ -97,11 +106,27 @@ async fn keep_a_session(context: &Context, users: &Arc<Users>, number: u64) {
     let service = Service::new(context);
     let mut rng = Rng::with_seed(context.seed ^ (number << 32));
     let mut client = context.recorder.client();
-    let how = if number.is_multiple_of(2) { BatchMode::Numbered } else { BatchMode::Once };
+    let how = if number.is_multiple_of(2) {
+        BatchMode::Numbered
+    } else {
+        BatchMode::Once
+    };
     let gateway = format!("own-{number}");
-    while let Some(session) = Session::open(&service, &mut client, &mut rng, (&gateway, LEASE), &context.stop).await {
+    while let Some(session) = Session::open(
+        &service,
+        &mut client,
+        &mut rng,
+        (&gateway, LEASE),
+        &context.stop,
+    )
+    .await
+    {
         let mut work = JoinSet::new();
-        work.spawn(Arc::clone(&session).keep(context.recorder.clone(), rng.u64(..), context.stop.clone()));
+        work.spawn(Arc::clone(&session).keep(
+            context.recorder.clone(),
+            rng.u64(..),
+            context.stop.clone(),
+        ));
         let open = Arc::new(Mutex::new(Vec::new()));
         for _ in 0..CLIENTS_PER_SESSION {
             let mut worker = Worker {
@@ -115,7 +140,9 @@ async fn keep_a_session(context: &Context, users: &Arc<Users>, number: u64) {
             };
             let stop = context.stop.clone();
             work.spawn(async move {
-                while pause(Duration::from_millis(worker.rng.u64(PACE_MS)), &stop).await && !worker.session.is_over() {
+                while pause(Duration::from_millis(worker.rng.u64(PACE_MS)), &stop).await
+                    && !worker.session.is_over()
+                {
                     worker.act().await;
                 }
             });
@@ -144,13 +171,21 @@ impl Worker {
         match self.rng.u32(..1000) {
             0..350 => self.register(user).await,
             350..650 => self.unregister().await,
-            650..998 => self.service.look_up(&mut self.client, &name(user), &mut self.rng).await,
+            650..998 => {
+                self.service
+                    .look_up(&mut self.client, &name(user), &mut self.rng)
+                    .await
+            }
             _ => drop(self.session.end(&mut self.client, &mut self.rng).await),
         }
     }
 
     fn policy(user: usize) -> &'static str {
-        if user.is_multiple_of(2) { "multi" } else { "newest_wins" }
+        if user.is_multiple_of(2) {
+            "multi"
+        } else {
+            "newest_wins"
+        }
     }
 
     async fn register(&mut self, user: usize) {
@@ -158,11 +193,17 @@ impl Worker {
         let (name, policy, max) = (name(user), Self::policy(user), CONNECTIONS_MAX);
         let op = json!([{ "op": "register", "serial": serial, "user": name, "device": "d", "policy": policy,
             "handover": "immediate", "max": max }]);
-        let asked = json!({ "connection": self.session.connection(serial), "policy": policy, "max": max });
-        self.open.lock().expect("nobody panics while noting").push((serial, user));
+        let asked =
+            json!({ "connection": self.session.connection(serial), "policy": policy, "max": max });
+        self.open
+            .lock()
+            .expect("nobody panics while noting")
+            .push((serial, user));
         let (session, rng, how) = (Arc::clone(&self.session), &mut self.rng, self.how);
         let doing = async { registered(session.batch(rng, how, op).await) };
-        self.client.perform(("register", &name), asked, WITHIN, doing).await;
+        self.client
+            .perform(("register", &name), asked, WITHIN, doing)
+            .await;
     }
 
     /// Unregisters a random connection of the session. One in eight connections may be unregistered
@@ -174,13 +215,20 @@ impl Worker {
                 return;
             }
             let chosen = self.rng.usize(..open.len());
-            if self.rng.u32(..8) == 0 { open[chosen] } else { open.swap_remove(chosen) }
+            if self.rng.u32(..8) == 0 {
+                open[chosen]
+            } else {
+                open.swap_remove(chosen)
+            }
         };
         let op = json!([{ "op": "unregister", "serial": serial }]);
-        let asked = json!({ "connection": self.session.connection(serial), "policy": Self::policy(user) });
+        let asked =
+            json!({ "connection": self.session.connection(serial), "policy": Self::policy(user) });
         let (session, rng, how) = (Arc::clone(&self.session), &mut self.rng, self.how);
         let doing = async { unregistered(session.batch(rng, how, op).await) };
-        self.client.perform(("unregister", &name(user)), asked, WITHIN, doing).await;
+        self.client
+            .perform(("unregister", &name(user)), asked, WITHIN, doing)
+            .await;
     }
 }
 
@@ -201,9 +249,9 @@ fn registered(answer: Result<Reply, Failure>) -> Outcome {
 
 fn unregistered(answer: Result<Reply, Failure>) -> Outcome {
     match answer {
-        Ok(Reply { body, .. }) => {
-            Outcome::Ok(json!({ "existed": body["results"][0]["existed"], "revision": body["revision"] }))
-        }
+        Ok(Reply { body, .. }) => Outcome::Ok(
+            json!({ "existed": body["results"][0]["existed"], "revision": body["revision"] }),
+        ),
         Err(failure) => failure.of_write(),
     }
 }
@@ -218,7 +266,9 @@ async fn settle(context: Context) {
     let history = context.recorder.history();
     let mut users: Vec<&str> = Vec::new();
     for register in history.of("register").iter().rev() {
-        if users.len() < LAST_USERS && !users.contains(&register.invoked.key.as_deref().unwrap_or_default()) {
+        if users.len() < LAST_USERS
+            && !users.contains(&register.invoked.key.as_deref().unwrap_or_default())
+        {
             users.extend(register.invoked.key.as_deref());
         }
     }

@@ -51,7 +51,11 @@ async fn act(context: Context) {
     let mut clients = JoinSet::new();
     for nth in 0..SUBSCRIBERS {
         let mut subscriber = Subscriber::new(&context, nth);
-        clients.spawn(notify(context.clone(), subscriber.name.clone(), subscriber.rng.fork()));
+        clients.spawn(notify(
+            context.clone(),
+            subscriber.name.clone(),
+            subscriber.rng.fork(),
+        ));
         clients.spawn(subscriber.come_and_go());
     }
     for caller in 0..CALLERS {
@@ -94,7 +98,11 @@ impl Subscriber {
         while !*self.context.stop.borrow() {
             let Some(mut socket) = self.come().await else {
                 former = None;
-                pause(Duration::from_millis(self.rng.u64(20..300)), &self.context.stop).await;
+                pause(
+                    Duration::from_millis(self.rng.u64(20..300)),
+                    &self.context.stop,
+                )
+                .await;
                 continue;
             };
             drop(former.take());
@@ -105,7 +113,11 @@ impl Subscriber {
                 0 => former = Some(socket),
                 1 => {
                     drop(socket);
-                    pause(Duration::from_millis(self.rng.u64(0..2_500)), &self.context.stop).await;
+                    pause(
+                        Duration::from_millis(self.rng.u64(0..2_500)),
+                        &self.context.stop,
+                    )
+                    .await;
                 }
                 _ => drop(socket),
             }
@@ -115,7 +127,11 @@ impl Subscriber {
     async fn come(&mut self) -> Option<Socket> {
         let gateways = &self.context.addresses.gateways;
         let gateway = &gateways[self.rng.usize(..gateways.len())];
-        let back = self.token.as_ref().map(|token| format!("&resume={token}&seq={}", self.seq)).unwrap_or_default();
+        let back = self
+            .token
+            .as_ref()
+            .map(|token| format!("&resume={token}&seq={}", self.seq))
+            .unwrap_or_default();
         let path = format!("/ws?user={}&topics={}{back}", self.name, self.topic);
         let mut opened = None;
         let coming = async {
@@ -125,14 +141,21 @@ impl Subscriber {
             };
             match socket.event().await {
                 SocketEvent::Frame(welcome) if welcome["type"] == "welcome" => {
-                    opened = Some((socket, welcome["resume"].as_str().map(str::to_owned), welcome["resumed"] == true));
+                    opened = Some((
+                        socket,
+                        welcome["resume"].as_str().map(str::to_owned),
+                        welcome["resumed"] == true,
+                    ));
                     Outcome::Ok(welcome)
                 }
                 other => Outcome::Info(format!("{other:?}")),
             }
         };
         let asked = json!({ "gateway": gateway.name, "topic": self.topic, "seq": self.seq });
-        let done = self.client.perform(("return", &self.name), asked, WELCOME_WITHIN, coming).await;
+        let done = self
+            .client
+            .perform(("return", &self.name), asked, WELCOME_WITHIN, coming)
+            .await;
         let (socket, token, resumed) = opened.filter(|_| matches!(done, Outcome::Ok(_)))?;
         self.token = token;
         if !resumed {
@@ -154,14 +177,22 @@ impl Subscriber {
             self.seq = frame["seq"].as_u64().unwrap_or_default();
             let (seq, data) = (&frame["seq"], &frame["data"]);
             match data["caller"].is_null() {
-                true => self.client.observe("note", &self.name, json!({ "seq": seq, "n": data["n"] })),
+                true => {
+                    self.client
+                        .observe("note", &self.name, json!({ "seq": seq, "n": data["n"] }))
+                }
                 false => self.client.observe(
                     "news",
                     &self.name,
                     json!({ "seq": seq, "caller": data["caller"], "n": data["n"] }),
                 ),
             }
-            if self.rng.u8(..8) == 0 && socket.send(&json!({ "type": "ack", "seq": seq })).await.is_err() {
+            if self.rng.u8(..8) == 0
+                && socket
+                    .send(&json!({ "type": "ack", "seq": seq }))
+                    .await
+                    .is_err()
+            {
                 return;
             }
         }
@@ -185,7 +216,14 @@ async fn publish(context: Context, caller: u64) {
                 Err(failure) => failure.of_write(),
             }
         };
-        client.perform(("publish", &topic), json!({ "caller": caller, "n": n }), ANSWER_WITHIN * 2, pushing).await;
+        client
+            .perform(
+                ("publish", &topic),
+                json!({ "caller": caller, "n": n }),
+                ANSWER_WITHIN * 2,
+                pushing,
+            )
+            .await;
     }
 }
 
@@ -202,13 +240,19 @@ async fn notify(context: Context, user: String, mut rng: Rng) {
         }
         let url = format!("{}/v1/users/{user}/push", service.any(&mut rng));
         let pushing = async {
-            match context.http.json(Method::POST, &url, &[], Some(&body), ANSWER_WITHIN).await {
+            match context
+                .http
+                .json(Method::POST, &url, &[], Some(&body), ANSWER_WITHIN)
+                .await
+            {
                 Ok(answer) => Outcome::Ok(json!({ "n": n, "answer": answer.body })),
                 Err(error) => Outcome::Info(error.to_string()),
             }
         };
         let asked = json!({ "n": n, "url": url, "ttl_ms": body["ttl_ms"] });
-        client.perform(("notify", &user), asked, ANSWER_WITHIN * 2, pushing).await;
+        client
+            .perform(("notify", &user), asked, ANSWER_WITHIN * 2, pushing)
+            .await;
     }
 }
 

@@ -38,12 +38,31 @@ const RESIDENTS: usize = 3;
 const READERS: u64 = 3;
 
 async fn act(context: Context) {
-    let (mut clients, mut rng, addresses) = (JoinSet::new(), Rng::with_seed(context.seed), &context.addresses);
+    let (mut clients, mut rng, addresses) = (
+        JoinSet::new(),
+        Rng::with_seed(context.seed),
+        &context.addresses,
+    );
     let sender = |host: &Host| (host.name.clone(), host.api_address().to_owned());
-    let senders: Vec<_> = addresses.nodes.iter().chain(&addresses.gateways).map(sender).collect();
-    for (server, nth) in addresses.servers.iter().flat_map(|server| (0..RESIDENTS).map(move |nth| (server, nth))) {
+    let senders: Vec<_> = addresses
+        .nodes
+        .iter()
+        .chain(&addresses.gateways)
+        .map(sender)
+        .collect();
+    for (server, nth) in addresses
+        .servers
+        .iter()
+        .flat_map(|server| (0..RESIDENTS).map(move |nth| (server, nth)))
+    {
         let user = format!("resident-{}-{nth}", server.name);
-        let resident = Resident::new(user, &server.clients, &senders, &context.recorder, rng.fork());
+        let resident = Resident::new(
+            user,
+            &server.clients,
+            &senders,
+            &context.recorder,
+            rng.fork(),
+        );
         clients.spawn(resident.run(context.stop.clone()));
     }
     cache::spawn_readers(&mut clients, &context, READERS, &push::users());

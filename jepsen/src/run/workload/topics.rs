@@ -34,7 +34,11 @@ const WRITERS: usize = 5;
 const READERS: u64 = 4;
 
 /// A small number of topics, so that several sessions share one.
-const STYLE: WriterSettings = WriterSettings { users: 50, topics: 12, every: Duration::from_millis(80) };
+const STYLE: WriterSettings = WriterSettings {
+    users: 50,
+    topics: 12,
+    every: Duration::from_millis(80),
+};
 
 /// Maximum wait for an answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -62,11 +66,21 @@ async fn read(context: Context, nth: u64) {
         let topic = format!("topic-{}", rng.u64(..STYLE.topics));
         let api = service.any(&mut rng);
         let (f, key, asked, url) = if rng.bool() {
-            ("topic", topic.as_str(), json!({ "api": api }), format!("{api}/v1/topics/{topic}"))
+            (
+                "topic",
+                topic.as_str(),
+                json!({ "api": api }),
+                format!("{api}/v1/topics/{topic}"),
+            )
         } else {
             let (prefix, limit) = (if rng.bool() { "topic-1" } else { "" }, rng.u64(1..20));
             let asked = json!({ "api": api, "prefix": prefix, "limit": limit });
-            ("top", "", asked, format!("{api}/v1/topics?prefix={prefix}&limit={limit}"))
+            (
+                "top",
+                "",
+                asked,
+                format!("{api}/v1/topics?prefix={prefix}&limit={limit}"),
+            )
         };
         let reading = async {
             match service.get(&url, ANSWER_WITHIN).await {
@@ -74,6 +88,8 @@ async fn read(context: Context, nth: u64) {
                 Err(failure) => failure.of_read(),
             }
         };
-        client.perform((f, key), asked, ANSWER_WITHIN * 2, reading).await;
+        client
+            .perform((f, key), asked, ANSWER_WITHIN * 2, reading)
+            .await;
     }
 }

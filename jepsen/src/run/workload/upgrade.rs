@@ -22,12 +22,20 @@ pub(super) const UPGRADE: Workload = Workload {
         act: |context| Box::pin(act(context)),
         settle: |context| Box::pin(last_look::everywhere(context)),
     },
-    checkers: &[check::push::check, check::watch::check, check::agreement::hashes],
+    checkers: &[
+        check::push::check,
+        check::watch::check,
+        check::agreement::hashes,
+    ],
 };
 
 const WRITERS: usize = 2;
 
-const STYLE: WriterSettings = WriterSettings { users: 60, topics: 6, every: Duration::from_millis(100) };
+const STYLE: WriterSettings = WriterSettings {
+    users: 60,
+    topics: 6,
+    every: Duration::from_millis(100),
+};
 
 /// Runs the writers, the watchers, the users and their services.
 pub(super) async fn act(context: Context) {

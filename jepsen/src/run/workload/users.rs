@@ -58,7 +58,13 @@ enum ListenResult {
 
 impl User {
     /// Creates a device that numbers its sockets after `socket`.
-    pub(super) fn new(context: &Context, name: &str, device: u32, socket: u64, recent: &RecentConnections) -> Self {
+    pub(super) fn new(
+        context: &Context,
+        name: &str,
+        device: u32,
+        socket: u64,
+        recent: &RecentConnections,
+    ) -> Self {
         Self {
             context: context.clone(),
             name: name.to_owned(),
@@ -99,18 +105,30 @@ impl User {
                 match socket.event().await {
                     SocketEvent::Frame(mut frame) if frame["type"] == "welcome" => {
                         frame["socket"] = json!(number);
-                        let connection = frame["connection"].as_str().unwrap_or_default().to_owned();
-                        opened = Some(OpenSocket { socket, number, connection });
+                        let connection =
+                            frame["connection"].as_str().unwrap_or_default().to_owned();
+                        opened = Some(OpenSocket {
+                            socket,
+                            number,
+                            connection,
+                        });
                         return Outcome::Ok(frame);
                     }
-                    SocketEvent::Frame(frame) if frame["type"] == "goodbye" => return Outcome::Info(frame.to_string()),
+                    SocketEvent::Frame(frame) if frame["type"] == "goodbye" => {
+                        return Outcome::Info(frame.to_string());
+                    }
                     SocketEvent::Frame(_) => {}
-                    SocketEvent::Closed(code) => return Outcome::Info(format!("closed with {code:?}")),
+                    SocketEvent::Closed(code) => {
+                        return Outcome::Info(format!("closed with {code:?}"));
+                    }
                 }
             }
         };
         let asked = json!({ "gateway": gateway.name, "device": self.device, "socket": number });
-        let done = self.client.perform(("connect", &self.name), asked, WELCOME_WITHIN, coming).await;
+        let done = self
+            .client
+            .perform(("connect", &self.name), asked, WELCOME_WITHIN, coming)
+            .await;
         opened.filter(|_| matches!(done, Outcome::Ok(_)))
     }
 
@@ -118,12 +136,18 @@ impl User {
     async fn stay(&mut self, mut open: OpenSocket) {
         self.recent.add(&open.connection);
         // Some stays are so long that the gateway may lose its session and get a new one.
-        let stay_ms = if self.rng.u8(..4) == 0 { 5_000..20_000 } else { 200..4_000 };
+        let stay_ms = if self.rng.u8(..4) == 0 {
+            5_000..20_000
+        } else {
+            200..4_000
+        };
         let until = Instant::now() + Duration::from_millis(self.rng.u64(stay_ms));
         while Instant::now() < until && !*self.context.stop.borrow() {
             let next = until.min(Instant::now() + BARRIER_EVERY);
             let listening = listen(&mut open, &self.ears, &self.name, None);
-            let listened = tokio::time::timeout_at(next, listening).await.unwrap_or(ListenResult::LongEnough);
+            let listened = tokio::time::timeout_at(next, listening)
+                .await
+                .unwrap_or(ListenResult::LongEnough);
             if listened == ListenResult::Ended || !self.barrier(&mut open).await {
                 return;
             }
@@ -142,7 +166,11 @@ impl User {
             let question = format!("barrier-{}", open.number);
             // The gateway refuses this unknown type, and the refusal is in order with all other
             // frames.
-            if let Err(why) = open.socket.send(&json!({ "type": "barrier", "id": question })).await {
+            if let Err(why) = open
+                .socket
+                .send(&json!({ "type": "barrier", "id": question }))
+                .await
+            {
                 return Outcome::Fail(why.to_string());
             }
             match listen(open, ears, name, Some(&question)).await {
@@ -150,13 +178,21 @@ impl User {
                 other => Outcome::Fail(format!("{other:?}")),
             }
         };
-        let done = self.client.perform(("barrier", name), asked, BARRIER_WITHIN, asking).await;
+        let done = self
+            .client
+            .perform(("barrier", name), asked, BARRIER_WITHIN, asking)
+            .await;
         matches!(done, Outcome::Ok(_))
     }
 }
 
 /// Records frames until the socket is closed or the answer to `question` arrives.
-async fn listen(open: &mut OpenSocket, ears: &Client, user: &str, question: Option<&str>) -> ListenResult {
+async fn listen(
+    open: &mut OpenSocket,
+    ears: &Client,
+    user: &str,
+    question: Option<&str>,
+) -> ListenResult {
     loop {
         let frame = match open.socket.event().await {
             SocketEvent::Frame(frame) => frame,
@@ -165,13 +201,20 @@ async fn listen(open: &mut OpenSocket, ears: &Client, user: &str, question: Opti
         match frame["type"].as_str() {
             Some("push") => {
                 let (id, message) = (&frame["data"]["id"], &frame["id"]);
-                let (connection, granted, seq) = (&open.connection, &frame["granted"], &frame["seq"]);
+                let (connection, granted, seq) =
+                    (&open.connection, &frame["granted"], &frame["seq"]);
                 let told = json!({ "socket": open.number, "connection": connection, "id": id, "message": message,
                     "granted": granted, "seq": seq });
                 ears.observe("frame", user, told);
                 // The frame is recorded before the acknowledgement, so that a confirmed push is
                 // always in the history.
-                if frame["ack"] == true && open.socket.send(&json!({ "type": "ack", "seq": seq })).await.is_err() {
+                if frame["ack"] == true
+                    && open
+                        .socket
+                        .send(&json!({ "type": "ack", "seq": seq }))
+                        .await
+                        .is_err()
+                {
                     return ListenResult::Ended;
                 }
             }
@@ -181,7 +224,9 @@ async fn listen(open: &mut OpenSocket, ears: &Client, user: &str, question: Opti
                     "granted": frame["granted"], "revision": frame["revision"] });
                 ears.observe("frame", user, told);
             }
-            _ if question.is_some_and(|question| frame["re"] == question) => return ListenResult::Answered,
+            _ if question.is_some_and(|question| frame["re"] == question) => {
+                return ListenResult::Answered;
+            }
             _ => {}
         }
     }

@@ -31,7 +31,11 @@ const WATCHERS: usize = 6;
 
 /// A large number of users, so that users come online and go offline often, and some have several
 /// connections.
-const STYLE: WriterSettings = WriterSettings { users: 120, topics: 6, every: Duration::from_millis(60) };
+const STYLE: WriterSettings = WriterSettings {
+    users: 120,
+    topics: 6,
+    every: Duration::from_millis(60),
+};
 
 async fn act(context: Context) {
     let mut clients = JoinSet::new();
@@ -47,9 +51,17 @@ async fn act(context: Context) {
 }
 
 /// Starts `all` watchers of all changes, and `anything` watchers with random requests.
-pub(super) fn spawn_watchers(clients: &mut JoinSet<()>, context: &Context, all: usize, anything: usize) {
+pub(super) fn spawn_watchers(
+    clients: &mut JoinSet<()>,
+    context: &Context,
+    all: usize,
+    anything: usize,
+) {
     let newest = NewestRevision::default();
-    for (count, taste, name) in [(all, WatchScope::All, "anchor"), (anything, WatchScope::Anything, "watcher")] {
+    for (count, taste, name) in [
+        (all, WatchScope::All, "anchor"),
+        (anything, WatchScope::Anything, "watcher"),
+    ] {
         for nth in 1..=count {
             clients.spawn(Watcher::new(context, &format!("{name}-{nth}"), taste, &newest).watch());
         }

@@ -63,8 +63,15 @@ struct WatchRequest {
 
 impl Watcher {
     /// Creates a watcher that starts before the first change.
-    pub(super) fn new(context: &Context, name: &str, taste: WatchScope, newest: &NewestRevision) -> Self {
-        let seed = name.bytes().fold(context.seed, |seed, byte| seed.wrapping_mul(31).wrapping_add(byte.into()));
+    pub(super) fn new(
+        context: &Context,
+        name: &str,
+        taste: WatchScope,
+        newest: &NewestRevision,
+    ) -> Self {
+        let seed = name.bytes().fold(context.seed, |seed, byte| {
+            seed.wrapping_mul(31).wrapping_add(byte.into())
+        });
         Self {
             context: context.clone(),
             name: name.to_owned(),
@@ -81,7 +88,11 @@ impl Watcher {
         while !*self.context.stop.borrow() {
             let plan = self.plan();
             if !self.stream(plan).await {
-                pause(Duration::from_millis(self.rng.u64(20..150)), &self.context.stop).await;
+                pause(
+                    Duration::from_millis(self.rng.u64(20..150)),
+                    &self.context.stop,
+                )
+                .await;
             }
         }
     }
@@ -92,7 +103,14 @@ impl Watcher {
         while self.at < (revision, ALL) && Instant::now() < until {
             let end = until.min(Instant::now() + Duration::from_secs(6));
             let (api, from) = (api.to_owned(), Some(self.at));
-            let plan = WatchRequest { api, from, filter: json!({}), events: false, until: end, slow: None };
+            let plan = WatchRequest {
+                api,
+                from,
+                filter: json!({}),
+                events: false,
+                until: end,
+                slow: None,
+            };
             if !self.stream(plan).await {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -106,12 +124,22 @@ impl Watcher {
         let until = Instant::now() + Duration::from_millis(rng.u64(800..8_000));
         let events = rng.bool();
         if self.taste == WatchScope::All {
-            return WatchRequest { api, from: Some(self.at), filter: json!({}), events, until, slow: None };
+            return WatchRequest {
+                api,
+                from: Some(self.at),
+                filter: json!({}),
+                events,
+                until,
+                slow: None,
+            };
         }
         let from = match rng.u8(..10) {
             0 => None,
             1..=3 => {
-                let revision = self.newest.load(Ordering::Relaxed).saturating_add_signed(rng.i64(AROUND));
+                let revision = self
+                    .newest
+                    .load(Ordering::Relaxed)
+                    .saturating_add_signed(rng.i64(AROUND));
                 Some((revision, if rng.bool() { ALL } else { rng.u32(..4) }))
             }
             _ => Some(self.at),
@@ -124,7 +152,14 @@ impl Watcher {
             _ => json!({}),
         };
         let slow = (rng.u8(..6) == 0).then(|| Duration::from_millis(rng.u64(2..40)));
-        WatchRequest { api, from, filter, events, until, slow }
+        WatchRequest {
+            api,
+            from,
+            filter,
+            events,
+            until,
+            slow,
+        }
     }
 
     /// Reads one stream, and returns whether the process opened it.
@@ -136,8 +171,13 @@ impl Watcher {
         let within = plan.until.duration_since(Instant::now()) + MARGIN;
         let (context, newest) = (self.context.clone(), Arc::clone(&self.newest));
         let watching = watching(&context, &plan, &newest);
-        let outcome = self.client.perform(("watch", &self.name), asked, within, watching).await;
-        let Outcome::Ok(result) = outcome else { return false };
+        let outcome = self
+            .client
+            .perform(("watch", &self.name), asked, within, watching)
+            .await;
+        let Outcome::Ok(result) = outcome else {
+            return false;
+        };
         if let Some(oldest) = result["compacted"]["oldest_revision"].as_u64() {
             // Another process may retain more changes. A watcher that always asked for the same
             // position could be refused forever.
@@ -148,7 +188,9 @@ impl Watcher {
             }
             return false;
         }
-        let last = result["lines"].as_array().and_then(|lines| lines.iter().filter_map(place).max());
+        let last = result["lines"]
+            .as_array()
+            .and_then(|lines| lines.iter().filter_map(place).max());
         // Changes that the filter omitted up to this position are not requested again.
         self.at = last.or(plan.from).unwrap_or(self.at);
         true
@@ -157,11 +199,19 @@ impl Watcher {
 
 async fn watching(context: &Context, plan: &WatchRequest, newest: &NewestRevision) -> Outcome {
     let url = url(plan);
-    let form = if plan.events { "text/event-stream" } else { "application/x-ndjson" };
+    let form = if plan.events {
+        "text/event-stream"
+    } else {
+        "application/x-ndjson"
+    };
     let last = plan.from.filter(|_| plan.events).map(mark);
     let mut headers = vec![("accept", form)];
     headers.extend(last.as_deref().map(|last| ("last-event-id", last)));
-    let stream = match context.http.stream(&url, &headers, HEAD_WITHIN, MARGIN * 2).await {
+    let stream = match context
+        .http
+        .stream(&url, &headers, HEAD_WITHIN, MARGIN * 2)
+        .await
+    {
         Ok(stream) => stream,
         Err(error) => return Outcome::Fail(error.to_string()),
     };
@@ -190,7 +240,11 @@ fn url(plan: &WatchRequest) -> String {
         query.push(format!("from_revision={}", mark(from)));
     }
     for name in ["user", "prefix"] {
-        query.extend(plan.filter[name].as_str().map(|value| format!("{name}={value}")));
+        query.extend(
+            plan.filter[name]
+                .as_str()
+                .map(|value| format!("{name}={value}")),
+        );
     }
     if let Some(types) = plan.filter["types"].as_array() {
         let types: Vec<&str> = types.iter().filter_map(Value::as_str).collect();
@@ -200,7 +254,12 @@ fn url(plan: &WatchRequest) -> String {
 }
 
 /// Reads lines until the planned end, an error, the end of the stream, or the stop of the clients.
-async fn read(context: &Context, mut stream: ResponseStream, plan: &WatchRequest, newest: &NewestRevision) -> Outcome {
+async fn read(
+    context: &Context,
+    mut stream: ResponseStream,
+    plan: &WatchRequest,
+    newest: &NewestRevision,
+) -> Outcome {
     let mut lines = WatchLines::default();
     let mut stop = context.stop.clone();
     let stopping = *stop.borrow();
@@ -230,7 +289,11 @@ async fn read(context: &Context, mut stream: ResponseStream, plan: &WatchRequest
             newest.fetch_max(revision, Ordering::Relaxed);
         }
         if let Some(slow) = plan.slow {
-            let stall = if lines.whole.len() == 20 { slow * 50 } else { slow };
+            let stall = if lines.whole.len() == 20 {
+                slow * 50
+            } else {
+                slow
+            };
             tokio::time::sleep(stall).await;
         }
     };
@@ -309,18 +372,27 @@ mod tests {
         ] {
             events.take(line.as_bytes());
         }
-        assert_eq!(events.whole, [json!({ "revision": 7, "n": 0, "id": "7.0" })]);
+        assert_eq!(
+            events.whole,
+            [json!({ "revision": 7, "n": 0, "id": "7.0" })]
+        );
         let mut refused = WatchLines::default();
         for line in ["event: error", "data: {\"error\":{}}", ""] {
             refused.take(line.as_bytes());
         }
-        assert_eq!((refused.whole.len(), refused.error), (0, Some(json!({ "error": {} }))));
+        assert_eq!(
+            (refused.whole.len(), refused.error),
+            (0, Some(json!({ "error": {} })))
+        );
         let mut lines = WatchLines::default();
         for line in ["{\"revision\":7,\"n\":0}", "", "{\"revision\":7,\"n\":"] {
             lines.take(line.as_bytes());
         }
         assert_eq!(lines.whole, [json!({ "revision": 7, "n": 0 })]);
         lines.take(b"{}");
-        assert_eq!(lines.whole[1]["not_json"], "{\"revision\":7,\"n\":", "more came after it, so it was not the end");
+        assert_eq!(
+            lines.whole[1]["not_json"], "{\"revision\":7,\"n\":",
+            "more came after it, so it was not the end"
+        );
     }
 }

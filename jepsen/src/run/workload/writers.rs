@@ -53,7 +53,9 @@ pub(super) struct Writer {
 impl Writer {
     /// Creates a writer; its name must be unique.
     pub(super) fn new(context: &Context, name: &str, style: WriterSettings) -> Self {
-        let seed = name.bytes().fold(context.seed, |seed, byte| seed.wrapping_mul(37).wrapping_add(byte.into()));
+        let seed = name.bytes().fold(context.seed, |seed, byte| {
+            seed.wrapping_mul(37).wrapping_add(byte.into())
+        });
         Self {
             context: context.clone(),
             name: name.to_owned(),
@@ -74,7 +76,9 @@ impl Writer {
         let mut round = 0;
         while !self.stopped() {
             round += 1;
-            let Some(session) = self.open(round, LEASE).await else { continue };
+            let Some(session) = self.open(round, LEASE).await else {
+                continue;
+            };
             let mut held = Vec::new();
             for _ in 0..self.rng.u32(40..200) {
                 let every = self.style.every.mul_f64(self.rng.f64() * 2.0);
@@ -94,7 +98,9 @@ impl Writer {
             round += 1;
             let expires = self.rng.u8(..3) == 0;
             let lease = if expires { SHORT_LEASE } else { LEASE };
-            let Some(session) = self.open(round, lease).await else { continue };
+            let Some(session) = self.open(round, lease).await else {
+                continue;
+            };
             let first = session.serials(CROWD);
             let register = |serial| json!({ "op": "register", "serial": serial, "user": format!("{}-{round}-{serial}", self.name) });
             let mut ops: Vec<Value> = (first..first + CROWD).map(register).collect();
@@ -102,29 +108,42 @@ impl Writer {
                 ops.push(json!({ "op": "join", "topics": [self.topic(), self.topic()] }));
             }
             self.batch(&session, ops).await;
-            pause(Duration::from_millis(self.rng.u64(200..2_000)), &self.context.stop).await;
+            pause(
+                Duration::from_millis(self.rng.u64(200..2_000)),
+                &self.context.stop,
+            )
+            .await;
             if expires && !self.stopped() {
                 self.keepers.abort_all();
             } else {
                 self.end(&session).await;
             }
-            pause(Duration::from_millis(self.rng.u64(500..3_000)), &self.context.stop).await;
+            pause(
+                Duration::from_millis(self.rng.u64(500..3_000)),
+                &self.context.stop,
+            )
+            .await;
         }
     }
 
     async fn open(&mut self, round: u64, lease: Duration) -> Option<Arc<Session>> {
         let (stop, name) = (self.context.stop.clone(), format!("{}-{round}", self.name));
         let named = (name.as_str(), lease);
-        let session = Session::open(&self.service, &mut self.client, &mut self.rng, named, &stop).await?;
+        let session =
+            Session::open(&self.service, &mut self.client, &mut self.rng, named, &stop).await?;
         let seed = self.rng.u64(..);
-        self.keepers.spawn(Arc::clone(&session).keep(self.context.recorder.clone(), seed, stop));
+        self.keepers
+            .spawn(Arc::clone(&session).keep(self.context.recorder.clone(), seed, stop));
         Some(session)
     }
 
     /// Ends a session, with at most five attempts while the outcome is unknown.
     async fn end(&mut self, session: &Session) {
         for _ in 0..5 {
-            if !matches!(session.end(&mut self.client, &mut self.rng).await, Outcome::Info(_)) {
+            if !matches!(
+                session.end(&mut self.client, &mut self.rng).await,
+                Outcome::Info(_)
+            ) {
                 break;
             }
         }
@@ -140,15 +159,22 @@ impl Writer {
         let mut ops = Vec::new();
         let mut leaving = BTreeSet::new();
         for _ in 0..self.rng.usize(1..=5) {
-            let free: Vec<u64> = held.iter().copied().filter(|serial| !leaving.contains(serial)).collect();
+            let free: Vec<u64> = held
+                .iter()
+                .copied()
+                .filter(|serial| !leaving.contains(serial))
+                .collect();
             let one_of = |rng: &mut Rng| free[rng.usize(..free.len())];
             let dice = self.rng.u8(..10);
             if self.style.topics > 0 && dice < 5 {
                 let topics: Vec<String> = (0..self.rng.u8(1..=3)).map(|_| self.topic()).collect();
                 ops.push(json!({ "op": if self.rng.bool() { "join" } else { "leave" }, "topics": topics }));
-            } else if free.is_empty() || (dice < 8 && held.len() < HELD_MAX && self.rng.u8(..10) < 6) {
+            } else if free.is_empty()
+                || (dice < 8 && held.len() < HELD_MAX && self.rng.u8(..10) < 6)
+            {
                 let user = format!("user-{}", self.rng.u64(..self.style.users));
-                let mut op = json!({ "op": "register", "serial": session.serials(1), "user": user });
+                let mut op =
+                    json!({ "op": "register", "serial": session.serials(1), "user": user });
                 if self.rng.bool() {
                     op["device"] = json!(format!("d{}", self.rng.u8(..3)));
                 }
@@ -159,15 +185,24 @@ impl Writer {
                 ops.push(json!({ "op": "unregister", "serial": serial }));
             } else {
                 let serial = one_of(&mut self.rng);
-                ops.push(json!({ "op": "meta", "serial": serial, "meta": { "v": self.rng.u16(..) } }));
+                ops.push(
+                    json!({ "op": "meta", "serial": serial, "meta": { "v": self.rng.u16(..) } }),
+                );
             }
         }
         let results = self.batch(session, ops.clone()).await;
         // After an unknown outcome the connection stays in the list, because unregistering a
         // missing one does no harm.
         held.retain(|serial| !leaving.contains(serial));
-        for (nth, op) in ops.iter().enumerate().filter(|(_, op)| op["op"] == "register") {
-            if results.as_ref().is_none_or(|results| results[nth]["ok"] == true) {
+        for (nth, op) in ops
+            .iter()
+            .enumerate()
+            .filter(|(_, op)| op["op"] == "register")
+        {
+            if results
+                .as_ref()
+                .is_none_or(|results| results[nth]["ok"] == true)
+            {
                 held.extend(op["serial"].as_u64());
             }
         }
@@ -178,12 +213,21 @@ impl Writer {
         let asked = json!({ "epoch": session.epoch, "ops": ops });
         let (name, rng) = (session.name(), &mut self.rng);
         let batching = async {
-            match session.batch(rng, BatchMode::Numbered, Value::Array(ops)).await {
+            match session
+                .batch(rng, BatchMode::Numbered, Value::Array(ops))
+                .await
+            {
                 Ok(Reply { body, .. }) => Outcome::Ok(body),
-                Err(failure @ (Failure::Refused { .. } | Failure::Unknown(_))) => failure.of_write(),
+                Err(failure @ (Failure::Refused { .. } | Failure::Unknown(_))) => {
+                    failure.of_write()
+                }
             }
         };
-        match self.client.perform(("batch", &name), asked, BATCH_WITHIN, batching).await {
+        match self
+            .client
+            .perform(("batch", &name), asked, BATCH_WITHIN, batching)
+            .await
+        {
             Outcome::Ok(body) => Some(body["results"].clone()),
             Outcome::Fail(_) => Some(Value::Null),
             Outcome::Info(_) => None,

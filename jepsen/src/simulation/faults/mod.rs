@@ -53,8 +53,19 @@ impl Faults {
         let slow = rng.bool();
         let pause = if slow { (800, 5000) } else { (100, 2000) };
         let opening = (has_servers && !strands_leader).then_some(Opening::KilledServer);
-        let next = if opening.is_some() { servers::FIRST } else { Duration::from_secs(4) };
-        Self { rng, next, undoing: Vec::new(), pause, strands_leader, opening }
+        let next = if opening.is_some() {
+            servers::FIRST
+        } else {
+            Duration::from_secs(4)
+        };
+        Self {
+            rng,
+            next,
+            undoing: Vec::new(),
+            pause,
+            strands_leader,
+            opening,
+        }
     }
 
     fn soon(&mut self, (least, most): (u64, u64)) -> Duration {
@@ -80,7 +91,9 @@ impl Faults {
 
     /// Undoes due faults.
     pub(super) fn undo_due(&mut self, cluster: &mut Cluster, checks: &mut Checks, now: Duration) {
-        let (due, later) = std::mem::take(&mut self.undoing).into_iter().partition(|(at, _)| *at <= now);
+        let (due, later) = std::mem::take(&mut self.undoing)
+            .into_iter()
+            .partition(|(at, _)| *at <= now);
         self.undoing = later;
         for (_, undo) in due {
             undo_one(cluster, checks, &undo, now);
@@ -118,7 +131,11 @@ impl Faults {
             _ => node,
         };
         // Without partial failures, the range stays the same, so that old seeds give the same runs.
-        let kinds = if checks.availability.is_some() { 36 } else { 24 };
+        let kinds = if checks.availability.is_some() {
+            36
+        } else {
+            24
+        };
         match self.rng.u32(0..kinds) {
             0..=2 => self.crash_node(cluster, checks, node, now),
             3 => self.cut_all_power(cluster, checks, now),
@@ -162,7 +179,13 @@ impl Faults {
         checks.disturbed = now;
     }
 
-    fn freeze_node(&mut self, cluster: &mut Cluster, checks: &mut Checks, at: usize, now: Duration) {
+    fn freeze_node(
+        &mut self,
+        cluster: &mut Cluster,
+        checks: &mut Checks,
+        at: usize,
+        now: Duration,
+    ) {
         let seat = &mut cluster.nodes[at];
         if !seat.machine.runs() || seat.machine.frozen {
             return;
@@ -182,7 +205,9 @@ impl Faults {
         }
         seat.machine.frozen = true;
         seat.silent_since = Some(now);
-        cluster.book.note(format!("gateway gw-{} is frozen", at + 1));
+        cluster
+            .book
+            .note(format!("gateway gw-{} is frozen", at + 1));
         cluster.book.count("gateways frozen");
         let until = now + self.soon((200, 8000));
         self.undoing.push((until, Undo::ThawGateway(at)));
@@ -198,10 +223,18 @@ impl Faults {
             let from = self.rng.usize(0..nodes);
             links.extend((0..nodes).filter(|to| *to != from).map(|to| (from, to)));
         } else {
-            let gateways = if self.rng.bool() { cluster.gateways.len() + cluster.servers.len() } else { 0 };
+            let gateways = if self.rng.bool() {
+                cluster.gateways.len() + cluster.servers.len()
+            } else {
+                0
+            };
             let side: Vec<bool> = (0..nodes + gateways).map(|_| self.rng.bool()).collect();
             for from in 0..side.len() {
-                links.extend((0..side.len()).filter(|to| side[from] != side[*to]).map(|to| (from, to)));
+                links.extend(
+                    (0..side.len())
+                        .filter(|to| side[from] != side[*to])
+                        .map(|to| (from, to)),
+                );
             }
         }
         checks.disturbed = now;
@@ -215,7 +248,10 @@ impl Faults {
         let (nodes, gateways) = (cluster.nodes.len(), cluster.gateways.len());
         let stranded = [leader, nodes + self.rng.usize(0..gateways)];
         let others = (0..nodes + gateways).filter(|host| !stranded.contains(host));
-        let links = others.flat_map(|other| stranded.map(|host| [(host, other), (other, host)])).flatten().collect();
+        let links = others
+            .flat_map(|other| stranded.map(|host| [(host, other), (other, host)]))
+            .flatten()
+            .collect();
         checks.disturbed = now;
         cluster.book.count("partitions");
         self.next = now + ALONE;
@@ -227,7 +263,12 @@ impl Faults {
         let (from, to) = (self.rng.u32(0..3) != 0, self.rng.u32(0..3) != 0);
         let mut links = Vec::new();
         for node in 0..cluster.nodes.len() {
-            links.extend([(from, (host, node)), (to, (node, host))].iter().filter(|(cut, _)| *cut).map(|(_, l)| *l));
+            links.extend(
+                [(from, (host, node)), (to, (node, host))]
+                    .iter()
+                    .filter(|(cut, _)| *cut)
+                    .map(|(_, l)| *l),
+            );
         }
         cluster.book.count("gateways cut off");
         self.cut(cluster, links, CUT_MS, now);
@@ -235,7 +276,13 @@ impl Faults {
 
     /// Breaks the link between the leader and one gateway, or between two nodes, in one or both
     /// directions. Both processes still reach all others.
-    fn cut_pair(&mut self, cluster: &mut Cluster, checks: &mut Checks, (node, gateway): (usize, usize), now: Duration) {
+    fn cut_pair(
+        &mut self,
+        cluster: &mut Cluster,
+        checks: &mut Checks,
+        (node, gateway): (usize, usize),
+        now: Duration,
+    ) {
         let nodes = cluster.nodes.len();
         let leader = cluster.leader().map_or(node, |(leader, _)| leader);
         let (node, other) = match self.rng.bool() {
@@ -258,7 +305,13 @@ impl Faults {
         self.cut(cluster, links, (alone_ms, alone_ms + 2_000), now);
     }
 
-    fn cut(&mut self, cluster: &mut Cluster, links: Vec<(usize, usize)>, lasts_ms: (u64, u64), now: Duration) {
+    fn cut(
+        &mut self,
+        cluster: &mut Cluster,
+        links: Vec<(usize, usize)>,
+        lasts_ms: (u64, u64),
+        now: Duration,
+    ) {
         for (from, to) in &links {
             cluster.network.set_cut(*from, *to, true);
         }
@@ -274,7 +327,9 @@ impl Faults {
         };
         cluster.set_flush(at, pace);
         checks.disturbed = now;
-        cluster.book.note(format!("the disk of node {} takes {pace:?}", at + 1));
+        cluster
+            .book
+            .note(format!("the disk of node {} takes {pace:?}", at + 1));
         cluster.book.count("slow disks");
         let until = now + self.soon((500, 6000));
         self.undoing.push((until, Undo::Disk(at)));
@@ -287,7 +342,9 @@ impl Faults {
         cluster.disk(at).set_failing(true);
         cluster.unwell.insert(at);
         checks.disturbed = now;
-        cluster.book.note(format!("the disk of node {} fails", at + 1));
+        cluster
+            .book
+            .note(format!("the disk of node {} fails", at + 1));
         cluster.book.count("failed disks");
     }
 
@@ -313,23 +370,31 @@ impl Faults {
         if self.rng.bool() {
             cluster.nodes[node].ask_to_stop();
             checks.disturbed = now;
-            cluster.book.note(format!("node {} is asked to stop", node + 1));
+            cluster
+                .book
+                .note(format!("node {} is asked to stop", node + 1));
         } else {
             cluster.gateways[gateway].ask_to_stop();
-            cluster.book.note(format!("gateway gw-{} is asked to stop", gateway + 1));
+            cluster
+                .book
+                .note(format!("gateway gw-{} is asked to stop", gateway + 1));
         }
         cluster.book.count("stops in order");
     }
 
     fn hand_over(&mut self, cluster: &mut Cluster, checks: &mut Checks, now: Duration) {
-        let Some((at, _)) = cluster.leader() else { return };
+        let Some((at, _)) = cluster.leader() else {
+            return;
+        };
         let seat = &cluster.nodes[at];
         if seat.machine.frozen {
             return;
         }
         let Some(probe) = seat.probe() else { return };
         checks.disturbed = now;
-        cluster.book.note(format!("node {} is asked to hand over", at + 1));
+        cluster
+            .book
+            .note(format!("node {} is asked to hand over", at + 1));
         cluster.book.count("hand-overs");
         seat.machine.begin(|runtime| {
             runtime.spawn(async move { probe.hand_over(Duration::from_secs(1)).await });
@@ -341,17 +406,25 @@ impl Faults {
         let (one, other) = (self.rng.usize(0..all), self.rng.usize(0..all));
         cluster.network.reset(one, other);
         checks.disturbed = now;
-        cluster.book.note(format!("streams between machines {one} and {other} are reset"));
+        cluster.book.note(format!(
+            "streams between machines {one} and {other} are reset"
+        ));
         cluster.book.count("resets");
     }
 
     fn storm(&mut self, cluster: &mut Cluster, checks: &mut Checks, now: Duration) {
         let worst = self.rng.u64(20..250);
         let delay = (Duration::from_millis(1), Duration::from_millis(worst));
-        let weather = LinkDelays { delay, late_one_in: 20, late_by: Duration::from_millis(400) };
+        let weather = LinkDelays {
+            delay,
+            late_one_in: 20,
+            late_by: Duration::from_millis(400),
+        };
         cluster.set_weather(Some(weather));
         checks.disturbed = now;
-        cluster.book.note(format!("everything takes up to {worst} ms on its way"));
+        cluster
+            .book
+            .note(format!("everything takes up to {worst} ms on its way"));
         cluster.book.count("storms");
         let until = now + self.soon((500, 5000));
         self.undoing.push((until, Undo::Weather));
@@ -366,7 +439,9 @@ impl Faults {
         };
         machine.wall_ahead_ms = ahead_ms;
         let name = machine.name.clone();
-        cluster.book.note(format!("the wall clock of {name} is set to {ahead_ms} ms"));
+        cluster
+            .book
+            .note(format!("the wall clock of {name} is set to {ahead_ms} ms"));
         cluster.book.count("clock jumps");
     }
 }
@@ -385,7 +460,9 @@ fn undo_one(cluster: &mut Cluster, checks: &mut Checks, undo: &Undo, now: Durati
             cluster.start_node(*at, now);
             checks.disturbed = now;
         }
-        Undo::StartGateway(at) if !cluster.gateways[*at].machine.runs() => cluster.start_gateway(*at, now),
+        Undo::StartGateway(at) if !cluster.gateways[*at].machine.runs() => {
+            cluster.start_gateway(*at, now)
+        }
         Undo::StartNode(_) | Undo::StartGateway(_) => {}
         Undo::StartServer(at) => cluster.start_server(*at, now),
         Undo::ThawNode(at) => {

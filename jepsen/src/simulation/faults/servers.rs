@@ -23,13 +23,21 @@ impl Faults {
         match opening {
             Opening::KilledServer => {
                 self.crash_server(cluster, 0, true, now);
-                (self.opening, self.next) = (Some(Opening::LostCarrier), now + Duration::from_secs(1));
+                (self.opening, self.next) =
+                    (Some(Opening::LostCarrier), now + Duration::from_secs(1));
             }
-            Opening::LostCarrier => self.lose_carrier(cluster, cluster.servers.len() - 1, true, now),
+            Opening::LostCarrier => {
+                self.lose_carrier(cluster, cluster.servers.len() - 1, true, now)
+            }
         }
     }
 
-    pub(super) fn strike_server(&mut self, cluster: &mut Cluster, checks: &mut Checks, now: Duration) {
+    pub(super) fn strike_server(
+        &mut self,
+        cluster: &mut Cluster,
+        checks: &mut Checks,
+        now: Duration,
+    ) {
         let at = self.rng.usize(..cluster.servers.len());
         let (powered, is_alone) = (self.rng.u8(..3) > 0, self.rng.u8(..4) == 0);
         match self.rng.u8(..9) {
@@ -61,7 +69,9 @@ impl Faults {
             return;
         }
         (seat.machine.frozen, seat.silent_since) = (true, Some(now));
-        cluster.book.note(format!("{} is frozen", seat.machine.name));
+        cluster
+            .book
+            .note(format!("{} is frozen", seat.machine.name));
         cluster.book.count("servers frozen");
         let until = now + self.soon((200, 8000));
         self.undoing.push((until, Undo::ThawServer(at)));
@@ -70,7 +80,9 @@ impl Faults {
     /// Kills, freezes or stops the carrier of a server, or cuts it off from the nodes or from that
     /// server.
     fn lose_carrier(&mut self, cluster: &mut Cluster, at: usize, is_alone: bool, now: Duration) {
-        let Some(carrier) = cluster.carrier_of(at) else { return };
+        let Some(carrier) = cluster.carrier_of(at) else {
+            return;
+        };
         cluster.book.count("carriers lost");
         if is_alone {
             self.next = now + ALONE;
@@ -82,7 +94,9 @@ impl Faults {
             3 => self.cut_server(cluster, at, &[carrier], now),
             _ => {
                 cluster.gateways[carrier].ask_to_stop();
-                cluster.book.note(format!("gateway gw-{} is asked to stop", carrier + 1));
+                cluster
+                    .book
+                    .note(format!("gateway gw-{} is asked to stop", carrier + 1));
             }
         }
     }
@@ -92,17 +106,25 @@ impl Faults {
         let server = cluster.servers[at].machine.host;
         let directions = [0..1, 1..2, 0..2, 0..2][self.rng.usize(..4)].clone();
         let hosts = gateways.iter().map(|at| cluster.gateways[*at].machine.host);
-        let links = hosts.flat_map(|host| [(server, host), (host, server)][directions.clone()].to_vec()).collect();
+        let links = hosts
+            .flat_map(|host| [(server, host), (host, server)][directions.clone()].to_vec())
+            .collect();
         self.cut(cluster, links, CUT_MS, now);
     }
 }
 
 /// Resets the stream of a server, which then has 250 ms to attach again.
 fn reset_stream(cluster: &Cluster, checks: &mut Checks, at: usize, now: Duration) {
-    let Some(carrier) = cluster.carrier_of(at) else { return };
+    let Some(carrier) = cluster.carrier_of(at) else {
+        return;
+    };
     let server = &cluster.servers[at].machine;
-    cluster.network.reset(server.host, cluster.gateways[carrier].machine.host);
+    cluster
+        .network
+        .reset(server.host, cluster.gateways[carrier].machine.host);
     checks.disturbed = now;
-    cluster.book.note(format!("the stream of {} is reset", server.name));
+    cluster
+        .book
+        .note(format!("the stream of {} is reset", server.name));
     cluster.book.count("resets");
 }

@@ -40,7 +40,9 @@ struct LogContents {
 /// Checks that everything acknowledged is found as it was written, or that the log does not open:
 /// damage is never passed over. Writes that were not acknowledged may be missing at the end.
 pub(crate) fn files(data: &[u8]) {
-    let Ok(drawn) = DamagedLog::arbitrary_take_rest(Unstructured::new(data)) else { return };
+    let Ok(drawn) = DamagedLog::arbitrary_take_rest(Unstructured::new(data)) else {
+        return;
+    };
     let scratch = scratch();
     let dir = &scratch.0;
     let writes = &drawn.writes[..drawn.writes.len().min(WRITES_MAX)];
@@ -71,7 +73,9 @@ fn write(dir: &Path, writes: &[Write]) -> Vec<(u64, LogContents)> {
     put(log.as_mut(), Record::Owner(Owner { id: 1, nonce: 7 }));
     let mut after = vec![(log.end(), held(log.as_ref()))];
     for write in writes {
-        let Some(record) = record(write, &after[after.len() - 1].1.log_state) else { continue };
+        let Some(record) = record(write, &after[after.len() - 1].1.log_state) else {
+            continue;
+        };
         put(log.as_mut(), record);
         let flushing = log.flush(true).expect("the disk takes it");
         flushing().expect("the disk takes it");
@@ -87,7 +91,11 @@ fn record(write: &Write, log_state: &LogState) -> Option<Record> {
     let last = log_state.last.map(|last| last.index);
     let purged = log_state.purged.map(|purged| purged.index);
     let next = last.map_or(0, |last| last + 1);
-    let back = |back: u8| last?.checked_sub(u64::from(back) % 8).filter(|index| Some(*index) > purged);
+    let back = |back: u8| {
+        last?
+            .checked_sub(u64::from(back) % 8)
+            .filter(|index| Some(*index) > purged)
+    };
     let is_open = |index: &u64| log_state.committed.is_none_or(|id| id.index < *index);
     let entry = |bytes: Vec<u8>| {
         let mut entries = Entries::new();
@@ -97,18 +105,28 @@ fn record(write: &Write, log_state: &LogState) -> Option<Record> {
     match write {
         Write::Vote { term, committed } => {
             let leader_id = log_id((*term).into(), 0).leader_id;
-            let vote = DiskVote::from(&Vote { leader_id, committed: *committed });
-            log_state.vote.is_none_or(|former| former <= vote).then_some(Record::Vote(vote))
+            let vote = DiskVote::from(&Vote {
+                leader_id,
+                committed: *committed,
+            });
+            log_state
+                .vote
+                .is_none_or(|former| former <= vote)
+                .then_some(Record::Vote(vote))
         }
         Write::Append { bytes, .. } => Some(entry(bytes.clone())),
         Write::Fill { byte, count } => Some(entry(vec![*byte; usize::from(*count) % 1024])),
         // Committed entries are never taken back nor committed again, and only committed ones are
         // purged.
         Write::Truncate { back: count } => back(*count).filter(is_open).map(Record::TruncateFrom),
-        Write::Commit { back: count } => back(*count).filter(is_open).map(|index| Record::Committed(id(index))),
+        Write::Commit { back: count } => back(*count)
+            .filter(is_open)
+            .map(|index| Record::Committed(id(index))),
         Write::Purge { back: count } => {
             let committed = log_state.committed.map(|id| id.index);
-            back(*count).filter(|index| Some(*index) <= committed).map(|index| Record::PurgeUpto(id(index)))
+            back(*count)
+                .filter(|index| Some(*index) <= committed)
+                .map(|index| Record::PurgeUpto(id(index)))
         }
     }
 }
@@ -119,12 +137,24 @@ fn id(index: u64) -> DiskLogId {
 
 fn held(log: &dyn Engine) -> LogContents {
     let entries: Result<Vec<(DiskLogId, DiskPayload)>, _> = log.read(0..u64::MAX).collect();
-    LogContents { log_state: log.log_state(), entries: entries.expect("what is written is read").into() }
+    LogContents {
+        log_state: log.log_state(),
+        entries: entries.expect("what is written is read").into(),
+    }
 }
 
 fn open(dir: &Path, durable: Option<u64>) -> Result<Box<dyn Engine>, RecoveryError> {
-    let limits = Limits { log_chunk_bytes: 1024, ..Limits::default() };
-    open_engine(LogEngine::RaftLog, dir, durable, &limits, &LogCounters::default())
+    let limits = Limits {
+        log_chunk_bytes: 1024,
+        ..Limits::default()
+    };
+    open_engine(
+        LogEngine::RaftLog,
+        dir,
+        durable,
+        &limits,
+        &LogCounters::default(),
+    )
 }
 
 /// Opens a log as a starting member does.
@@ -137,8 +167,16 @@ fn reopen(dir: &Path, durable: Option<u64>) -> Result<LogContents, String> {
 /// Empty directory of this thread, in memory if possible.
 fn scratch() -> Scratch {
     let memory = PathBuf::from("/dev/shm");
-    let base = if memory.is_dir() { memory } else { std::env::temp_dir() };
-    let dir = base.join(format!("switchboard-fuzz-{}-{:?}", std::process::id(), thread::current().id()));
+    let base = if memory.is_dir() {
+        memory
+    } else {
+        std::env::temp_dir()
+    };
+    let dir = base.join(format!(
+        "switchboard-fuzz-{}-{:?}",
+        std::process::id(),
+        thread::current().id()
+    ));
     fs::create_dir_all(&dir).expect("there is space for a scratch directory");
     Scratch(dir)
 }

@@ -37,12 +37,20 @@ impl LogContents {
             }
             Record::TruncateFrom(index) => {
                 self.entries.split_off(&index);
-                self.log_state.last = self.entries.last_key_value().map(|(_, (id, _))| *id).or(self.log_state.purged);
+                self.log_state.last = self
+                    .entries
+                    .last_key_value()
+                    .map(|(_, (id, _))| *id)
+                    .or(self.log_state.purged);
             }
             Record::PurgeUpto(upto) => {
                 self.entries = self.entries.split_off(&(upto.index + 1));
                 self.log_state.purged = Some(upto);
-                self.log_state.last = self.log_state.last.filter(|last| last.index > upto.index).or(Some(upto));
+                self.log_state.last = self
+                    .log_state
+                    .last
+                    .filter(|last| last.index > upto.index)
+                    .or(Some(upto));
             }
             Record::Committed(id) => self.log_state.committed = Some(id),
         }
@@ -106,7 +114,10 @@ impl Disk {
 
     pub(crate) fn below(log_dir: &Path) -> Disk {
         DISKS.with_borrow_mut(|disks| {
-            disks.entry(log_dir.to_owned()).or_insert_with(|| Disk(Arc::new(Mutex::new(State::default())))).clone()
+            disks
+                .entry(log_dir.to_owned())
+                .or_insert_with(|| Disk(Arc::new(Mutex::new(State::default()))))
+                .clone()
         })
     }
 

@@ -30,8 +30,15 @@ impl MemoryEngine {
             // A log is only created in an empty directory.
             None => (state.durable, state.pending) = (LogContents::default(), Vec::new()),
             Some(end) if state.durable.end < end => {
-                let what = format!("it was durable up to {end}, and ends at {}", state.durable.end);
-                return Err(RecoveryError::Damaged { file: dir.to_owned(), offset: None, what });
+                let what = format!(
+                    "it was durable up to {end}, and ends at {}",
+                    state.durable.end
+                );
+                return Err(RecoveryError::Damaged {
+                    file: dir.to_owned(),
+                    offset: None,
+                    what,
+                });
             }
             Some(_) => {}
         }
@@ -48,7 +55,10 @@ impl Engine for MemoryEngine {
 
     fn write(&mut self, record: Record) -> io::Result<()> {
         let singly: Vec<Record> = match record {
-            Record::Append(entries) => entries.into_iter().map(|entry| Record::Append(vec![entry])).collect(),
+            Record::Append(entries) => entries
+                .into_iter()
+                .map(|entry| Record::Append(vec![entry]))
+                .collect(),
             record => vec![record],
         };
         let mut state = self.disk.state();
@@ -79,7 +89,12 @@ impl Engine for MemoryEngine {
 
     fn read(&self, range: Range<u64>) -> Entries<'_> {
         let end = range.end.max(range.start);
-        Box::new(self.written.entries.range(range.start..end).map(|(_, entry)| Ok(entry.clone())))
+        Box::new(
+            self.written
+                .entries
+                .range(range.start..end)
+                .map(|(_, entry)| Ok(entry.clone())),
+        )
     }
 
     fn end(&self) -> u64 {
@@ -87,7 +102,11 @@ impl Engine for MemoryEngine {
     }
 
     fn on_disk_bytes(&self) -> u64 {
-        self.written.entries.values().map(|(_, payload)| payload.bytes()).sum()
+        self.written
+            .entries
+            .values()
+            .map(|(_, payload)| payload.bytes())
+            .sum()
     }
 }
 
@@ -100,14 +119,31 @@ mod tests {
 
     fn append(range: Range<u64>) -> Record {
         let blank = |index| Entry {
-            log_id: LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index },
+            log_id: LogId {
+                leader_id: LeaderId {
+                    term: 1,
+                    node_id: 1,
+                },
+                index,
+            },
             payload: EntryPayload::Blank,
         };
-        Record::Append(range.map(|index| ((&blank(index).log_id).into(), DiskPayload::of(&blank(index)))).collect())
+        Record::Append(
+            range
+                .map(|index| {
+                    (
+                        (&blank(index).log_id).into(),
+                        DiskPayload::of(&blank(index)),
+                    )
+                })
+                .collect(),
+        )
     }
 
     fn indices(log: &MemoryEngine) -> Vec<u64> {
-        log.read(0..u64::MAX).map(|entry| entry.unwrap().0.index).collect()
+        log.read(0..u64::MAX)
+            .map(|entry| entry.unwrap().0.index)
+            .collect()
     }
 
     #[test]
@@ -123,7 +159,10 @@ mod tests {
         drop(log);
         disk.crash(2);
         let log = MemoryEngine::open(dir, Some(durable)).unwrap();
-        assert_eq!((indices(&log), log.log_state().last.map(|last| last.index)), ((0..5).collect(), Some(4)));
+        assert_eq!(
+            (indices(&log), log.log_state().last.map(|last| last.index)),
+            ((0..5).collect(), Some(4))
+        );
     }
 
     #[test]
@@ -137,6 +176,9 @@ mod tests {
         let durable = log.end();
         drop(log);
         disk.crash(0);
-        assert!(matches!(MemoryEngine::open(dir, Some(durable)), Err(RecoveryError::Damaged { .. })));
+        assert!(matches!(
+            MemoryEngine::open(dir, Some(durable)),
+            Err(RecoveryError::Damaged { .. })
+        ));
     }
 }

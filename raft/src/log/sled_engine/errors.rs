@@ -34,7 +34,9 @@ pub(super) fn guarded<T>(ask: impl FnOnce() -> sled::Result<T>) -> io::Result<T>
         Ok(answer) => answer.map_err(of_sled),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("a panic");
+            let text = text
+                .or_else(|| panic.downcast_ref::<&str>().copied())
+                .unwrap_or("a panic");
             Err(damaged(format!("sled gave up: {text}")))
         }
     }
@@ -43,10 +45,15 @@ pub(super) fn guarded<T>(ask: impl FnOnce() -> sled::Result<T>) -> io::Result<T>
 fn of_sled(error: sled::Error) -> io::Error {
     match error {
         // This is how sled reports that the file is locked.
-        sled::Error::Io(e) if e.to_string().contains("could not acquire lock") => io::ErrorKind::WouldBlock.into(),
+        sled::Error::Io(e) if e.to_string().contains("could not acquire lock") => {
+            io::ErrorKind::WouldBlock.into()
+        }
         sled::Error::Io(e) => e,
         sled::Error::Corruption { at: Some(at), .. } => {
-            let damage = Damage { offset: Some(at.lid()), what: "sled can't read what it wrote there".to_owned() };
+            let damage = Damage {
+                offset: Some(at.lid()),
+                what: "sled can't read what it wrote there".to_owned(),
+            };
             io::Error::new(io::ErrorKind::InvalidData, damage)
         }
         other => damaged(format!("sled: {other}")),
@@ -56,8 +63,18 @@ fn of_sled(error: sled::Error) -> io::Error {
 /// Errors of the system concern the disk, all others the data that was read.
 pub(super) fn refusal(dir: &Path, error: io::Error) -> RecoveryError {
     if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::WouldBlock {
-        return RecoveryError::Io { path: dir.to_owned(), source: error };
+        return RecoveryError::Io {
+            path: dir.to_owned(),
+            source: error,
+        };
     }
-    let offset = error.get_ref().and_then(|inner| inner.downcast_ref::<Damage>()).and_then(|damage| damage.offset);
-    RecoveryError::Damaged { file: dir.join("db"), offset, what: error.to_string() }
+    let offset = error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<Damage>())
+        .and_then(|damage| damage.offset);
+    RecoveryError::Damaged {
+        file: dir.join("db"),
+        offset,
+        what: error.to_string(),
+    }
 }

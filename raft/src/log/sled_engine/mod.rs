@@ -90,29 +90,49 @@ impl SledEngine {
         limits: &Limits,
         counters: &LogCounters,
     ) -> Result<SledEngine, RecoveryError> {
-        let fail = |source| RecoveryError::Io { path: dir.to_owned(), source };
+        let fail = |source| RecoveryError::Io {
+            path: dir.to_owned(),
+            source,
+        };
         if durable.is_some() {
             all_there(dir)?;
         }
-        let segment_bytes = limits.log_chunk_bytes.next_power_of_two().clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
+        let segment_bytes = limits
+            .log_chunk_bytes
+            .next_power_of_two()
+            .clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         let db = open(dir, segment_bytes).map_err(|e| refusal(dir, e))?;
         let log_state = guarded(|| db.open_tree(MARKS)).map_err(|e| refusal(dir, e))?;
         let state = match guarded(|| log_state.get(MARKS)).map_err(|e| refusal(dir, e))? {
             Some(value) => StoredLogState::decode(&value).map_err(|e| refusal(dir, e))?,
             None if durable.is_none() => StoredLogState::default(),
-            None => return Err(refusal(dir, damaged("the marks of the log are gone".to_owned()))),
+            None => {
+                return Err(refusal(
+                    dir,
+                    damaged("the marks of the log are gone".to_owned()),
+                ));
+            }
         };
         if Some(state.sequence) < durable {
-            let what =
-                format!("write {} was durable, but {} is the newest found", durable.unwrap_or(0), state.sequence);
+            let what = format!(
+                "write {} was durable, but {} is the newest found",
+                durable.unwrap_or(0),
+                state.sequence
+            );
             return Err(refusal(dir, damaged(what)));
         }
         // From now on this node vouches for what it found, which after a kill may be in memory
         // only.
-        let file = File::options().read(true).write(true).open(dir.join("db")).map_err(fail)?;
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .open(dir.join("db"))
+            .map_err(fail)?;
         file.sync_all().map_err(fail)?;
         for path in [&dir.join("conf"), dir] {
-            File::open(path).and_then(|opened| opened.sync_all()).map_err(fail)?;
+            File::open(path)
+                .and_then(|opened| opened.sync_all())
+                .map_err(fail)?;
         }
         let mut tree = SledEngine {
             entries: (*db).clone(),
@@ -126,7 +146,9 @@ impl SledEngine {
             unsynced: 0,
             unsynced_max: segment_bytes / 2 / AMPLIFICATION,
         };
-        let cut = tree.remove_from(next_index(tree.state.log_state.last)).map_err(|e| refusal(dir, e))?;
+        let cut = tree
+            .remove_from(next_index(tree.state.log_state.last))
+            .map_err(|e| refusal(dir, e))?;
         // Reads the purged entries that are still there, so that damage in them ends the start and
         // not a later commit.
         while tree.tidy().map_err(|e| refusal(dir, e))? {}
@@ -156,7 +178,9 @@ impl SledEngine {
             (self.state.log_state.last, self.state.chain) = (purged, 0);
         } else {
             let mut reader = Reader::new(&self.entries, index - 1..index, None);
-            let ((id, _), sum) = reader.next().unwrap_or_else(|| Err(stored::missing(index - 1)))?;
+            let ((id, _), sum) = reader
+                .next()
+                .unwrap_or_else(|| Err(stored::missing(index - 1)))?;
             (self.state.log_state.last, self.state.chain) = (Some(id), sum);
         }
         // The log state comes first, before the entries go and others take their places: entries
@@ -200,7 +224,13 @@ impl SledEngine {
     /// Removes the first keys of a range. Returns the number of keys and of bytes.
     fn remove_some(&mut self, range: Range<u64>) -> io::Result<(usize, u64)> {
         let range = key(range.start, 0)..key(range.end, 0);
-        let keys = guarded(|| self.entries.range(range).keys().take(TIDY_KEYS).collect::<sled::Result<Vec<_>>>())?;
+        let keys = guarded(|| {
+            self.entries
+                .range(range)
+                .keys()
+                .take(TIDY_KEYS)
+                .collect::<sled::Result<Vec<_>>>()
+        })?;
         let mut bytes = 0;
         for key in &keys {
             let removed = guarded(|| self.entries.remove(key))?.map_or(0, |value| value.len());
@@ -266,7 +296,8 @@ impl Engine for SledEngine {
 
     fn read(&self, range: Range<u64>) -> Entries<'_> {
         let log_state = &self.state.log_state;
-        let range = range.start.max(next_index(log_state.purged))..range.end.min(next_index(log_state.last));
+        let range = range.start.max(next_index(log_state.purged))
+            ..range.end.min(next_index(log_state.last));
         let last = log_state.last.map(|last| (last.index, self.state.chain));
         Box::new(Reader::new(&self.entries, range, last).map(|item| item.map(|(entry, _)| entry)))
     }
@@ -303,7 +334,11 @@ fn all_there(dir: &Path) -> Result<(), RecoveryError> {
             Err(source) => return Err(RecoveryError::Io { path: file, source }),
         };
         if found == 0 {
-            return Err(RecoveryError::Damaged { file, offset: None, what: "it is gone or empty".to_owned() });
+            return Err(RecoveryError::Damaged {
+                file,
+                offset: None,
+                what: "it is gone or empty".to_owned(),
+            });
         }
     }
     Ok(())
@@ -322,7 +357,9 @@ fn open(dir: &Path, segment_bytes: usize) -> io::Result<sled::Db> {
         match guarded(|| config.open()) {
             // The directory belongs to this process alone, so an earlier instance of this log still
             // holds the lock.
-            Err(e) if e.kind() == io::ErrorKind::WouldBlock && attempts < UNLOCKED_AFTER_ATTEMPTS => {
+            Err(e)
+                if e.kind() == io::ErrorKind::WouldBlock && attempts < UNLOCKED_AFTER_ATTEMPTS =>
+            {
                 std::thread::park_timeout(BETWEEN_ATTEMPTS);
             }
             opened => return opened,

@@ -13,7 +13,9 @@ use sled::IVec;
 
 use super::errors::{damaged, guarded};
 use crate::log::engine::LogState;
-use crate::log::record::{DiskLogId, DiskPayload, DiskVote, HEAD_BYTES, LOG_ID_BYTES, Owner, length_in_head};
+use crate::log::record::{
+    DiskLogId, DiskPayload, DiskVote, HEAD_BYTES, LOG_ID_BYTES, Owner, length_in_head,
+};
 
 /// Length of a key: index and part, both big-endian, so that the order of keys is the order of the
 /// log.
@@ -46,7 +48,11 @@ fn sum_of(previous: u32, body: &[u8]) -> u32 {
 }
 
 /// Encodes an entry. Returns its value, and its sum for the next entry.
-pub(super) fn encode(previous: u32, id: DiskLogId, payload: &DiskPayload) -> io::Result<(Vec<u8>, u32)> {
+pub(super) fn encode(
+    previous: u32,
+    id: DiskLogId,
+    payload: &DiskPayload,
+) -> io::Result<(Vec<u8>, u32)> {
     let mut bytes = vec![0; SUMS_BYTES];
     id.encode(&mut bytes)?;
     payload.encode(&mut bytes)?;
@@ -69,14 +75,21 @@ type StoredEntry = ((DiskLogId, DiskPayload), u32);
 impl Reader {
     pub(super) fn new(tree: &sled::Tree, range: Range<u64>, last: Option<(u64, u32)>) -> Reader {
         let keys = key(range.start, 0)..key(range.end.max(range.start), 0);
-        Reader { parts: tree.range(keys).peekable(), previous: None, last }
+        Reader {
+            parts: tree.range(keys).peekable(),
+            previous: None,
+            last,
+        }
     }
 
     fn part(&mut self) -> io::Result<Option<(u64, u32, IVec)>> {
-        let Some((key, value)) = guarded(|| self.parts.next().transpose())? else { return Ok(None) };
+        let Some((key, value)) = guarded(|| self.parts.next().transpose())? else {
+            return Ok(None);
+        };
         match key.split_at_checked(8) {
             Some((index, part)) if part.len() == 4 => {
-                let index = u64::from_be_bytes(index.try_into().expect("eight bytes were split off"));
+                let index =
+                    u64::from_be_bytes(index.try_into().expect("eight bytes were split off"));
                 Ok(Some((index, word(part), value)))
             }
             _ => Err(damaged(format!("{key:?} is no key of an entry"))),
@@ -84,9 +97,13 @@ impl Reader {
     }
 
     fn entry(&mut self) -> io::Result<Option<StoredEntry>> {
-        let Some((index, first, value)) = self.part()? else { return Ok(None) };
+        let Some((index, first, value)) = self.part()? else {
+            return Ok(None);
+        };
         let incomplete = |what: &str| damaged(format!("entry {index} {what}"));
-        let head = value.get(BEFORE_DATA_BYTES - HEAD_BYTES..BEFORE_DATA_BYTES).filter(|_| first == 0);
+        let head = value
+            .get(BEFORE_DATA_BYTES - HEAD_BYTES..BEFORE_DATA_BYTES)
+            .filter(|_| first == 0);
         let head = head.ok_or_else(|| incomplete("lacks its beginning"))?;
         let head = head.try_into().expect("the range has the size of a head");
         let length = length_in_head(head).ok_or_else(|| incomplete("has a damaged head"))?;
@@ -96,7 +113,9 @@ impl Reader {
                 break;
             }
             match self.part()? {
-                Some((of, nth, value)) if of == index && nth == part => bytes.extend_from_slice(&value),
+                Some((of, nth, value)) if of == index && nth == part => {
+                    bytes.extend_from_slice(&value)
+                }
                 _ => return Err(incomplete("lacks a part")),
             }
         }
@@ -111,7 +130,10 @@ impl Reader {
         if self.previous.is_some_and(|expected| expected != previous) {
             return Err(incomplete("does not follow the entry before it"));
         }
-        if self.last.is_some_and(|(last, expected)| last == index && expected != sum) {
+        if self
+            .last
+            .is_some_and(|(last, expected)| last == index && expected != sum)
+        {
             return Err(incomplete("is not the one that was written last"));
         }
         self.previous = Some(sum);
@@ -142,7 +164,13 @@ impl StoredLogState {
         let mut bytes = vec![STATE_FORMAT];
         bytes.extend_from_slice(&self.sequence.to_be_bytes());
         bytes.extend_from_slice(&self.chain.to_be_bytes());
-        let LogState { vote, last, committed, purged, owner } = self.log_state;
+        let LogState {
+            vote,
+            last,
+            committed,
+            purged,
+            owner,
+        } = self.log_state;
         vote.encode(&mut bytes)?;
         for id in [last, committed, purged] {
             id.encode(&mut bytes)?;
@@ -154,7 +182,9 @@ impl StoredLogState {
 
     pub(super) fn decode(bytes: &[u8]) -> io::Result<StoredLogState> {
         let bad = |what: &str| damaged(format!("the marks of the log {what}"));
-        let (covered, sum) = bytes.split_last_chunk().ok_or_else(|| bad("are too short"))?;
+        let (covered, sum) = bytes
+            .split_last_chunk()
+            .ok_or_else(|| bad("are too short"))?;
         if crc32fast::hash(covered) != u32::from_be_bytes(*sum) {
             return Err(bad("fail their checksum"));
         }
@@ -169,6 +199,16 @@ impl StoredLogState {
         let mut id = || Option::<DiskLogId>::decode(&mut *rest);
         let (last, committed, purged) = (id()?, id()?, id()?);
         let owner = Option::<Owner>::decode(&mut *rest)?;
-        Ok(StoredLogState { log_state: LogState { vote, last, committed, purged, owner }, sequence, chain })
+        Ok(StoredLogState {
+            log_state: LogState {
+                vote,
+                last,
+                committed,
+                purged,
+                owner,
+            },
+            sequence,
+            chain,
+        })
     }
 }

@@ -34,9 +34,16 @@ async fn read_back(dir: &Path, engine: LogEngine) -> Result<LogContents, Recover
     let (mut store, closer) = opened(dir, engine, false)?;
     let purged = store.get_log_state().await.unwrap().last_purged_log_id;
     let mut reader = store.get_log_reader().await;
-    let (vote, entries) = (reader.read_vote().await.unwrap(), reader.try_get_log_entries(..).await.unwrap());
+    let (vote, entries) = (
+        reader.read_vote().await.unwrap(),
+        reader.try_get_log_entries(..).await.unwrap(),
+    );
     closer.close().await;
-    Ok(LogContents { vote, purged, entries })
+    Ok(LogContents {
+        vote,
+        purged,
+        entries,
+    })
 }
 
 /// Writes and closes a log of several files or segments with all kinds of records: votes, a
@@ -71,7 +78,10 @@ type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 fn load(dir: &Path) -> Files {
     let name = |file: &PathBuf| file.strip_prefix(dir).unwrap().to_owned();
-    files_below(dir).iter().map(|file| (name(file), fs::read(file).unwrap())).collect()
+    files_below(dir)
+        .iter()
+        .map(|file| (name(file), fs::read(file).unwrap()))
+        .collect()
 }
 
 fn copied(files: &Files) -> TempDir {
@@ -105,15 +115,24 @@ async fn outcome(dir: &Path, engine: LogEngine, whole: &LogContents, what: &str)
         Ok(found) if found == *whole => Outcome::Whole,
         Ok(found) => {
             let (_, others) = whole.entries.split_last().unwrap();
-            assert!((found.vote, found.purged) == (whole.vote, whole.purged) && found.entries == others, "{what}");
+            assert!(
+                (found.vote, found.purged) == (whole.vote, whole.purged) && found.entries == others,
+                "{what}"
+            );
             Outcome::LastLost
         }
         Err(e) => {
             let named = e.to_string().contains(dir.to_str().unwrap());
-            assert!(matches!(e, RecoveryError::Damaged { .. }) && named, "{what}: {e}");
+            assert!(
+                matches!(e, RecoveryError::Damaged { .. }) && named,
+                "{what}: {e}"
+            );
             // Opening may change files. A log that was refused must stay refused.
             let again = read_back(dir, engine).await;
-            assert!(again.is_err(), "{what}: refused first with {e}, and opened then");
+            assert!(
+                again.is_err(),
+                "{what}: refused first with {e}, and opened then"
+            );
             Outcome::Refused
         }
     }
@@ -121,7 +140,12 @@ async fn outcome(dir: &Path, engine: LogEngine, whole: &LogContents, what: &str)
 
 /// Region of a byte, in the words of `docs/internals/storage.md`, and the allowed outcomes of a
 /// flipped bit there.
-fn region(engine: LogEngine, files: &Files, name: &Path, at: usize) -> (&'static str, &'static [Outcome]) {
+fn region(
+    engine: LogEngine,
+    files: &Files,
+    name: &Path,
+    at: usize,
+) -> (&'static str, &'static [Outcome]) {
     use Outcome::{Refused, Whole};
     let size = files[name].len();
     let file = name.file_name().unwrap().to_str().unwrap();
@@ -129,7 +153,9 @@ fn region(engine: LogEngine, files: &Files, name: &Path, at: usize) -> (&'static
     match (engine, file) {
         (_, "end-mark") => ("end-mark", &[Whole]),
         (LogEngine::RaftLog, _) if name != newest => ("an older file", &[Refused]),
-        (LogEngine::RaftLog, _) if at < size - LAST_RECORD_BYTES => ("the newest file before its end", &[Refused]),
+        (LogEngine::RaftLog, _) if at < size - LAST_RECORD_BYTES => {
+            ("the newest file before its end", &[Refused])
+        }
         (LogEngine::RaftLog, _) => ("the last record", &[Refused]),
         (LogEngine::Sled, "db") => ("db", &[Whole, Refused]),
         (LogEngine::Sled, "conf") => ("conf", &[Whole, Refused]),
@@ -140,7 +166,10 @@ fn region(engine: LogEngine, files: &Files, name: &Path, at: usize) -> (&'static
 /// Distance to the next byte that is tested. In a large region of equal bytes, as behind the end of
 /// a segment, a sample is enough.
 fn step_over(bytes: &[u8], at: usize) -> usize {
-    let alike = bytes[at..].iter().take_while(|byte| **byte == bytes[at]).count();
+    let alike = bytes[at..]
+        .iter()
+        .take_while(|byte| **byte == bytes[at])
+        .count();
     if alike > 64 { alike.min(509) } else { 1 }
 }
 
@@ -168,8 +197,15 @@ async fn a_flipped_bit_never_changes_what_is_read(engine: LogEngine) {
 
 /// File that grows: the newest, or sled's only one.
 fn growing(engine: LogEngine, files: &Files) -> PathBuf {
-    let suffix = if engine == LogEngine::Sled { "db" } else { "wal" };
-    let growing = files.keys().rev().find(|name| name.to_str().unwrap().ends_with(suffix));
+    let suffix = if engine == LogEngine::Sled {
+        "db"
+    } else {
+        "wal"
+    };
+    let growing = files
+        .keys()
+        .rev()
+        .find(|name| name.to_str().unwrap().ends_with(suffix));
     growing.unwrap().clone()
 }
 
@@ -191,8 +227,14 @@ async fn a_torn_last_write_is_cut_and_nothing_else(engine: LogEngine) {
         }
     };
     closer.close().await;
-    let entries = before_last.entries.into_iter().chain((20..last).map(|index| entry(id(2, index), ENTRY_BYTES)));
-    let whole = LogContents { entries: entries.collect(), ..before_last };
+    let entries = before_last
+        .entries
+        .into_iter()
+        .chain((20..last).map(|index| entry(id(2, index), ENTRY_BYTES)));
+    let whole = LogContents {
+        entries: entries.collect(),
+        ..before_last
+    };
 
     let file = growing(engine, &after);
     let mark = dir_name(engine).join("end-mark");
@@ -205,24 +247,46 @@ async fn a_torn_last_write_is_cut_and_nothing_else(engine: LogEngine) {
         // power cut.
         let what = format!("cut at byte {at} of {from}..{to}");
         let short = with_change(&unacknowledged, &file, |bytes| bytes.truncate(at));
-        assert_eq!(outcome(short.path(), engine, &whole, &what).await, Outcome::LastLost, "{what}");
+        assert_eq!(
+            outcome(short.path(), engine, &whole, &what).await,
+            Outcome::LastLost,
+            "{what}"
+        );
         // Had the write been acknowledged, the log would be refused.
         let short = with_change(&after, &file, |bytes| bytes.truncate(at));
-        assert_eq!(outcome(short.path(), engine, &whole, &what).await, Outcome::Refused, "{what}");
+        assert_eq!(
+            outcome(short.path(), engine, &whole, &what).await,
+            Outcome::Refused,
+            "{what}"
+        );
     }
     let zeros = with_change(&unacknowledged, &file, |bytes| bytes[from..].fill(0));
-    assert_eq!(outcome(zeros.path(), engine, &whole, "zeros").await, Outcome::LastLost);
+    assert_eq!(
+        outcome(zeros.path(), engine, &whole, "zeros").await,
+        Outcome::LastLost
+    );
 
     // The cut is final, and the log goes on behind it.
     let (mut store, closer) = opened(zeros.path(), engine, false).unwrap();
     append(&mut store, vec![entry(id(3, last - 1), 50)]).await;
     closer.close().await;
-    assert_eq!(read_back(zeros.path(), engine).await.unwrap().entries.last(), Some(&entry(id(3, last - 1), 50)));
+    assert_eq!(
+        read_back(zeros.path(), engine)
+            .await
+            .unwrap()
+            .entries
+            .last(),
+        Some(&entry(id(3, last - 1), 50))
+    );
 }
 
 /// Length of a file up to its last byte that is no filling.
 fn written_bytes(bytes: &[u8]) -> usize {
-    let alike = bytes.iter().rev().take_while(|byte| **byte == *bytes.last().unwrap()).count();
+    let alike = bytes
+        .iter()
+        .rev()
+        .take_while(|byte| **byte == *bytes.last().unwrap())
+        .count();
     bytes.len() - if alike > 1 { alike } else { 0 }
 }
 
@@ -238,15 +302,33 @@ async fn missing_and_empty_files_are_noticed(engine: LogEngine) {
         let file = name.file_name().unwrap().to_str().unwrap();
         let what = format!("{file} is gone or empty");
         let empty = with_change(&files, name, Vec::clear);
-        assert_eq!(outcome(empty.path(), engine, &whole, &what).await, Outcome::Refused, "{what}");
+        assert_eq!(
+            outcome(empty.path(), engine, &whole, &what).await,
+            Outcome::Refused,
+            "{what}"
+        );
         let gone = copied(&files);
         fs::remove_file(gone.path().join(name)).unwrap();
         // sled makes its snapshot from its file, and can make it again.
-        let expected = if file.starts_with("snap") { Outcome::Whole } else { Outcome::Refused };
-        assert_eq!(outcome(gone.path(), engine, &whole, &what).await, expected, "{what}");
+        let expected = if file.starts_with("snap") {
+            Outcome::Whole
+        } else {
+            Outcome::Refused
+        };
+        assert_eq!(
+            outcome(gone.path(), engine, &whole, &what).await,
+            expected,
+            "{what}"
+        );
     }
     let none = scratch();
-    assert!(matches!(read_back(none.path(), engine).await, Err(RecoveryError::Damaged { .. })), "all files are gone");
+    assert!(
+        matches!(
+            read_back(none.path(), engine).await,
+            Err(RecoveryError::Damaged { .. })
+        ),
+        "all files are gone"
+    );
 }
 
 /// Checks an older version of the growing file, and a log that belongs to another node.
@@ -262,8 +344,13 @@ async fn files_of_another_log_are_noticed(engine: LogEngine) {
     closer.close().await;
     let files = load(dir.path());
     let growing = growing(engine, &earlier);
-    let old = with_change(&files, &growing, |bytes| bytes.clone_from(&earlier[&growing]));
-    assert_eq!(outcome(old.path(), engine, &whole, "an earlier file").await, Outcome::Refused);
+    let old = with_change(&files, &growing, |bytes| {
+        bytes.clone_from(&earlier[&growing])
+    });
+    assert_eq!(
+        outcome(old.path(), engine, &whole, "an earlier file").await,
+        Outcome::Refused
+    );
     let strange = scratch();
     let (mut store, closer) = {
         fs::create_dir_all(dir_in(strange.path(), engine)).unwrap();
@@ -274,7 +361,10 @@ async fn files_of_another_log_are_noticed(engine: LogEngine) {
     store.save_vote(&vote(1, 1, true)).await.unwrap();
     closer.close().await;
     let refused = read_back(strange.path(), engine).await.unwrap_err();
-    assert!(refused.to_string().contains("belongs to node 2"), "{refused}");
+    assert!(
+        refused.to_string().contains("belongs to node 2"),
+        "{refused}"
+    );
 }
 
 /// The creation of a log ends with the end mark. Before that, any part of its writes may be on
@@ -292,7 +382,10 @@ async fn an_interrupted_creation_is_repeated(engine: LogEngine) {
             let (mut store, closer) = opened(interrupted.path(), engine, true).unwrap();
             append(&mut store, vec![entry(id(1, 0), 10)]).await;
             closer.close().await;
-            assert_eq!(read_back(interrupted.path(), engine).await.unwrap().entries, [entry(id(1, 0), 10)]);
+            assert_eq!(
+                read_back(interrupted.path(), engine).await.unwrap().entries,
+                [entry(id(1, 0), 10)]
+            );
         }
     }
     // A larger log is more than an interrupted creation.
@@ -303,5 +396,8 @@ async fn an_interrupted_creation_is_repeated(engine: LogEngine) {
     closer.close().await;
     fs::remove_file(lost.path().join(dir_name(engine)).join("end-mark")).unwrap();
     let refused = opened(lost.path(), engine, true).map(drop).unwrap_err();
-    assert!(refused.to_string().contains("neither an identity nor"), "{refused}");
+    assert!(
+        refused.to_string().contains("neither an identity nor"),
+        "{refused}"
+    );
 }

@@ -50,25 +50,40 @@ for_each_engine!(
 );
 
 fn run(test: impl Future<Output = ()>) {
-    tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap().block_on(test);
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .build()
+        .unwrap()
+        .block_on(test);
 }
 
 /// Directory in memory if possible, because nothing here depends on a disk.
 fn scratch() -> TempDir {
-    tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
+    tempfile::tempdir_in("/dev/shm")
+        .or_else(|_| tempfile::tempdir())
+        .unwrap()
 }
 
 /// Small files and a small cache, so that every test crosses from one file to the next and reads
 /// entries that left memory.
 fn limits() -> Limits {
-    Limits { log_chunk_bytes: 2048, log_cache_bytes: 2048, ..Limits::default() }
+    Limits {
+        log_chunk_bytes: 2048,
+        log_cache_bytes: 2048,
+        ..Limits::default()
+    }
 }
 
 fn space(dir: &Path) -> Arc<Headroom> {
     Arc::new(Headroom::new(dir, 0))
 }
 
-fn opened(dir: &Path, engine: LogEngine, create: bool) -> Result<(LogStore, LogCloser), RecoveryError> {
+fn opened(
+    dir: &Path,
+    engine: LogEngine,
+    create: bool,
+) -> Result<(LogStore, LogCloser), RecoveryError> {
     opened_with(dir, engine, create, &limits())
 }
 
@@ -90,7 +105,15 @@ fn opened_for(
     create: bool,
     limits: &Limits,
 ) -> Result<OpenedLog, RecoveryError> {
-    open(LogOptions { data_dir, engine, owner, create, limits, counters: Arc::default(), space: space(data_dir) })
+    open(LogOptions {
+        data_dir,
+        engine,
+        owner,
+        create,
+        limits,
+        counters: Arc::default(),
+        space: space(data_dir),
+    })
 }
 
 struct EmptyMachine;
@@ -120,15 +143,22 @@ impl FrozenState for EmptyMachine {
 struct Builder(LogEngine);
 
 impl StoreBuilder<TypeConfig, LogStore, Applier, (TempDir, LogCloser)> for Builder {
-    async fn build(&self) -> Result<((TempDir, LogCloser), LogStore, Applier), StorageError<TypeConfig>> {
+    async fn build(
+        &self,
+    ) -> Result<((TempDir, LogCloser), LogStore, Applier), StorageError<TypeConfig>> {
         let dir = scratch();
         let snapshots = dir.path().join("snapshots");
         std::fs::create_dir(&snapshots).unwrap();
         let (store, closer) = opened(dir.path(), self.0, true).unwrap();
         let snapshots = Arc::new(Snapshots::open(&snapshots, space(dir.path())).unwrap());
         let counters = Arc::new(ReplicaCounters::default());
-        let applier =
-            Applier::new("test".to_owned(), Arc::new(EmptyMachine), snapshots, Arc::new(Progress::new()), counters);
+        let applier = Applier::new(
+            "test".to_owned(),
+            Arc::new(EmptyMachine),
+            snapshots,
+            Arc::new(Progress::new()),
+            counters,
+        );
         Ok(((dir, closer), store, applier.in_any_order()))
     }
 }
@@ -144,20 +174,31 @@ async fn passes_the_suite_of_openraft(engine: LogEngine) {
 }
 
 fn vote(term: u64, node: u64, committed: bool) -> Vote {
-    Vote { leader_id: LeaderId::new(term, node), committed }
+    Vote {
+        leader_id: LeaderId::new(term, node),
+        committed,
+    }
 }
 
 fn id(term: u64, index: u64) -> LogId {
-    LogId { leader_id: LeaderId::new(term, 1), index }
+    LogId {
+        leader_id: LeaderId::new(term, 1),
+        index,
+    }
 }
 
 fn entry(id: LogId, size: usize) -> Entry {
     let payload = match size {
         0 => EntryPayload::Blank,
         1 => EntryPayload::Membership(Membership::new_with_defaults(vec![[1, 2].into()], [])),
-        _ => EntryPayload::Normal(Data(vec![u8::try_from(id.index % 251).unwrap(); size].into())),
+        _ => EntryPayload::Normal(Data(
+            vec![u8::try_from(id.index % 251).unwrap(); size].into(),
+        )),
     };
-    Entry { log_id: id, payload }
+    Entry {
+        log_id: id,
+        payload,
+    }
 }
 
 async fn append(store: &mut LogStore, entries: Vec<Entry>) {
@@ -170,12 +211,20 @@ async fn a_log_opens_for_its_owner_only_and_once(engine: LogEngine) {
     let dir = scratch();
     let (store, closer) = opened(dir.path(), engine, true).unwrap();
     let second = opened(dir.path(), engine, false).map(drop).unwrap_err();
-    assert!(matches!(second, RecoveryError::Io { .. }), "it is open already: {second}");
+    assert!(
+        matches!(second, RecoveryError::Io { .. }),
+        "it is open already: {second}"
+    );
     closer.close().await;
     drop(store);
     let stranger = Owner { id: 2, nonce: 7 };
-    let refused = opened_for(stranger, dir.path(), engine, false, &limits()).map(drop).unwrap_err();
-    assert!(refused.to_string().contains("belongs to node 1"), "{refused}");
+    let refused = opened_for(stranger, dir.path(), engine, false, &limits())
+        .map(drop)
+        .unwrap_err();
+    assert!(
+        refused.to_string().contains("belongs to node 1"),
+        "{refused}"
+    );
 }
 
 async fn purged_space_returns_also_that_of_votes_alone(engine: LogEngine) {
@@ -192,20 +241,35 @@ async fn purged_space_returns_also_that_of_votes_alone(engine: LogEngine) {
     closer.close().await;
     let after = bytes_in(&dir_in(dir.path(), engine));
     // A tree reuses its space and returns little of it, but it must not grow.
-    let most = if engine == LogEngine::RaftLog { 20 * 1024 } else { before + 64 * 1024 };
-    assert!(before > 200_000 && after <= most, "{before} bytes before, {after} after");
+    let most = if engine == LogEngine::RaftLog {
+        20 * 1024
+    } else {
+        before + 64 * 1024
+    };
+    assert!(
+        before > 200_000 && after <= most,
+        "{before} bytes before, {after} after"
+    );
     assert!(read_back(dir.path(), engine).await.unwrap().is_empty());
 }
 
 async fn entries_of_the_largest_size_are_kept(engine: LogEngine) {
     let dir = scratch();
     let (mut store, closer) = opened(dir.path(), engine, true).unwrap();
-    let entries: Vec<Entry> = (0..24).map(|index| entry(id(1, index), 64 * 1024 + 2 * index as usize)).collect();
+    let entries: Vec<Entry> = (0..24)
+        .map(|index| entry(id(1, index), 64 * 1024 + 2 * index as usize))
+        .collect();
     append(&mut store, entries.clone()).await;
-    append(&mut store, vec![entry(id(1, 24), Limits::default().entry_bytes_max)]).await;
+    append(
+        &mut store,
+        vec![entry(id(1, 24), Limits::default().entry_bytes_max)],
+    )
+    .await;
     closer.close().await;
     let found = read_back(dir.path(), engine).await.unwrap();
-    assert!(found[..24] == entries && found[24] == entry(id(1, 24), Limits::default().entry_bytes_max));
+    assert!(
+        found[..24] == entries && found[24] == entry(id(1, 24), Limits::default().entry_bytes_max)
+    );
     // sled never syncs what it stores outside of its file.
     let blobs = dir_in(dir.path(), engine).join("blobs");
     assert!(!blobs.exists() || std::fs::read_dir(blobs).unwrap().next().is_none());
@@ -222,9 +286,16 @@ async fn nothing_is_acknowledged_before_it_is_on_disk(engine: LogEngine) {
         let before = mark();
         append(&mut store, vec![entry(id(1, index), 100)]).await;
         let appended = mark();
-        assert!(appended != before, "entry {index} was acknowledged and not on disk");
+        assert!(
+            appended != before,
+            "entry {index} was acknowledged and not on disk"
+        );
         store.save_vote(&vote(index + 2, 1, false)).await.unwrap();
-        assert!(mark() != appended, "the vote of term {} was acknowledged and not on disk", index + 2);
+        assert!(
+            mark() != appended,
+            "the vote of term {} was acknowledged and not on disk",
+            index + 2
+        );
     }
     closer.close().await;
 }
@@ -237,7 +308,11 @@ fn only_the_commit_mark_of_new_members_is_written_at_once() {
         for (index, size, waits) in [(0, 1, false), (1, 100, true), (2, 1, false), (3, 0, true)] {
             append(&mut store, vec![entry(id(1, index), size)]).await;
             store.save_committed(Some(id(1, index))).await.unwrap();
-            assert_eq!(store.shared.window().unwritten_mark.is_some(), waits, "entry {index}");
+            assert_eq!(
+                store.shared.window().unwritten_mark.is_some(),
+                waits,
+                "entry {index}"
+            );
         }
         closer.close().await;
     });
@@ -250,18 +325,30 @@ async fn entries_of_a_lower_term_take_the_place_of_those_taken_back(engine: LogE
     let (mut store, closer) = opened(dir.path(), engine, true).unwrap();
     let mut expected: Vec<Entry> = (0..20).map(|index| entry(id(1, index), 100)).collect();
     append(&mut store, expected.clone()).await;
-    append(&mut store, (20..60).map(|index| entry(id(3, index), 100)).collect()).await;
+    append(
+        &mut store,
+        (20..60).map(|index| entry(id(3, index), 100)).collect(),
+    )
+    .await;
     store.truncate_after(Some(id(1, 19))).await.unwrap();
     // Begins in the same file as the truncation, and goes on over several more.
     for index in 20..90 {
         expected.push(entry(id(2, index), 101));
         append(&mut store, vec![entry(id(2, index), 101)]).await;
-        let read = store.get_log_reader().await.try_get_log_entries(..).await.unwrap();
+        let read = store
+            .get_log_reader()
+            .await
+            .try_get_log_entries(..)
+            .await
+            .unwrap();
         assert!(read == expected, "after entry {index}");
         if index % 7 == 0 {
             let copy = tempfile::tempdir().unwrap();
             copy_files(dir.path(), copy.path());
-            assert!(read_back(copy.path(), engine).await.unwrap() == expected, "reopened after entry {index}");
+            assert!(
+                read_back(copy.path(), engine).await.unwrap() == expected,
+                "reopened after entry {index}"
+            );
         }
     }
     closer.close().await;
@@ -271,13 +358,30 @@ async fn entries_of_a_lower_term_take_the_place_of_those_taken_back(engine: LogE
 async fn a_stream_gets_nothing_in_place_of_purged_entries(engine: LogEngine) {
     let dir = scratch();
     let (mut store, closer) = opened(dir.path(), engine, true).unwrap();
-    append(&mut store, (0..60).map(|index| entry(id(1, index), 100)).collect()).await;
+    append(
+        &mut store,
+        (0..60).map(|index| entry(id(1, index), 100)).collect(),
+    )
+    .await;
     let mut reader = store.get_log_reader().await;
     // The first entry that is left is on disk, and then in memory.
     for purged in [9, 57] {
         store.purge(id(1, purged)).await.unwrap();
-        assert!(reader.limited_get_log_entries(purged, 60).await.unwrap().is_empty());
-        assert_eq!(reader.limited_get_log_entries(purged + 1, 60).await.unwrap()[0].log_id, id(1, purged + 1));
+        assert!(
+            reader
+                .limited_get_log_entries(purged, 60)
+                .await
+                .unwrap()
+                .is_empty()
+        );
+        assert_eq!(
+            reader
+                .limited_get_log_entries(purged + 1, 60)
+                .await
+                .unwrap()[0]
+                .log_id,
+            id(1, purged + 1)
+        );
     }
     closer.close().await;
 }
@@ -285,11 +389,22 @@ async fn a_stream_gets_nothing_in_place_of_purged_entries(engine: LogEngine) {
 async fn a_committed_entry_is_never_taken_back(engine: LogEngine) {
     let dir = scratch();
     let (mut store, closer) = opened(dir.path(), engine, true).unwrap();
-    append(&mut store, (0..9).map(|index| entry(id(1, index), 100)).collect()).await;
+    append(
+        &mut store,
+        (0..9).map(|index| entry(id(1, index), 100)).collect(),
+    )
+    .await;
     store.save_committed(Some(id(1, 5))).await.unwrap();
     store.truncate_after(Some(id(1, 5))).await.unwrap();
-    let refused = store.truncate_after(Some(id(1, 4))).await.unwrap_err().to_string();
-    assert!(refused.contains("old copy") && refused.contains("empty one"), "{refused}");
+    let refused = store
+        .truncate_after(Some(id(1, 4)))
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refused.contains("old copy") && refused.contains("empty one"),
+        "{refused}"
+    );
     closer.close().await;
     assert_eq!(read_back(dir.path(), engine).await.unwrap().len(), 6);
 }
@@ -305,7 +420,12 @@ fn copy_files(from: &Path, to: &Path) {
 /// Entries of a log, or the reason why it does not open.
 async fn read_back(dir: &Path, engine: LogEngine) -> Result<Vec<Entry>, RecoveryError> {
     let (mut store, closer) = opened(dir, engine, false)?;
-    let entries = store.get_log_reader().await.try_get_log_entries(..).await.unwrap();
+    let entries = store
+        .get_log_reader()
+        .await
+        .try_get_log_entries(..)
+        .await
+        .unwrap();
     closer.close().await;
     Ok(entries)
 }
@@ -315,12 +435,19 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for found in std::fs::read_dir(dir).unwrap() {
         let path = found.unwrap().path();
-        if path.is_dir() { files.extend(files_below(&path)) } else { files.push(path) }
+        if path.is_dir() {
+            files.extend(files_below(&path))
+        } else {
+            files.push(path)
+        }
     }
     files.sort();
     files
 }
 
 fn bytes_in(dir: &Path) -> u64 {
-    files_below(dir).iter().map(|file| file.metadata().unwrap().len()).sum()
+    files_below(dir)
+        .iter()
+        .map(|file| file.metadata().unwrap().len())
+        .sum()
 }

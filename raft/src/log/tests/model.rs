@@ -67,7 +67,11 @@ impl Model {
                 let ids = (first..first + count as u64).map(|index| id(self.term, index));
                 let entries: Vec<Entry> = ids.map(|id| entry(id, size)).collect();
                 self.last = entries.last().map(|entry| entry.log_id);
-                self.entries.extend(entries.iter().map(|entry| (entry.log_id.index, entry.clone())));
+                self.entries.extend(
+                    entries
+                        .iter()
+                        .map(|entry| (entry.log_id.index, entry.clone())),
+                );
                 append(store, entries).await;
             }
             Step::Commit(back) => self.commit(back, store).await,
@@ -85,7 +89,9 @@ impl Model {
     }
 
     async fn commit(&mut self, back: u64, store: &mut LogStore) {
-        let target = self.last.and_then(|last| self.entries.get(&last.index.saturating_sub(back)));
+        let target = self
+            .last
+            .and_then(|last| self.entries.get(&last.index.saturating_sub(back)));
         let target = target.map(|entry| entry.log_id);
         if target > self.committed {
             self.committed = target;
@@ -96,15 +102,24 @@ impl Model {
     async fn truncate(&mut self, back: u64, store: &mut LogStore) {
         // Neither committed nor purged entries are ever taken back.
         let floor = self.committed.max(self.purged);
-        let keep = self.next().checked_sub(back + 1).and_then(|index| self.entries.get(&index));
+        let keep = self
+            .next()
+            .checked_sub(back + 1)
+            .and_then(|index| self.entries.get(&index));
         let keep = keep.map(|entry| entry.log_id).max(floor);
-        self.entries.retain(|index, _| keep.is_some_and(|keep| *index <= keep.index));
+        self.entries
+            .retain(|index, _| keep.is_some_and(|keep| *index <= keep.index));
         self.last = keep.min(self.last);
         store.truncate_after(keep).await.unwrap();
     }
 
     async fn purge(&mut self, back: u64, store: &mut LogStore) {
-        let Some(upto) = self.last.and_then(|last| self.entries.get(&last.index.saturating_sub(back))) else { return };
+        let Some(upto) = self
+            .last
+            .and_then(|last| self.entries.get(&last.index.saturating_sub(back)))
+        else {
+            return;
+        };
         let upto = upto.log_id;
         self.entries.retain(|index, _| *index > upto.index);
         self.purged = Some(upto);
@@ -122,17 +137,27 @@ impl Model {
 
     async fn check(&self, store: &mut LogStore) {
         let state = store.get_log_state().await.unwrap();
-        assert_eq!((state.last_purged_log_id, state.last_log_id), (self.purged, self.last));
+        assert_eq!(
+            (state.last_purged_log_id, state.last_log_id),
+            (self.purged, self.last)
+        );
         let mut reader = store.get_log_reader().await;
         assert_eq!(reader.read_vote().await.unwrap(), self.vote);
         let expected: Vec<Entry> = self.entries.values().cloned().collect();
         assert_eq!(reader.try_get_log_entries(..).await.unwrap(), expected);
         for (index, entry) in &self.entries {
-            let limited = reader.limited_get_log_entries(*index, u64::MAX).await.unwrap();
+            let limited = reader
+                .limited_get_log_entries(*index, u64::MAX)
+                .await
+                .unwrap();
             assert_eq!(limited.first(), Some(entry));
         }
         let committed = store.read_committed().await.unwrap();
-        assert!(committed.max(self.purged) >= self.committed, "{committed:?} is behind {:?}", self.committed);
+        assert!(
+            committed.max(self.purged) >= self.committed,
+            "{committed:?} is behind {:?}",
+            self.committed
+        );
     }
 }
 

@@ -16,7 +16,11 @@ use crate::entry::{Data, Entry, LeaderId, LogId, MemberRecord, StoredMembership}
 
 /// Numbers next to every power of two, where varints grow and narrower types end, and any others.
 fn number() -> impl Strategy<Value = u64> {
-    let near = |bits: u32, offset: i64| 1u64.checked_shl(bits).unwrap_or(0).wrapping_add_signed(offset);
+    let near = |bits: u32, offset: i64| {
+        1u64.checked_shl(bits)
+            .unwrap_or(0)
+            .wrapping_add_signed(offset)
+    };
     let edges = prop::sample::select(vec![7, 14, 32, 53, 64]);
     prop_oneof![
         (edges, -2..=2i64).prop_map(move |(bits, offset)| near(bits, offset)),
@@ -26,16 +30,22 @@ fn number() -> impl Strategy<Value = u64> {
 }
 
 fn text() -> impl Strategy<Value = String> {
-    (any::<char>(), prop_oneof![0..3usize, 126..130usize]).prop_map(|(letter, count)| letter.to_string().repeat(count))
+    (any::<char>(), prop_oneof![0..3usize, 126..130usize])
+        .prop_map(|(letter, count)| letter.to_string().repeat(count))
 }
 
 fn log_id() -> impl Strategy<Value = LogId> {
-    [number(), number(), number()]
-        .prop_map(|[term, node_id, index]| LogId { leader_id: LeaderId { term, node_id }, index })
+    [number(), number(), number()].prop_map(|[term, node_id, index]| LogId {
+        leader_id: LeaderId { term, node_id },
+        index,
+    })
 }
 
 fn vote() -> impl Strategy<Value = Vote> {
-    (log_id(), any::<bool>()).prop_map(|(id, committed)| Vote { leader_id: id.leader_id, committed })
+    (log_id(), any::<bool>()).prop_map(|(id, committed)| Vote {
+        leader_id: id.leader_id,
+        committed,
+    })
 }
 
 fn addresses() -> impl Strategy<Value = Addresses> {
@@ -43,31 +53,46 @@ fn addresses() -> impl Strategy<Value = Addresses> {
 }
 
 fn formats() -> impl Strategy<Value = Formats> {
-    any::<[u8; 3]>().prop_map(|[oldest, newest, writes]| Formats { oldest, newest, writes })
+    any::<[u8; 3]>().prop_map(|[oldest, newest, writes]| Formats {
+        oldest,
+        newest,
+        writes,
+    })
 }
 
 /// One or two sets of voters, and at times a learner.
 fn membership() -> impl Strategy<Value = Membership<NodeId, MemberRecord>> {
-    let record = (addresses(), number()).prop_map(|(addresses, nonce)| MemberRecord { addresses, nonce });
-    (btree_map(number(), record, 1..5), vec(1..4usize, 1..3)).prop_map(|(members, sizes): (BTreeMap<_, _>, _)| {
-        let voters = sizes.into_iter().map(|size| members.keys().copied().take(size).collect()).collect();
-        Membership::new(voters, members).unwrap()
-    })
+    let record =
+        (addresses(), number()).prop_map(|(addresses, nonce)| MemberRecord { addresses, nonce });
+    (btree_map(number(), record, 1..5), vec(1..4usize, 1..3)).prop_map(
+        |(members, sizes): (BTreeMap<_, _>, _)| {
+            let voters = sizes
+                .into_iter()
+                .map(|size| members.keys().copied().take(size).collect())
+                .collect();
+            Membership::new(voters, members).unwrap()
+        },
+    )
 }
 
 fn entry() -> impl Strategy<Value = Entry> {
     let length = prop_oneof![0..3usize, 126..130usize, 16_382..16_386usize];
     let payload = prop_oneof![
         Just(EntryPayload::Blank),
-        (any::<u8>(), length).prop_map(|(byte, length)| EntryPayload::Normal(Data(vec![byte; length].into()))),
+        (any::<u8>(), length)
+            .prop_map(|(byte, length)| EntryPayload::Normal(Data(vec![byte; length].into()))),
         membership().prop_map(EntryPayload::Membership),
     ];
     (log_id(), payload).prop_map(|(log_id, payload)| Entry { log_id, payload })
 }
 
 fn for_all<T: Debug>(values: impl Strategy<Value = T>, check: impl Fn(T)) {
-    let config = Config { failure_persistence: None, ..Config::default() };
-    let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
+    let config = Config {
+        failure_persistence: None,
+        ..Config::default()
+    };
+    let mut runner =
+        TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let outcome = runner.run(&values, |value| {
         check(value);
         Ok(())
@@ -78,8 +103,14 @@ fn for_all<T: Debug>(values: impl Strategy<Value = T>, check: impl Fn(T)) {
 /// Decodes an encoded message, and checks that a byte more or less makes it undecodable.
 fn sent<T: Message>(message: &T) -> T {
     let frame = encode(message).unwrap();
-    assert!(decode::<T>(&[&frame[..], &[0]].concat()).is_err(), "a byte is left over");
-    assert!(decode::<T>(&frame[..frame.len() - 1]).is_err(), "a byte is missing");
+    assert!(
+        decode::<T>(&[&frame[..], &[0]].concat()).is_err(),
+        "a byte is left over"
+    );
+    assert!(
+        decode::<T>(&frame[..frame.len() - 1]).is_err(),
+        "a byte is missing"
+    );
     decode(&frame).unwrap()
 }
 
@@ -100,31 +131,52 @@ fn call_round_trips<C: Call<Answer: Debug> + Debug>(
     for_all((number(), answers), |(number, body)| {
         let answer = Answer::<C> { number, body };
         let received = sent(&answer);
-        assert_same(&(received.number, received.body), &(answer.number, answer.body));
+        assert_same(
+            &(received.number, received.body),
+            &(answer.number, answer.body),
+        );
     });
 }
 
 #[test]
 fn greetings_survive_a_round_trip() {
-    let hellos = (text(), [number(), number(), number(), number()], any::<(u8, u8)>(), formats());
-    for_all(hellos, |(cluster, [from, from_nonce, to, to_nonce], speaks, formats)| {
-        let hello = Hello {
-            cluster,
-            from,
-            from_nonce,
-            to,
-            to_nonce,
-            purpose: Purpose::Vote,
-            speaks,
-            formats,
-            membership: None,
-        };
-        assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
-    });
+    let hellos = (
+        text(),
+        [number(), number(), number(), number()],
+        any::<(u8, u8)>(),
+        formats(),
+    );
+    for_all(
+        hellos,
+        |(cluster, [from, from_nonce, to, to_nonce], speaks, formats)| {
+            let hello = Hello {
+                cluster,
+                from,
+                from_nonce,
+                to,
+                to_nonce,
+                purpose: Purpose::Vote,
+                speaks,
+                formats,
+                membership: None,
+            };
+            assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
+        },
+    );
     let refusal = prop_oneof![
         any::<(u8, u8)>().prop_map(|(theirs, ours)| Refusal::HelloForm { theirs, ours }),
         any::<[(u8, u8); 2]>().prop_map(|[theirs, ours]| Refusal::Version { theirs, ours }),
-        formats().prop_map(|Formats { oldest, newest, writes }| Refusal::Format { writes, oldest, newest }),
+        formats().prop_map(
+            |Formats {
+                 oldest,
+                 newest,
+                 writes,
+             }| Refusal::Format {
+                writes,
+                oldest,
+                newest
+            }
+        ),
         (text(), text()).prop_map(|(theirs, ours)| Refusal::Cluster { theirs, ours }),
         (number(), number()).prop_map(|(wanted, here)| Refusal::WrongNode { wanted, here }),
         number().prop_map(Refusal::OtherDirectory),
@@ -142,26 +194,62 @@ fn greetings_survive_a_round_trip() {
 
 #[test]
 fn appends_survive_a_round_trip() {
-    let appends = (number(), vote(), option::of(log_id()), vec(entry(), 0..4), option::of(log_id()));
-    for_all(appends, |(number, vote, prev_log_id, entries, leader_commit)| {
-        let request = AppendEntriesRequest { vote, prev_log_id, entries: entries.clone(), leader_commit };
-        let AppendMessage::Append(same, received) = sent(&AppendMessage::Append(number, request)) else {
-            panic!("an append became a ping");
-        };
-        let received = (same, received.vote, received.prev_log_id, received.entries, received.leader_commit);
-        assert_eq!(received, (number, vote, prev_log_id, entries, leader_commit));
-    });
+    let appends = (
+        number(),
+        vote(),
+        option::of(log_id()),
+        vec(entry(), 0..4),
+        option::of(log_id()),
+    );
+    for_all(
+        appends,
+        |(number, vote, prev_log_id, entries, leader_commit)| {
+            let request = AppendEntriesRequest {
+                vote,
+                prev_log_id,
+                entries: entries.clone(),
+                leader_commit,
+            };
+            let AppendMessage::Append(same, received) =
+                sent(&AppendMessage::Append(number, request))
+            else {
+                panic!("an append became a ping");
+            };
+            let received = (
+                same,
+                received.vote,
+                received.prev_log_id,
+                received.entries,
+                received.leader_commit,
+            );
+            assert_eq!(
+                received,
+                (number, vote, prev_log_id, entries, leader_commit)
+            );
+        },
+    );
     assert!(matches!(sent(&AppendMessage::Ping), AppendMessage::Ping));
-    let space = (text(), number(), number(), any::<bool>()).prop_map(|(dir, free, reserve, short)| Space {
-        dir: dir.into(),
-        free,
-        reserve,
+    let space =
+        (text(), number(), number(), any::<bool>()).prop_map(|(dir, free, reserve, short)| Space {
+            dir: dir.into(),
+            free,
+            reserve,
+            short,
+        });
+    let error = prop_oneof![
+        log_id().prop_map(StreamAppendError::Conflict),
+        vote().prop_map(StreamAppendError::HigherVote)
+    ];
+    let answers = (
+        number(),
+        option::of(space),
+        maybe_ok(option::of(log_id()), error),
+    );
+    round_trips(answers.prop_map(|(number, short, result)| AppendAnswer {
+        number,
         short,
-    });
-    let error =
-        prop_oneof![log_id().prop_map(StreamAppendError::Conflict), vote().prop_map(StreamAppendError::HigherVote)];
-    let answers = (number(), option::of(space), maybe_ok(option::of(log_id()), error));
-    round_trips(answers.prop_map(|(number, short, result)| AppendAnswer { number, short, result }));
+        result,
+    }));
 }
 
 #[test]
@@ -177,16 +265,21 @@ fn votes_survive_a_round_trip() {
     let requests = prop_oneof![
         request().prop_map(VoteMessage::Vote),
         request().prop_map(VoteMessage::PreVote),
-        (vote(), number(), option::of(log_id()))
-            .prop_map(|(from, to, last)| VoteMessage::Transfer(TransferLeaderRequest::new(from, to, last))),
+        (vote(), number(), option::of(log_id())).prop_map(
+            |(from, to, last)| VoteMessage::Transfer(TransferLeaderRequest::new(from, to, last))
+        ),
     ];
     let refusal = prop_oneof![
-        (vote(), vote()).prop_map(|(expected, actual)| TransferLeaderError::VoteChanged { expected, actual }),
+        (vote(), vote())
+            .prop_map(|(expected, actual)| TransferLeaderError::VoteChanged { expected, actual }),
         (option::of(log_id()), option::of(log_id()))
             .prop_map(|(expected, actual)| TransferLeaderError::LogNotFlushed { expected, actual }),
     ];
-    let response =
-        fields().prop_map(|(vote, last_log_id, vote_granted)| VoteResponse { vote, vote_granted, last_log_id });
+    let response = fields().prop_map(|(vote, last_log_id, vote_granted)| VoteResponse {
+        vote,
+        vote_granted,
+        last_log_id,
+    });
     let answers = prop_oneof![
         response.prop_map(VoteAnswer::Vote),
         maybe_ok(Just(()), refusal).prop_map(VoteAnswer::Transfer),
@@ -197,44 +290,88 @@ fn votes_survive_a_round_trip() {
 
 #[test]
 fn snapshot_messages_survive_a_round_trip() {
-    let heads = (vote(), option::of(log_id()), option::of(log_id()), membership(), number());
-    round_trips(heads.prop_map(|(vote, last_log_id, changed, members, bytes)| {
-        let meta = SnapshotMeta { last_log_id, last_membership: StoredMembership::new(changed, members) };
-        SnapshotHead { vote, meta, bytes }
-    }));
+    let heads = (
+        vote(),
+        option::of(log_id()),
+        option::of(log_id()),
+        membership(),
+        number(),
+    );
+    round_trips(
+        heads.prop_map(|(vote, last_log_id, changed, members, bytes)| {
+            let meta = SnapshotMeta {
+                last_log_id,
+                last_membership: StoredMembership::new(changed, members),
+            };
+            SnapshotHead { vote, meta, bytes }
+        }),
+    );
     round_trips(vote().prop_map(|vote| SnapshotAnswer::Installed(SnapshotResponse { vote })));
     round_trips(text().prop_map(SnapshotAnswer::Failed));
 }
 
 #[test]
 fn reads_and_questions_about_members_survive_a_round_trip() {
-    let reads =
-        prop_oneof![number().prop_map(ReadAnswer::Index), Just(ReadAnswer::NotLeader), Just(ReadAnswer::NoQuorum)];
+    let reads = prop_oneof![
+        number().prop_map(ReadAnswer::Index),
+        Just(ReadAnswer::NotLeader),
+        Just(ReadAnswer::NoQuorum)
+    ];
     call_round_trips(Just(()).prop_map(|()| ReadMessage), reads);
     let founders = || btree_set(number(), 0..5);
     let answers = prop_oneof![
-        (number(), addresses()).prop_map(|(nonce, addresses)| FoundingAnswer::Empty { nonce, addresses }),
+        (number(), addresses())
+            .prop_map(|(nonce, addresses)| FoundingAnswer::Empty { nonce, addresses }),
         any::<bool>().prop_map(|is_member| FoundingAnswer::Founded { is_member }),
         Just(FoundingAnswer::Underway),
         founders().prop_map(|founders| FoundingAnswer::OtherFounders { founders }),
     ];
-    call_round_trips(founders().prop_map(|founders| FoundingMessage { founders }), answers);
+    call_round_trips(
+        founders().prop_map(|founders| FoundingMessage { founders }),
+        answers,
+    );
     let answers = prop_oneof![
-        (number(), addresses()).prop_map(|(nonce, addresses)| JoinAnswer::Waiting { nonce, addresses }),
+        (number(), addresses())
+            .prop_map(|(nonce, addresses)| JoinAnswer::Waiting { nonce, addresses }),
         Just(JoinAnswer::Founder),
-        ([number(), number(), number()], addresses()).prop_map(|([nonce, process, cluster_id], addresses)| {
-            JoinAnswer::Stored { nonce, process, cluster_id, addresses }
-        }),
+        ([number(), number(), number()], addresses()).prop_map(
+            |([nonce, process, cluster_id], addresses)| {
+                JoinAnswer::Stored {
+                    nonce,
+                    process,
+                    cluster_id,
+                    addresses,
+                }
+            }
+        ),
     ];
     call_round_trips(Just(()).prop_map(|()| JoinMessage), answers);
 }
 
 #[test]
 fn a_call_is_its_number_and_then_its_body() {
-    assert_eq!(encode(&Request { number: 300, body: ReadMessage }).unwrap(), [0xac, 2][..]);
-    assert_eq!(encode(&Request { number: 300, body: JoinMessage }).unwrap(), [0xac, 2][..]);
     assert_eq!(
-        encode(&Answer::<ReadMessage> { number: 300, body: ReadAnswer::Index(5) }).unwrap(),
+        encode(&Request {
+            number: 300,
+            body: ReadMessage
+        })
+        .unwrap(),
+        [0xac, 2][..]
+    );
+    assert_eq!(
+        encode(&Request {
+            number: 300,
+            body: JoinMessage
+        })
+        .unwrap(),
+        [0xac, 2][..]
+    );
+    assert_eq!(
+        encode(&Answer::<ReadMessage> {
+            number: 300,
+            body: ReadAnswer::Index(5)
+        })
+        .unwrap(),
         [0xac, 2, 0, 5][..]
     );
 }

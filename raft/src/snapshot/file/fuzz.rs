@@ -34,13 +34,19 @@ enum Change {
 pub(crate) fn files(data: &[u8]) {
     // Arbitrary bytes must neither cause a panic nor take more memory than there are bytes.
     drop(read(data));
-    let Ok(DamagedSnapshot { cluster, blocks, change, damage }) =
-        DamagedSnapshot::arbitrary_take_rest(Unstructured::new(data))
+    let Ok(DamagedSnapshot {
+        cluster,
+        blocks,
+        change,
+        damage,
+    }) = DamagedSnapshot::arbitrary_take_rest(Unstructured::new(data))
     else {
         return;
     };
     let head = head(cluster);
-    let Ok(mut writer) = BlockWriter::new(Vec::new(), &head) else { return };
+    let Ok(mut writer) = BlockWriter::new(Vec::new(), &head) else {
+        return;
+    };
     let mut pieces = Vec::new();
     for block in blocks.iter().filter(|block| !block.is_empty()) {
         writer.write_all(block).expect("memory takes all bytes");
@@ -50,12 +56,19 @@ pub(crate) fn files(data: &[u8]) {
     }
     let written = writer.finish().expect("memory takes all bytes");
     let state = blocks.concat();
-    assert_eq!(read(&written).expect("what was written is read"), (head.clone(), state.clone()));
+    assert_eq!(
+        read(&written).expect("what was written is read"),
+        (head.clone(), state.clone())
+    );
 
     let mut damaged = changed(&written, &pieces, &change);
     damage.apply(&mut damaged);
     if let Ok(found) = read(&damaged) {
-        assert_eq!(found, (head, state), "damage was passed over: {change:?}, {damage:?}");
+        assert_eq!(
+            found,
+            (head, state),
+            "damage was passed over: {change:?}, {damage:?}"
+        );
     }
 }
 
@@ -69,16 +82,27 @@ fn changed(written: &[u8], pieces: &[std::ops::Range<usize>], change: &Change) -
         Change::Repeat(nth) => order.insert(place(nth), place(nth)),
         Change::Swap(nth) => order.swap(place(nth), (place(nth) + 1) % pieces.len()),
     }
-    let (Some(first), Some(last)) = (pieces.first(), pieces.last()) else { return written.to_vec() };
+    let (Some(first), Some(last)) = (pieces.first(), pieces.last()) else {
+        return written.to_vec();
+    };
     let mut bytes = written[..first.start].to_vec();
-    order.iter().for_each(|nth| bytes.extend_from_slice(&written[pieces[*nth].clone()]));
+    order
+        .iter()
+        .for_each(|nth| bytes.extend_from_slice(&written[pieces[*nth].clone()]));
     bytes.extend_from_slice(&written[last.end..]);
     bytes
 }
 
 fn head(cluster: String) -> Head {
-    let meta = SnapshotMeta { last_log_id: Some(log_id(3, 400)), last_membership: StoredMembership::default() };
-    Head { cluster, meta, history: MemberHistory::default() }
+    let meta = SnapshotMeta {
+        last_log_id: Some(log_id(3, 400)),
+        last_membership: StoredMembership::default(),
+    };
+    Head {
+        cluster,
+        meta,
+        history: MemberHistory::default(),
+    }
 }
 
 /// Reads a file to its end, as an installation does.

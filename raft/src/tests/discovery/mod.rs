@@ -19,11 +19,19 @@ async fn a_cluster_is_founded_only_when_all_listed_nodes_answer() {
     world.start(1).await;
     world.start(2).await;
     world.stands_still().await;
-    assert!(world.obstacle(2).contains("3 does not answer"), "{}", world.obstacle(2));
+    assert!(
+        world.obstacle(2).contains("3 does not answer"),
+        "{}",
+        world.obstacle(2)
+    );
     world.list.insert(4);
     world.start(3).await;
     world.stands_still().await;
-    assert!(world.obstacle(1).contains("the same --nodes"), "{}", world.obstacle(1));
+    assert!(
+        world.obstacle(1).contains("the same --nodes"),
+        "{}",
+        world.obstacle(1)
+    );
     world.stop(3).await;
     world.list.remove(&4);
     world.start(3).await;
@@ -43,7 +51,11 @@ async fn one_node_grows_to_three_and_five_shrinks_and_grows_again_on_the_old_vol
     world.remove(five).await;
     world.remove(four).await;
     world.pass(SECOND * 10).await;
-    assert_eq!(world.raft(4).standing(), Standing::Removed, "a node that was removed while it ran stays out");
+    assert_eq!(
+        world.raft(4).standing(),
+        Standing::Removed,
+        "a node that was removed while it ran stays out"
+    );
     world.stop(4).await;
     world.settle(3).await;
     world.start_all().await;
@@ -86,7 +98,15 @@ async fn silence_removes_nobody_and_nothing_is_replaced_without_a_majority() {
     world.lose_volume(3).await;
     world.start(3).await;
     world.stands_still().await;
-    assert!(world.raft(1).status().members.iter().map(|member| member.id).eq(voters));
+    assert!(
+        world
+            .raft(1)
+            .status()
+            .members
+            .iter()
+            .map(|member| member.id)
+            .eq(voters)
+    );
     world.start(2).await;
     world.settle(3).await;
 }
@@ -103,7 +123,9 @@ async fn voters_whose_volumes_come_back_stay_members() {
             world.lose_volume(*place).await;
         }
         world.start_all().await;
-        world.pass(SECOND + Duration::from_millis(170 * round)).await;
+        world
+            .pass(SECOND + Duration::from_millis(170 * round))
+            .await;
         for place in &followers {
             world.stop(*place).await;
         }
@@ -124,7 +146,13 @@ async fn without_the_autopilot_the_operator_removes_and_promotes() {
     world.lose_volume(2).await;
     world.start(2).await;
     world.pass(SECOND * 10).await;
-    assert!(world.obstacle(2).contains(&format!("members remove {former}")), "{}", world.obstacle(2));
+    assert!(
+        world
+            .obstacle(2)
+            .contains(&format!("members remove {former}")),
+        "{}",
+        world.obstacle(2)
+    );
     world.remove(former).await;
     world.pass(SECOND * 10).await;
     world.settle(2).await;
@@ -140,10 +168,18 @@ async fn two_empty_nodes_found_nothing_beside_a_survivor_and_a_restore_brings_al
     world.lose_volume(2).await;
     world.start_all().await;
     world.stands_still().await;
-    assert!(world.obstacle(1).contains("3 does not answer"), "{}", world.obstacle(1));
+    assert!(
+        world.obstacle(1).contains("3 does not answer"),
+        "{}",
+        world.obstacle(1)
+    );
     world.links.heal();
     world.stands_still().await;
-    assert!(world.obstacle(1).contains("force-new-cluster"), "{}", world.obstacle(1));
+    assert!(
+        world.obstacle(1).contains("force-new-cluster"),
+        "{}",
+        world.obstacle(1)
+    );
 
     world.accept_loss(3);
     let backup = world.backup(3);
@@ -165,7 +201,11 @@ async fn a_backup_on_two_nodes_starts_no_cluster_until_one_of_them_is_empty() {
     world.restore(2, &*backup);
     world.start_all().await;
     world.stands_still().await;
-    assert!(world.obstacle(1).contains("2 holds a restored state"), "{}", world.obstacle(1));
+    assert!(
+        world.obstacle(1).contains("2 holds a restored state"),
+        "{}",
+        world.obstacle(1)
+    );
     world.stop(2).await;
     world.start(2).await;
     world.stands_still().await;
@@ -185,7 +225,11 @@ async fn empty_nodes_with_an_outdated_list_found_nothing_while_a_survivor_looks_
     world.pass(SECOND * 3).await;
     world.start_all().await;
     world.stands_still().await;
-    assert!(world.obstacle(1).contains("looks for its former member"), "{}", world.obstacle(1));
+    assert!(
+        world.obstacle(1).contains("looks for its former member"),
+        "{}",
+        world.obstacle(1)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -204,7 +248,12 @@ async fn members_move_to_other_addresses_one_by_one_and_all_at_once() {
     world.settle(3).await;
     assert_eq!(world.voters(), voters);
     let status = world.leader().unwrap().status();
-    assert!(status.members.iter().all(|member| member.addresses.api == format!("api-{}", member.addresses.peer)));
+    assert!(
+        status
+            .members
+            .iter()
+            .all(|member| member.addresses.api == format!("api-{}", member.addresses.peer))
+    );
 }
 
 /// Seeded choices.
@@ -212,7 +261,10 @@ struct Dice(u64);
 
 impl Dice {
     fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % end
     }
 }
@@ -221,14 +273,22 @@ impl Dice {
 /// may be in force.
 fn can_lose(world: &World, place: Place) -> bool {
     let kept = world.volumes.iter().filter(|(other, _)| **other != place);
-    let kept: Vec<_> = kept.filter_map(|(_, volume)| crate::stored_id(volume, true)).collect();
-    let Some(status) = world.leader().map(|leader| leader.status()) else { return false };
-    let is_current = status.quorum_acked_ms_ago.is_some_and(|ms| ms < 150) && status.committed == status.last_log;
-    is_current && !status.joint && world.voters().iter().filter(|id| kept.contains(id)).count() >= status.quorum
+    let kept: Vec<_> = kept
+        .filter_map(|(_, volume)| crate::stored_id(volume, true))
+        .collect();
+    let Some(status) = world.leader().map(|leader| leader.status()) else {
+        return false;
+    };
+    let is_current = status.quorum_acked_ms_ago.is_some_and(|ms| ms < 150)
+        && status.committed == status.last_log;
+    is_current
+        && !status.joint
+        && world.voters().iter().filter(|id| kept.contains(id)).count() >= status.quorum
 }
 
 #[tokio::test(start_paused = true)]
-async fn crashes_partitions_and_lost_volumes_during_growth_lose_no_write_and_found_no_second_cluster() {
+async fn crashes_partitions_and_lost_volumes_during_growth_lose_no_write_and_found_no_second_cluster()
+ {
     let mut lost = 0;
     for seed in 0..effort(2, 60) {
         println!("seed {seed}");
@@ -239,9 +299,13 @@ async fn crashes_partitions_and_lost_volumes_during_growth_lose_no_write_and_fou
             world.pass(Duration::from_millis(dice.below(1500))).await;
             let place = 1 + dice.below(world.list.len() as u64);
             match dice.below(8) {
-                _ if round >= 15 && world.list.len() == 3 && world.leader().is_some() => world.list.extend([4, 5]),
+                _ if round >= 15 && world.list.len() == 3 && world.leader().is_some() => {
+                    world.list.extend([4, 5])
+                }
                 0 => world.stop(place).await,
-                1 => world.links.cut(place, (1..=5).filter(|_| dice.below(4) > 0)),
+                1 => world
+                    .links
+                    .cut(place, (1..=5).filter(|_| dice.below(4) > 0)),
                 2 | 3 if can_lose(&world, place) => {
                     world.lose_volume(place).await;
                     lost += 1;

@@ -31,7 +31,9 @@ async fn put_back(world: &mut World, copies: &Copies) {
     for (place, copy) in copies {
         world.stop(*place).await;
         world.volumes.insert(*place, copy.clone());
-        world.links.cut(*place, (1..=5).filter(|other| !copies.contains_key(other)));
+        world
+            .links
+            .cut(*place, (1..=5).filter(|other| !copies.contains_key(other)));
     }
     for place in copies.keys() {
         world.start(*place).await;
@@ -39,13 +41,24 @@ async fn put_back(world: &mut World, copies: &Copies) {
 }
 
 fn leaders(world: &World) -> Vec<Place> {
-    world.running.keys().copied().filter(|place| world.raft(*place).leadership().borrow().is_some()).collect()
+    world
+        .running
+        .keys()
+        .copied()
+        .filter(|place| world.raft(*place).leadership().borrow().is_some())
+        .collect()
 }
 
 async fn none_leads(world: &mut World, copies: &Copies) {
     for _ in 0..100 {
         world.pass(Duration::from_millis(50)).await;
-        assert!(leaders(world).iter().all(|place| !copies.contains_key(place)), "{:?} lead", leaders(world));
+        assert!(
+            leaders(world)
+                .iter()
+                .all(|place| !copies.contains_key(place)),
+            "{:?} lead",
+            leaders(world)
+        );
     }
 }
 
@@ -53,12 +66,17 @@ async fn none_leads(world: &mut World, copies: &Copies) {
 async fn empty_them(world: &mut World, places: &[Place]) {
     for place in places {
         let standing = world.raft(*place).standing();
-        assert!(matches!(&standing, Standing::OldCopy(why) if why.contains("empty data directory")), "{standing:?}");
+        assert!(
+            matches!(&standing, Standing::OldCopy(why) if why.contains("empty data directory")),
+            "{standing:?}"
+        );
     }
     for place in places {
         world.lose_volume(*place).await;
     }
-    world.list.extend(1..=world.volumes.keys().copied().max().unwrap());
+    world
+        .list
+        .extend(1..=world.volumes.keys().copied().max().unwrap());
     world.start_all().await;
     world.settle(world.list.len() as u64).await;
 }
@@ -70,7 +88,11 @@ async fn a_copy_of_the_only_node_waits_for_the_others_and_then_asks_for_an_empty
     grow(&mut world, 3).await;
     put_back(&mut world, &copies).await;
     none_leads(&mut world, &copies).await;
-    assert!(world.obstacle(1).contains("2 does not answer"), "{}", world.obstacle(1));
+    assert!(
+        world.obstacle(1).contains("2 does not answer"),
+        "{}",
+        world.obstacle(1)
+    );
     world.links.heal();
     none_leads(&mut world, &copies).await;
     assert_eq!(world.ended, []);
@@ -91,7 +113,11 @@ async fn a_copy_of_a_replaced_node_joins_as_a_new_one() {
     assert_eq!(world.ended, [FatalReason::RemovedWhileAway]);
     world.stop(1).await;
     grow(&mut world, 3).await;
-    assert_eq!(world.raft(1).standing(), Standing::Member, "the mark went with the former data");
+    assert_eq!(
+        world.raft(1).standing(),
+        Standing::Member,
+        "the mark went with the former data"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -104,7 +130,12 @@ async fn a_copy_from_the_middle_of_growth_does_not_lead_its_learners() {
     let copies = copy(&mut world, &[1], 1).await;
     for place in [2, 3] {
         world.is_calm = false;
-        world.leader().unwrap().promote(world.id(place)).await.unwrap();
+        world
+            .leader()
+            .unwrap()
+            .promote(world.id(place))
+            .await
+            .unwrap();
     }
     world.settle(3).await;
     put_back(&mut world, &copies).await;
@@ -120,7 +151,12 @@ async fn copies_of_two_or_all_of_three_former_voters_elect_nobody_and_catch_up()
         let mut world = World::founded(3).await;
         let copies = copy(&mut world, places, 3).await;
         grow(&mut world, 5).await;
-        world.leader().unwrap().transfer_leader(world.id(5)).await.unwrap();
+        world
+            .leader()
+            .unwrap()
+            .transfer_leader(world.id(5))
+            .await
+            .unwrap();
         world.settle(5).await;
         put_back(&mut world, &copies).await;
         none_leads(&mut world, &copies).await;
@@ -143,7 +179,11 @@ async fn an_empty_node_does_not_answer_for_a_silent_survivor() {
     world.links.cut(3, 1..=2);
     world.start(2).await;
     none_leads(&mut world, &copies).await;
-    assert!(world.obstacle(1).contains("3 does not answer"), "{}", world.obstacle(1));
+    assert!(
+        world.obstacle(1).contains("3 does not answer"),
+        "{}",
+        world.obstacle(1)
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -158,7 +198,11 @@ async fn a_copy_of_the_cluster_before_a_restore_does_not_lead_beside_the_restore
     put_back(&mut world, &copies).await;
     world.links.heal();
     none_leads(&mut world, &copies).await;
-    assert!(world.obstacle(1).contains("may have replaced"), "{}", world.obstacle(1));
+    assert!(
+        world.obstacle(1).contains("may have replaced"),
+        "{}",
+        world.obstacle(1)
+    );
 }
 
 /// Starts copies with the list of their time, which hides the risk. They elect a second leader.
@@ -176,8 +220,16 @@ async fn two_leaders(world: &mut World, copies: &Copies, list: u64, unreachable:
     }
     tokio::time::sleep(SECOND * 5).await;
     world.pass(SECOND * 3).await;
-    assert!(matches!(leaders(world)[..], [leader] if !copies.contains_key(&leader)), "{:?}", leaders(world));
-    assert!(matches!(world.ended[..], [FatalReason::OldCopy(_), ..]), "{:?}", world.ended);
+    assert!(
+        matches!(leaders(world)[..], [leader] if !copies.contains_key(&leader)),
+        "{:?}",
+        leaders(world)
+    );
+    assert!(
+        matches!(world.ended[..], [FatalReason::OldCopy(_), ..]),
+        "{:?}",
+        world.ended
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -240,7 +292,11 @@ async fn a_rolling_restart_needs_no_answer_of_nodes_that_are_only_listed() {
     let leader = leaders(&world)[0];
     world.stop(leader).await;
     world.pass(SECOND * 3).await;
-    assert_eq!(leaders(&world).len(), 1, "nodes that have caught up elect a leader");
+    assert_eq!(
+        leaders(&world).len(),
+        1,
+        "nodes that have caught up elect a leader"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -261,7 +317,12 @@ async fn a_restart_needs_neither_a_dead_voter_nor_a_learner_nor_a_removed_node()
         world.start(1).await;
         world.start(2).await;
         world.pass(SECOND * 3).await;
-        assert_eq!(leaders(&world).len(), 1, "after the removal of {removed:?}: {}", world.obstacle(1));
+        assert_eq!(
+            leaders(&world).len(),
+            1,
+            "after the removal of {removed:?}: {}",
+            world.obstacle(1)
+        );
     }
 }
 

@@ -14,7 +14,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::simulation::{self, Disk};
 use crate::tests::links::{Dialer, Links};
-use crate::{Addresses, FatalReason, FrozenState, LogEngine, MemberRole, NodeId, Raft, Settings, StateMachine, Status};
+use crate::{
+    Addresses, FatalReason, FrozenState, LogEngine, MemberRole, NodeId, Raft, Settings,
+    StateMachine, Status,
+};
 
 /// Number of a machine, which is also its address.
 pub(super) type Place = u64;
@@ -28,7 +31,12 @@ pub(crate) struct Journal(Mutex<Vec<u8>>);
 
 impl Journal {
     fn numbers(&self) -> BTreeSet<u64> {
-        self.0.lock().unwrap().chunks(8).map(|entry| u64::from_le_bytes(entry.try_into().unwrap())).collect()
+        self.0
+            .lock()
+            .unwrap()
+            .chunks(8)
+            .map(|entry| u64::from_le_bytes(entry.try_into().unwrap()))
+            .collect()
     }
 }
 
@@ -83,7 +91,9 @@ impl World {
     pub(super) fn new(count: Place) -> World {
         simulation::enter();
         World {
-            dir: tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap(),
+            dir: tempfile::tempdir_in("/dev/shm")
+                .or_else(|_| tempfile::tempdir())
+                .unwrap(),
             links: Links::new(Duration::from_millis(2)),
             list: (1..=count).collect(),
             autopilot: true,
@@ -114,7 +124,10 @@ impl World {
 
     fn volume(&mut self, place: Place) -> PathBuf {
         let fresh = format!("volume-{}", self.next_number());
-        self.volumes.entry(place).or_insert(self.dir.path().join(fresh)).clone()
+        self.volumes
+            .entry(place)
+            .or_insert(self.dir.path().join(fresh))
+            .clone()
     }
 
     pub(super) async fn start(&mut self, place: Place) {
@@ -123,12 +136,26 @@ impl World {
         let mut settings = Settings::new(id, "test", &volume, number);
         Disk::of(&volume).set_pace(|| Duration::from_millis(3));
         settings.nodes = self.list.iter().map(Place::to_string).collect();
-        settings.advertise = Addresses { peer: place.to_string(), api: format!("api-{place}") };
+        settings.advertise = Addresses {
+            peer: place.to_string(),
+            api: format!("api-{place}"),
+        };
         (settings.autopilot, settings.engine) = (self.autopilot, LogEngine::Memory);
         settings.limits.disk_reserve_bytes = 0;
-        (settings.limits.snapshot_every_entries, settings.limits.entries_kept_after_snapshot) = (50, 10);
-        let (journal, dialer) = (Arc::new(Journal::default()), Dialer { links: self.links.clone(), from: place });
-        let raft = Raft::start(settings, journal.clone(), Arc::new(dialer)).await.unwrap();
+        (
+            settings.limits.snapshot_every_entries,
+            settings.limits.entries_kept_after_snapshot,
+        ) = (50, 10);
+        let (journal, dialer) = (
+            Arc::new(Journal::default()),
+            Dialer {
+                links: self.links.clone(),
+                from: place,
+            },
+        );
+        let raft = Raft::start(settings, journal.clone(), Arc::new(dialer))
+            .await
+            .unwrap();
         self.links.nodes.lock().unwrap().insert(place, raft.clone());
         self.running.insert(place, (raft, journal));
     }
@@ -200,19 +227,28 @@ impl World {
 
     /// Leader of the latest term.
     pub(super) fn leader(&self) -> Option<Raft> {
-        let leaders = self.running.values().map(|(raft, _)| raft).filter(|raft| raft.leadership().borrow().is_some());
+        let leaders = self
+            .running
+            .values()
+            .map(|(raft, _)| raft)
+            .filter(|raft| raft.leadership().borrow().is_some());
         leaders.max_by_key(|raft| raft.status().term).cloned()
     }
 
     pub(super) fn voters(&self) -> BTreeSet<NodeId> {
-        self.leader().map(|leader| voters(&leader.status())).unwrap_or_default()
+        self.leader()
+            .map(|leader| voters(&leader.status()))
+            .unwrap_or_default()
     }
 
     /// Removes the member at a machine, as an operator does.
     pub(super) async fn remove(&mut self, id: NodeId) {
         let was_calm = std::mem::replace(&mut self.is_calm, false);
         let began = Instant::now();
-        while !matches!(async { Some(self.leader()?.remove(id).await) }.await, Some(Ok(_))) {
+        while !matches!(
+            async { Some(self.leader()?.remove(id).await) }.await,
+            Some(Ok(_))
+        ) {
             assert!(began.elapsed().as_secs() < 30, "node {id} can be removed");
             self.pass(Duration::from_millis(100)).await;
         }
@@ -227,10 +263,17 @@ impl World {
             self.check();
             self.supervise().await;
             let number = self.next_number();
-            if let Some(leader) = self.leader().filter(|_| number.is_multiple_of(STEPS_PER_WRITE)) {
+            if let Some(leader) = self
+                .leader()
+                .filter(|_| number.is_multiple_of(STEPS_PER_WRITE))
+            {
                 let acknowledged = self.acknowledged.clone();
                 tokio::spawn(async move {
-                    if leader.propose(Bytes::copy_from_slice(&number.to_le_bytes())).await.is_ok() {
+                    if leader
+                        .propose(Bytes::copy_from_slice(&number.to_le_bytes()))
+                        .await
+                        .is_ok()
+                    {
                         acknowledged.lock().unwrap().insert(number);
                     }
                 });
@@ -242,7 +285,10 @@ impl World {
     async fn supervise(&mut self) {
         for place in self.running.keys().copied().collect::<Vec<_>>() {
             if let Some(reason) = self.raft(place).stopped().now_or_never() {
-                let is_expected = matches!(reason, FatalReason::RemovedWhileAway | FatalReason::OldCopy(_));
+                let is_expected = matches!(
+                    reason,
+                    FatalReason::RemovedWhileAway | FatalReason::OldCopy(_)
+                );
                 assert!(is_expected, "machine {place}: {reason}");
                 self.ended.push(reason);
                 self.stop(place).await;
@@ -252,17 +298,37 @@ impl World {
     }
 
     fn check(&mut self) {
-        for (raft, _) in self.running.values().filter(|(raft, _)| raft.leadership().borrow().is_some()) {
+        for (raft, _) in self
+            .running
+            .values()
+            .filter(|(raft, _)| raft.leadership().borrow().is_some())
+        {
             let status = raft.status();
-            let Some(cluster_id) = status.cluster_id.filter(|_| status.leader == Some(status.id)) else { continue };
-            assert_eq!(*self.cluster_id.get_or_insert(cluster_id), cluster_id, "there is one cluster");
+            let Some(cluster_id) = status
+                .cluster_id
+                .filter(|_| status.leader == Some(status.id))
+            else {
+                continue;
+            };
+            assert_eq!(
+                *self.cluster_id.get_or_insert(cluster_id),
+                cluster_id,
+                "there is one cluster"
+            );
             self.terms.insert(status.term);
         }
         let now = self.voters();
         if !now.is_empty() && now != self.voters {
-            let alive: BTreeSet<NodeId> = self.running.keys().map(|place| self.id(*place)).collect();
-            let spare = |voters: &BTreeSet<NodeId>| (voters & &alive).len().checked_sub(voters.len() / 2 + 1);
-            assert!(!self.is_calm || spare(&now) >= spare(&self.voters), "{:?} became {now:?}", self.voters);
+            let alive: BTreeSet<NodeId> =
+                self.running.keys().map(|place| self.id(*place)).collect();
+            let spare = |voters: &BTreeSet<NodeId>| {
+                (voters & &alive).len().checked_sub(voters.len() / 2 + 1)
+            };
+            assert!(
+                !self.is_calm || spare(&now) >= spare(&self.voters),
+                "{:?} became {now:?}",
+                self.voters
+            );
             self.voters = now;
         }
     }
@@ -272,8 +338,16 @@ impl World {
     pub(super) async fn settle(&mut self, votes: u64) {
         let began = Instant::now();
         while !self.is_settled(votes) {
-            let obstacles: Vec<_> = self.running.keys().map(|place| (place, self.obstacle(*place))).collect();
-            assert!(began.elapsed().as_secs() < 60, "{obstacles:?} {:#?}", self.leader().map(|leader| leader.status()));
+            let obstacles: Vec<_> = self
+                .running
+                .keys()
+                .map(|place| (place, self.obstacle(*place)))
+                .collect();
+            assert!(
+                began.elapsed().as_secs() < 60,
+                "{obstacles:?} {:#?}",
+                self.leader().map(|leader| leader.status())
+            );
             self.pass(STEP).await;
         }
         self.pass(Duration::from_secs(1)).await;
@@ -281,17 +355,28 @@ impl World {
         assert!(!acknowledged.is_empty());
         for (place, (raft, journal)) in &self.running {
             raft.read_index().await.unwrap();
-            assert!(journal.numbers().is_superset(&acknowledged), "machine {place} lacks an acknowledged write");
+            assert!(
+                journal.numbers().is_superset(&acknowledged),
+                "machine {place} lacks an acknowledged write"
+            );
         }
     }
 
     fn is_settled(&self, votes: u64) -> bool {
-        let Some(status) = self.leader().map(|leader| leader.status()) else { return false };
-        let members = status.members.iter().map(|member| (member.addresses.peer.parse().unwrap(), member.id));
+        let Some(status) = self.leader().map(|leader| leader.status()) else {
+            return false;
+        };
+        let members = status
+            .members
+            .iter()
+            .map(|member| (member.addresses.peer.parse().unwrap(), member.id));
         let running = self.running.keys().map(|place| (*place, self.id(*place)));
         members.collect::<BTreeSet<(Place, NodeId)>>() == running.collect()
             && (voters(&status).len() as u64, status.joint) == (votes, false)
-            && self.running.values().all(|(raft, _)| raft.obstacle().is_none())
+            && self
+                .running
+                .values()
+                .all(|(raft, _)| raft.obstacle().is_none())
     }
 
     /// Asserts that nobody leads or acknowledges a write for a long time.
@@ -299,13 +384,19 @@ impl World {
         self.pass(Duration::from_secs(1)).await;
         let (terms, writes) = (self.terms.len(), self.acknowledged.lock().unwrap().len());
         self.pass(Duration::from_secs(15)).await;
-        assert_eq!((self.terms.len(), self.acknowledged.lock().unwrap().len()), (terms, writes));
+        assert_eq!(
+            (self.terms.len(), self.acknowledged.lock().unwrap().len()),
+            (terms, writes)
+        );
     }
 
     /// Forgets the writes that a backup lacks.
     pub(super) fn accept_loss(&mut self, place: Place) {
         let kept = self.running[&place].1.numbers();
-        self.acknowledged.lock().unwrap().retain(|number| kept.contains(number));
+        self.acknowledged
+            .lock()
+            .unwrap()
+            .retain(|number| kept.contains(number));
     }
 }
 
@@ -314,10 +405,19 @@ fn copy_folder(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         let (path, copy) = (entry.path(), to.join(entry.file_name()));
-        if path.is_dir() { copy_folder(&path, &copy) } else { std::fs::copy(path, copy).map(drop).unwrap() }
+        if path.is_dir() {
+            copy_folder(&path, &copy)
+        } else {
+            std::fs::copy(path, copy).map(drop).unwrap()
+        }
     }
 }
 
 fn voters(status: &Status) -> BTreeSet<NodeId> {
-    status.members.iter().filter(|member| member.role == MemberRole::Voter).map(|member| member.id).collect()
+    status
+        .members
+        .iter()
+        .filter(|member| member.role == MemberRole::Voter)
+        .map(|member| member.id)
+        .collect()
 }

@@ -7,7 +7,10 @@ use crate::extract::request::Query;
 
 /// Reads the first value of `name` as an integer of `bits` bits. A missing or empty one is 0.
 pub(super) fn integer(query: &Query, name: &str, bits: u32) -> Result<i64, Refusal> {
-    query.values(name).next().map_or(Ok(0), |text| parse(text, bits))
+    query
+        .values(name)
+        .next()
+        .map_or(Ok(0), |text| parse(text, bits))
 }
 
 /// Reads all values of `name` as integers of 64 bits.
@@ -28,7 +31,11 @@ pub(super) fn require(fields: &[(&str, bool)]) -> Result<(), Refusal> {
         format!("Key: '{field}' Error:Field validation for '{field}' failed on the 'required' tag")
     };
     let missing: Vec<String> = missing.map(why).collect();
-    if missing.is_empty() { Ok(()) } else { Err(Refusal::Arguments(missing.join("\n"))) }
+    if missing.is_empty() {
+        Ok(())
+    } else {
+        Err(Refusal::Arguments(missing.join("\n")))
+    }
 }
 
 /// Parses an integer as Go's `strconv.ParseInt` does, with its error messages.
@@ -36,7 +43,8 @@ fn parse(text: &str, bits: u32) -> Result<i64, Refusal> {
     if text.is_empty() {
         return Ok(0);
     }
-    let refused = |why| Refusal::Arguments(format!("strconv.ParseInt: parsing {}: {why}", quoted(text)));
+    let refused =
+        |why| Refusal::Arguments(format!("strconv.ParseInt: parsing {}: {why}", quoted(text)));
     let (syntax, range) = ("invalid syntax", "value out of range");
     let (is_negative, digits) = match text.as_bytes()[0] {
         b'-' => (true, &text[1..]),
@@ -54,12 +62,22 @@ fn parse(text: &str, bits: u32) -> Result<i64, Refusal> {
         if !digit.is_ascii_digit() {
             return Err(refused(syntax));
         }
-        let next = number.checked_mul(10).and_then(|tens| tens.checked_add(u64::from(digit - b'0')));
-        number = next.filter(|next| *next <= most).ok_or_else(|| refused(range))?;
+        let next = number
+            .checked_mul(10)
+            .and_then(|tens| tens.checked_add(u64::from(digit - b'0')));
+        number = next
+            .filter(|next| *next <= most)
+            .ok_or_else(|| refused(range))?;
     }
-    let signed = if is_negative { 0_i64.checked_sub_unsigned(number) } else { i64::try_from(number).ok() };
+    let signed = if is_negative {
+        0_i64.checked_sub_unsigned(number)
+    } else {
+        i64::try_from(number).ok()
+    };
     let limit = i64::MAX >> (64 - bits);
-    signed.filter(|signed| (-limit - 1..=limit).contains(signed)).ok_or_else(|| refused(range))
+    signed
+        .filter(|signed| (-limit - 1..=limit).contains(signed))
+        .ok_or_else(|| refused(range))
 }
 
 /// Quotes a text as Go's `strconv.Quote` does.
@@ -104,7 +122,8 @@ mod tests {
 
     #[test]
     fn integers_are_read_as_go_reads_them() {
-        let refused = |text: &str, why: &str| Err(format!("strconv.ParseInt: parsing {text}: {why}"));
+        let refused =
+            |text: &str, why: &str| Err(format!("strconv.ParseInt: parsing {text}: {why}"));
         let (syntax, range) = ("invalid syntax", "value out of range");
         for (text, bits, expected) in [
             ("", 32, Ok(0)),
@@ -119,8 +138,16 @@ mod tests {
             ("99999999999x", 32, refused("\"99999999999x\"", range)),
             ("9223372036854775807", 64, Ok(i64::MAX)),
             ("-9223372036854775808", 64, Ok(i64::MIN)),
-            ("9223372036854775808", 64, refused("\"9223372036854775808\"", range)),
-            ("99999999999999999999", 64, refused("\"99999999999999999999\"", range)),
+            (
+                "9223372036854775808",
+                64,
+                refused("\"9223372036854775808\"", range),
+            ),
+            (
+                "99999999999999999999",
+                64,
+                refused("\"99999999999999999999\"", range),
+            ),
             ("1,2", 64, refused("\"1,2\"", syntax)),
             ("x", 64, refused("\"x\"", syntax)),
             ("-", 64, refused("\"-\"", syntax)),
@@ -137,10 +164,16 @@ mod tests {
     fn texts_are_quoted_as_go_quotes_them() {
         for (text, expected) in [
             ("a\"b\\", r#""a\"b\\""#),
-            ("\u{7}\u{8}\t\n\u{b}\u{c}\r\0\u{7f}", r#""\a\b\t\n\v\f\r\x00\x7f""#),
+            (
+                "\u{7}\u{8}\t\n\u{b}\u{c}\r\0\u{7f}",
+                r#""\a\b\t\n\v\f\r\x00\x7f""#,
+            ),
             ("grüße 世界 <b>'", "\"grüße 世界 <b>'\""),
             ("e\u{301}", "\"e\u{301}\""),
-            ("\u{a0}\u{200b}\u{e0001}\u{fffd}", "\"\\u00a0\\u200b\\U000e0001\u{fffd}\""),
+            (
+                "\u{a0}\u{200b}\u{e0001}\u{fffd}",
+                "\"\\u00a0\\u200b\\U000e0001\u{fffd}\"",
+            ),
         ] {
             assert_eq!(quoted(text), expected);
         }

@@ -84,8 +84,17 @@ impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         match self {
             Self::Arguments(why) => {
-                let body = Envelope::<()> { code: Code::RequestError, message: &why, data: None };
-                (StatusCode::BAD_REQUEST, [(header::CONTENT_TYPE, TEXT)], json(&body)).into_response()
+                let body = Envelope::<()> {
+                    code: Code::RequestError,
+                    message: &why,
+                    data: None,
+                };
+                (
+                    StatusCode::BAD_REQUEST,
+                    [(header::CONTENT_TYPE, TEXT)],
+                    json(&body),
+                )
+                    .into_response()
             }
             Self::Api(error) => error.into_response(),
         }
@@ -94,12 +103,20 @@ impl IntoResponse for Refusal {
 
 /// Answer with data, or without.
 pub(super) fn done<T: Serialize>(data: Option<T>) -> Response {
-    ok(&Envelope { code: Code::Done, message: "", data })
+    ok(&Envelope {
+        code: Code::Done,
+        message: "",
+        data,
+    })
 }
 
 /// Answer to a request that failed, which has the status 200 in goim.
 pub(super) fn failed(code: Code, message: &str) -> Response {
-    ok(&Envelope::<()> { code, message, data: None })
+    ok(&Envelope::<()> {
+        code,
+        message,
+        data: None,
+    })
 }
 
 /// Answer to a read that the directory can't answer.
@@ -113,29 +130,48 @@ fn ok<T: Serialize>(body: &Envelope<'_, T>) -> Response {
 
 /// Puts an error of the API into the envelope.
 pub(crate) fn enclose_error(response: Response) -> Response {
-    let Some(error) = response.extensions().get::<Error>() else { return response };
+    let Some(error) = response.extensions().get::<Error>() else {
+        return response;
+    };
     let (error, mut parts) = (error.clone().into_body(), response.into_parts().0);
-    let code = if parts.status.is_client_error() { Code::RequestError } else { Code::ServerError };
+    let code = if parts.status.is_client_error() {
+        Code::RequestError
+    } else {
+        Code::ServerError
+    };
     parts.headers.insert(header::CONTENT_TYPE, JSON);
     parts.headers.remove(header::CONTENT_LENGTH);
-    let body = json(&EnvelopedError { code, message: error.error.message.clone(), error });
+    let body = json(&EnvelopedError {
+        code,
+        message: error.error.message.clone(),
+        error,
+    });
     Response::from_parts(parts, body.into())
 }
 
 /// Writes JSON as Go does: characters that are special in HTML are escaped.
 fn json(body: &impl Serialize) -> Vec<u8> {
     let mut text = Vec::new();
-    body.serialize(&mut Serializer::with_formatter(&mut text, GoFormatter)).expect("bodies of ours have a JSON form");
+    body.serialize(&mut Serializer::with_formatter(&mut text, GoFormatter))
+        .expect("bodies of ours have a JSON form");
     text
 }
 
 struct GoFormatter;
 
 impl Formatter for GoFormatter {
-    fn write_string_fragment<W: ?Sized + Write>(&mut self, writer: &mut W, fragment: &str) -> io::Result<()> {
+    fn write_string_fragment<W: ?Sized + Write>(
+        &mut self,
+        writer: &mut W,
+        fragment: &str,
+    ) -> io::Result<()> {
         let is_special = |c: char| matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}');
         for part in fragment.split_inclusive(is_special) {
-            match part.char_indices().next_back().filter(|(_, last)| is_special(*last)) {
+            match part
+                .char_indices()
+                .next_back()
+                .filter(|(_, last)| is_special(*last))
+            {
                 Some((at, last)) => write!(writer, "{}\\u{:04x}", &part[..at], u32::from(last))?,
                 None => writer.write_all(part.as_bytes())?,
             }
@@ -153,7 +189,13 @@ mod tests {
         let text = |text: &str| String::from_utf8(json(&text)).unwrap();
         assert_eq!(text("a<b>&'c'\"\n"), r#""a\u003cb\u003e\u0026'c'\"\n""#);
         assert_eq!(text("\u{2028}ü&&"), "\"\\u2028ü\\u0026\\u0026\"");
-        let of = |data: Option<Option<u8>>| json(&Envelope { code: Code::Done, message: "", data });
+        let of = |data: Option<Option<u8>>| {
+            json(&Envelope {
+                code: Code::Done,
+                message: "",
+                data,
+            })
+        };
         assert_eq!(of(None), br#"{"code":0,"message":""}"#);
         assert_eq!(of(Some(None)), br#"{"code":0,"message":"","data":null}"#);
     }

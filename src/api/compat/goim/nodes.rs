@@ -31,7 +31,12 @@ const NODES_MAX: usize = 5;
 const WEIGHT_MAX: u64 = 1 << 32;
 
 /// Pauses between connection attempts, from goim's own configuration, which its clients know.
-const BACKOFF: Backoff = Backoff { max_delay: 300, base_delay: 3, factor: 1.8, jitter: 0.3 };
+const BACKOFF: Backoff = Backoff {
+    max_delay: 300,
+    base_delay: 3,
+    factor: 1.8,
+    jitter: 0.3,
+};
 
 /// Weight of every gateway in `nodes/instances`, as in goim's own configuration. Services compare
 /// gateways by the numbers of clients beside it.
@@ -115,17 +120,27 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
         parameters: &[parameters::OF_NODES],
-        answers: &[Success::json::<Envelope<'_, Weighted>>(200, "Addresses for a client.")],
+        answers: &[Success::json::<Envelope<'_, Weighted>>(
+            200,
+            "Addresses for a client.",
+        )],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/nodes/weighted", |request, api| weighted.call(request, api))
-            .named("goimChooseNodes", "Choose gateways for a client")
+        ..Route::new("GET", "/goim/nodes/weighted", |request, api| {
+            weighted.call(request, api)
+        })
+        .named("goimChooseNodes", "Choose gateways for a client")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
-        answers: &[Success::json::<Envelope<'_, Option<Vec<Instance>>>>(200, "All gateways; `null` without any.")],
+        answers: &[Success::json::<Envelope<'_, Option<Vec<Instance>>>>(
+            200,
+            "All gateways; `null` without any.",
+        )],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/nodes/instances", |request, api| instances.call(request, api))
-            .named("goimListNodes", "List all gateways")
+        ..Route::new("GET", "/goim/nodes/instances", |request, api| {
+            instances.call(request, api)
+        })
+        .named("goimListNodes", "List all gateways")
     },
 ];
 
@@ -152,10 +167,17 @@ async fn instances(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<R
         Err(error) => return Ok(unanswered(error)),
     };
     let mut clients = clients(&api, &tenant).await;
-    let instance = |gateway: Gateway| instance(&gateway, &clients.remove(&gateway.epoch).unwrap_or_default());
+    let instance = |gateway: Gateway| {
+        instance(
+            &gateway,
+            &clients.remove(&gateway.epoch).unwrap_or_default(),
+        )
+    };
     let instances: Vec<Instance> = gateways.into_iter().map(instance).collect();
     // goim has no empty list.
-    Ok(done(Some(Some(instances).filter(|instances| !instances.is_empty()))))
+    Ok(done(Some(
+        Some(instances).filter(|instances| !instances.is_empty()),
+    )))
 }
 
 /// Clients need gateways also while the directory has no majority.
@@ -167,13 +189,28 @@ fn freshness(api: &Api) -> Result<Freshness, Error> {
 /// `None` if this process does not know their loads.
 async fn gateways(api: &Api, fresh: &Freshness) -> Result<Option<Vec<Gateway>>, Error> {
     let view = api.backend.view();
-    let Some((sessions, ..)) = fresh.read_whole(view, async { Ok(view.sessions()) }).await? else { return Ok(None) };
+    let Some((sessions, ..)) = fresh
+        .read_whole(view, async { Ok(view.sessions()) })
+        .await?
+    else {
+        return Ok(None);
+    };
     let drains = view.drains();
     let gateway = |(epoch, session, connections): (Epoch, Arc<Session>, u64)| {
         let addresses = &session.addresses;
-        let address = addresses.url.as_deref().filter(|_| addresses.peer.is_some()).and_then(ClientAddress::of_url)?;
+        let address = addresses
+            .url
+            .as_deref()
+            .filter(|_| addresses.peer.is_some())
+            .and_then(ClientAddress::of_url)?;
         let is_draining = drains.contains_key(&session.gateway);
-        Some(Gateway { epoch, name: Arc::clone(&session.gateway), connections, is_draining, address })
+        Some(Gateway {
+            epoch,
+            name: Arc::clone(&session.gateway),
+            connections,
+            is_draining,
+            address,
+        })
     };
     Ok(Some(sessions.into_iter().filter_map(gateway).collect()))
 }
@@ -182,8 +219,14 @@ impl ClientAddress {
     fn of_url(url: &str) -> Option<Self> {
         let uri: Uri = url.parse().ok()?;
         let is_encrypted = uri.scheme_str()?.eq_ignore_ascii_case("wss");
-        let port = uri.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 });
-        Some(Self { host: uri.host()?.to_owned(), port, is_encrypted })
+        let port = uri
+            .port_u16()
+            .unwrap_or(if is_encrypted { 443 } else { 80 });
+        Some(Self {
+            host: uri.host()?.to_owned(),
+            port,
+            is_encrypted,
+        })
     }
 }
 
@@ -202,11 +245,15 @@ fn choose(mut gateways: Vec<Gateway>) -> Vec<ClientAddress> {
             point = passed.unwrap_or(point);
             passed.is_none()
         };
-        let place = gateways.iter().position(is_at_point).expect("the point is below the sum");
+        let place = gateways
+            .iter()
+            .position(is_at_point)
+            .expect("the point is below the sum");
         let address = gateways.swap_remove(place).address;
         // Several gateways can have the name of one load balancer.
         gateways.retain(|Gateway { address: other, .. }| {
-            (other.port, other.is_encrypted) == (address.port, address.is_encrypted) && other.host != address.host
+            (other.port, other.is_encrypted) == (address.port, address.is_encrypted)
+                && other.host != address.host
         });
         chosen.push(address);
     }
@@ -215,11 +262,16 @@ fn choose(mut gateways: Vec<Gateway>) -> Vec<ClientAddress> {
 
 fn nodes(chosen: Vec<ClientAddress>, goim: GoimNodes) -> Weighted {
     let port = |is_encrypted| {
-        let first = chosen.first().filter(|address| address.is_encrypted == is_encrypted);
+        let first = chosen
+            .first()
+            .filter(|address| address.is_encrypted == is_encrypted);
         first.map_or(0, |address| address.port)
     };
     Weighted {
-        domain: chosen.first().map(|address| address.host.clone()).unwrap_or_default(),
+        domain: chosen
+            .first()
+            .map(|address| address.host.clone())
+            .unwrap_or_default(),
         tcp_port: goim.tcp_port,
         ws_port: port(false),
         wss_port: port(true),
@@ -231,7 +283,11 @@ fn nodes(chosen: Vec<ClientAddress>, goim: GoimNodes) -> Weighted {
 }
 
 fn instance(gateway: &Gateway, clients: &GatewayClients) -> Instance {
-    let ClientAddress { host, port, is_encrypted } = &gateway.address;
+    let ClientAddress {
+        host,
+        port,
+        is_encrypted,
+    } = &gateway.address;
     let scheme = if *is_encrypted { "wss" } else { "ws" };
     Instance {
         region: "",
@@ -262,7 +318,13 @@ mod tests {
 
     fn gateway(url: &str, connections: u64) -> Gateway {
         let address = ClientAddress::of_url(url).unwrap();
-        Gateway { epoch: 1, name: url.into(), connections, is_draining: false, address }
+        Gateway {
+            epoch: 1,
+            name: url.into(),
+            connections,
+            is_draining: false,
+            address,
+        }
     }
 
     fn weighted(gateways: &[Gateway]) -> Weighted {
@@ -277,7 +339,11 @@ mod tests {
             ("WSS://gw.example.com:8443", "gw.example.com", 8443, true),
             ("ws://[2001:db8::1]/ws?a=b", "[2001:db8::1]", 80, false),
         ] {
-            let address = ClientAddress { host: host.to_owned(), port, is_encrypted };
+            let address = ClientAddress {
+                host: host.to_owned(),
+                port,
+                is_encrypted,
+            };
             assert_eq!(ClientAddress::of_url(url), Some(address), "{url}");
         }
         assert_eq!(ClientAddress::of_url("/ws"), None);
@@ -285,30 +351,45 @@ mod tests {
 
     #[test]
     fn clients_learn_five_gateways_with_one_port_and_mostly_the_idle_ones() {
-        let many: Vec<_> = (0..9).map(|n| gateway(&format!("ws://10.0.0.{n}:8001/ws"), 1000)).collect();
+        let many: Vec<_> = (0..9)
+            .map(|n| gateway(&format!("ws://10.0.0.{n}:8001/ws"), 1000))
+            .collect();
         let mut hosts = weighted(&many).nodes;
         hosts.sort();
         hosts.dedup();
         assert_eq!(hosts.len(), 5);
 
         let idle = gateway("wss://idle.example.com/ws", 0);
-        let firsts = (0..1000).map(|_| weighted(&[&many[..], std::slice::from_ref(&idle)].concat()));
+        let firsts =
+            (0..1000).map(|_| weighted(&[&many[..], std::slice::from_ref(&idle)].concat()));
         let idle_first = firsts.filter(|weighted| match (weighted.ws_port, weighted.wss_port) {
-            (0, 443) => weighted.nodes == ["idle.example.com"] && weighted.domain == "idle.example.com",
+            (0, 443) => {
+                weighted.nodes == ["idle.example.com"] && weighted.domain == "idle.example.com"
+            }
             (8001, 0) => false,
             ports => panic!("{ports:?}"),
         });
         let idle_first = idle_first.count();
         assert!(idle_first > 900, "{idle_first} of 1000");
 
-        let balanced = [gateway("wss://gw.example.com/ws", 5), gateway("wss://gw.example.com/ws", 9)];
-        assert_eq!(weighted(&balanced).nodes, ["gw.example.com"], "one load balancer for all");
+        let balanced = [
+            gateway("wss://gw.example.com/ws", 5),
+            gateway("wss://gw.example.com/ws", 9),
+        ];
+        assert_eq!(
+            weighted(&balanced).nodes,
+            ["gw.example.com"],
+            "one load balancer for all"
+        );
     }
 
     #[test]
     fn without_a_gateway_there_is_no_address() {
         let body = serde_json::to_string(&weighted(&[])).unwrap();
         let backoff = r#""backoff":{"max_delay":300,"base_delay":3,"factor":1.8,"jitter":0.3}"#;
-        assert_eq!(body, format!(r#"{{"heartbeat":240,"heartbeat_max":2,{backoff}}}"#));
+        assert_eq!(
+            body,
+            format!(r#"{{"heartbeat":240,"heartbeat_max":2,{backoff}}}"#)
+        );
     }
 }

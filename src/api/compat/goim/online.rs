@@ -61,28 +61,45 @@ pub(crate) const ROUTES: &[Route] = &[
             Success::empty(500, "The limit is negative."),
         ],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/online/top", |request, api| top.call(request, api))
-            .named("goimListRooms", "List the largest rooms")
+        ..Route::new("GET", "/goim/online/top", |request, api| {
+            top.call(request, api)
+        })
+        .named("goimListRooms", "List the largest rooms")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::Request),
         parameters: &[parameters::OF_ROOMS],
-        answers: &[Success::json::<Envelope<'_, BTreeMap<String, u64>>>(200, "Number of clients in each room.")],
+        answers: &[Success::json::<Envelope<'_, BTreeMap<String, u64>>>(
+            200,
+            "Number of clients in each room.",
+        )],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/online/room", |request, api| room.call(request, api))
-            .named("goimCountRooms", "Count the clients in rooms")
+        ..Route::new("GET", "/goim/online/room", |request, api| {
+            room.call(request, api)
+        })
+        .named("goimCountRooms", "Count the clients in rooms")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
-        answers: &[Success::json::<Envelope<'_, Total>>(200, "Numbers of clients and of their addresses.")],
+        answers: &[Success::json::<Envelope<'_, Total>>(
+            200,
+            "Numbers of clients and of their addresses.",
+        )],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/online/total", |request, api| total.call(request, api))
-            .named("goimCountClients", "Count all clients")
+        ..Route::new("GET", "/goim/online/total", |request, api| {
+            total.call(request, api)
+        })
+        .named("goimCountClients", "Count all clients")
     },
 ];
 
 /// `GET /goim/online/top?type=&limit=`
-async fn top(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Refusal> {
+async fn top(
+    State(api): State<Api>,
+    tenant: Tenant,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Refusal> {
     let kind = text(&query, "type");
     let limit = integer(&query, "limit", 64)?;
     require(&[("Type", !kind.is_empty()), ("Limit", limit != 0)])?;
@@ -94,17 +111,27 @@ async fn top(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> 
         return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
     }
     let prefix = goim::topic_of_room(kind, "");
-    let Ok(stored) = tenant.topic(&prefix) else { return Ok(done(Some([(); 0]))) };
-    Ok(match topics::largest(&api, &fresh, &stored, limit.min(api.limits.page_max)).await {
-        Ok((list, _)) => {
-            let room = |found: &TopicCount| found.topic.strip_prefix(&*prefix).map(str::to_owned);
-            // The directory learns a moment later that everybody has left a room.
-            let top = list.topics.iter().filter(|found| found.connections > 0);
-            let top = top.filter_map(|found| Some(Top { room_id: room(found)?, count: found.connections }));
-            done(Some(top.collect::<Vec<_>>()))
-        }
-        Err(error) => unanswered(error),
-    })
+    let Ok(stored) = tenant.topic(&prefix) else {
+        return Ok(done(Some([(); 0])));
+    };
+    Ok(
+        match topics::largest(&api, &fresh, &stored, limit.min(api.limits.page_max)).await {
+            Ok((list, _)) => {
+                let room =
+                    |found: &TopicCount| found.topic.strip_prefix(&*prefix).map(str::to_owned);
+                // The directory learns a moment later that everybody has left a room.
+                let top = list.topics.iter().filter(|found| found.connections > 0);
+                let top = top.filter_map(|found| {
+                    Some(Top {
+                        room_id: room(found)?,
+                        count: found.connections,
+                    })
+                });
+                done(Some(top.collect::<Vec<_>>()))
+            }
+            Err(error) => unanswered(error),
+        },
+    )
 }
 
 /// `GET /goim/online/room?type=&rooms=`
@@ -113,22 +140,42 @@ async fn room(State(api): State<Api>, caller: Caller, query: Query) -> Result<Re
     let rooms: BTreeSet<&str> = query.values("rooms").collect();
     require(&[("Type", !kind.is_empty()), ("Rooms", !rooms.is_empty())])?;
     let topic = |room: &str| goim::topic_of_room(kind, room);
-    rooms.iter().try_for_each(|room| caller.check_subscribers(&topic(room)))?;
+    rooms
+        .iter()
+        .try_for_each(|room| caller.check_subscribers(&topic(room)))?;
     let view = api.backend.view();
     if let Err(error) = freshness(&api)?.freshen(view).await {
         return Ok(unanswered(error));
     }
     let (mut gateways, mut asked) = (BTreeMap::new(), Vec::new());
     // Nobody can be in a room whose topic has no valid name.
-    let names: Vec<_> = rooms.iter().filter_map(|room| caller.tenant.topic(&topic(room)).ok()).collect();
-    for (found, topic) in TopicSessions::find_all(view, &names, Need::Recurring).await.into_iter().zip(names) {
-        asked.push(Topic { topic, sessions: found.sessions.iter().map(|(epoch, _)| *epoch).collect() });
+    let names: Vec<_> = rooms
+        .iter()
+        .filter_map(|room| caller.tenant.topic(&topic(room)).ok())
+        .collect();
+    for (found, topic) in TopicSessions::find_all(view, &names, Need::Recurring)
+        .await
+        .into_iter()
+        .zip(names)
+    {
+        asked.push(Topic {
+            topic,
+            sessions: found.sessions.iter().map(|(epoch, _)| *epoch).collect(),
+        });
         gateways.extend(found.sessions);
     }
     let (counted, _) = topics::count(&api, &asked, &gateways.into_iter().collect::<Vec<_>>()).await;
-    let counts: BTreeMap<&str, u64> = counted.iter().map(|found| (&*found.topic, found.connections)).collect();
+    let counts: BTreeMap<&str, u64> = counted
+        .iter()
+        .map(|found| (&*found.topic, found.connections))
+        .collect();
     let count = |room: &str| counts.get(&*topic(room)).copied().unwrap_or_default();
-    Ok(done(Some(rooms.iter().map(|room| (*room, count(room))).collect::<BTreeMap<_, _>>())))
+    Ok(done(Some(
+        rooms
+            .iter()
+            .map(|room| (*room, count(room)))
+            .collect::<BTreeMap<_, _>>(),
+    )))
 }
 
 /// `GET /goim/online/total`
@@ -142,8 +189,14 @@ async fn total(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Respo
     }
     let clients = clients(&api, &tenant).await;
     let conn_count = clients.values().map(|clients| clients.count).sum();
-    let addresses: HashSet<&Arc<str>> = clients.values().flat_map(|clients| &clients.addresses).collect();
-    Ok(done(Some(Total { ip_count: addresses.len(), conn_count })))
+    let addresses: HashSet<&Arc<str>> = clients
+        .values()
+        .flat_map(|clients| &clients.addresses)
+        .collect();
+    Ok(done(Some(Total {
+        ip_count: addresses.len(),
+        conn_count,
+    })))
 }
 
 /// Freshness of a read whose parameters are goim's.
@@ -158,9 +211,12 @@ pub(super) async fn clients(api: &Api, tenant: &Tenant) -> BTreeMap<Epoch, Gatew
         // Clients of goim exist only in the default app.
         return BTreeMap::new();
     }
-    let gateways = TopicSessions::find(api.backend.view(), &goim::CLIENTS_TOPIC.into()).await.sessions;
-    let clients =
-        gateways.iter().map(|(epoch, session)| async move { (*epoch, clients_of(api, *epoch, session).await) });
+    let gateways = TopicSessions::find(api.backend.view(), &goim::CLIENTS_TOPIC.into())
+        .await
+        .sessions;
+    let clients = gateways
+        .iter()
+        .map(|(epoch, session)| async move { (*epoch, clients_of(api, *epoch, session).await) });
     join_all(clients).await.into_iter().collect()
 }
 
@@ -168,8 +224,15 @@ async fn clients_of(api: &Api, epoch: Epoch, session: &Session) -> GatewayClient
     let mut clients = GatewayClients::default();
     let mut after = None;
     loop {
-        let ask = GatewayAsk::Members { topic: goim::CLIENTS_TOPIC.into(), after, limit: u32::MAX };
-        let answer = api.backend.ask_gateway(epoch, session, ask, api.limits.gateway_timeout).await;
+        let ask = GatewayAsk::Members {
+            topic: goim::CLIENTS_TOPIC.into(),
+            after,
+            limit: u32::MAX,
+        };
+        let answer = api
+            .backend
+            .ask_gateway(epoch, session, ask, api.limits.gateway_timeout)
+            .await;
         let Some(GatewayAnswer::Members { members, more }) = answer else {
             // A gateway that does not answer has at least one more client.
             clients.count += 1;
@@ -179,7 +242,9 @@ async fn clients_of(api: &Api, epoch: Epoch, session: &Session) -> GatewayClient
         for member in &members {
             // A connection that has ended meanwhile has no address.
             let found: Result<_, FreshnessError> = api.backend.view().connection(member.id).await;
-            let address = found.ok().and_then(|found| found.value?.connection.remote.clone());
+            let address = found
+                .ok()
+                .and_then(|found| found.value?.connection.remote.clone());
             clients.addresses.extend(address);
         }
         after = members.last().map(|member| member.id.serial).or(after);

@@ -67,8 +67,10 @@ pub(crate) struct PushTotals {
     unknown: Vec<String>,
 }
 
-const PUSHED: &[Success] =
-    &[Success::json::<Envelope<'_, PushTotals>>(200, "`code` 0 says that the message was sent.")];
+const PUSHED: &[Success] = &[Success::json::<Envelope<'_, PushTotals>>(
+    200,
+    "`code` 0 says that the message was sent.",
+)];
 const FAILURES: &[failure::Failure] = &[failure::KEY_REUSED, failure::UNAVAILABLE];
 
 pub(crate) const ROUTES: &[Route] = &[
@@ -78,8 +80,10 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::bytes()),
         answers: PUSHED,
         failures: FAILURES,
-        ..Route::new("POST", "/goim/push/keys", |request, api| to_keys.call(request, api))
-            .named("goimPushToKeys", "Push to keys")
+        ..Route::new("POST", "/goim/push/keys", |request, api| {
+            to_keys.call(request, api)
+        })
+        .named("goimPushToKeys", "Push to keys")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Request),
@@ -87,8 +91,10 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::bytes()),
         answers: PUSHED,
         failures: FAILURES,
-        ..Route::new("POST", "/goim/push/mids", |request, api| to_mids.call(request, api))
-            .named("goimPushToMids", "Push to mids")
+        ..Route::new("POST", "/goim/push/mids", |request, api| {
+            to_mids.call(request, api)
+        })
+        .named("goimPushToMids", "Push to mids")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Request),
@@ -96,8 +102,10 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::bytes()),
         answers: PUSHED,
         failures: FAILURES,
-        ..Route::new("POST", "/goim/push/room", |request, api| to_room.call(request, api))
-            .named("goimPushToRoom", "Push to a room")
+        ..Route::new("POST", "/goim/push/room", |request, api| {
+            to_room.call(request, api)
+        })
+        .named("goimPushToRoom", "Push to a room")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::All),
@@ -105,44 +113,108 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::bytes()),
         answers: PUSHED,
         failures: FAILURES,
-        ..Route::new("POST", "/goim/push/all", |request, api| to_all.call(request, api))
-            .named("goimPushToAll", "Push to all clients")
+        ..Route::new("POST", "/goim/push/all", |request, api| {
+            to_all.call(request, api)
+        })
+        .named("goimPushToAll", "Push to all clients")
     },
 ];
 
 /// `POST /goim/push/keys?operation=&keys=`
-async fn to_keys(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Refusal> {
+async fn to_keys(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let keys: BTreeSet<&str> = query.values("keys").collect();
-    let message = message(&api, &query, operation, &[&caller.tenant.stored("users")], request).await?;
+    let message = message(
+        &api,
+        &query,
+        operation,
+        &[&caller.tenant.stored("users")],
+        request,
+    )
+    .await?;
     if keys.is_empty() {
         return Ok(failed(Code::RequestError, ""));
     }
     // A key that no client can have is nobody's, as in goim.
-    let user = |key: &str| Some((key.to_owned(), caller.tenant.stored(&goim::user_of_key(key)?)));
-    let pushed = to_users(&api, &caller, keys.into_iter().filter_map(user).collect(), message).await?;
+    let user = |key: &str| {
+        Some((
+            key.to_owned(),
+            caller.tenant.stored(&goim::user_of_key(key)?),
+        ))
+    };
+    let pushed = to_users(
+        &api,
+        &caller,
+        keys.into_iter().filter_map(user).collect(),
+        message,
+    )
+    .await?;
     // goim has no message for this failure.
     Ok(pushed.unwrap_or_else(|_| failed(Code::RequestError, "")))
 }
 
 /// `POST /goim/push/mids?operation=&mids=`
-async fn to_mids(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Refusal> {
+async fn to_mids(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let mids: BTreeSet<i64> = integers(&query, "mids")?.into_iter().collect();
-    let message = message(&api, &query, operation, &[&caller.tenant.stored("users")], request).await?;
-    let user = |mid: i64| Some((mid.to_string(), caller.tenant.stored(&goim::user_of_mid(mid)?)));
-    let pushed = to_users(&api, &caller, mids.into_iter().filter_map(user).collect(), message).await?;
+    let message = message(
+        &api,
+        &query,
+        operation,
+        &[&caller.tenant.stored("users")],
+        request,
+    )
+    .await?;
+    let user = |mid: i64| {
+        Some((
+            mid.to_string(),
+            caller.tenant.stored(&goim::user_of_mid(mid)?),
+        ))
+    };
+    let pushed = to_users(
+        &api,
+        &caller,
+        mids.into_iter().filter_map(user).collect(),
+        message,
+    )
+    .await?;
     Ok(pushed.unwrap_or_else(|refused| failed(Code::ServerError, &refused.to_string())))
 }
 
 /// `POST /goim/push/room?operation=&type=&room=`
-async fn to_room(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Refusal> {
+async fn to_room(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let (kind, room) = (text(&query, "type"), text(&query, "room"));
-    require(&[("Op", operation != 0), ("Type", !kind.is_empty()), ("Room", !room.is_empty())])?;
+    require(&[
+        ("Op", operation != 0),
+        ("Type", !kind.is_empty()),
+        ("Room", !room.is_empty()),
+    ])?;
     let topic = goim::topic_of_room(kind, room);
     caller.check_subscribers(&topic)?;
-    let message = message(&api, &query, operation, &[&caller.tenant.stored("topic"), &topic], request).await?;
+    let message = message(
+        &api,
+        &query,
+        operation,
+        &[&caller.tenant.stored("topic"), &topic],
+        request,
+    )
+    .await?;
     match caller.tenant.topic(&topic) {
         Ok(topic) => to_many(&api, "topic", Target::Topic(topic), message).await,
         // Nobody can be in such a room.
@@ -151,14 +223,28 @@ async fn to_room(State(api): State<Api>, caller: Caller, query: Query, request: 
 }
 
 /// `POST /goim/push/all?operation=&speed=`
-async fn to_all(State(api): State<Api>, tenant: Tenant, query: Query, request: Request) -> Result<Response, Refusal> {
+async fn to_all(
+    State(api): State<Api>,
+    tenant: Tenant,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let speed = integer(&query, "speed", 32)?;
     require(&[("Op", operation != 0)])?;
     let message = message(&api, &query, operation, &[&tenant.stored("all")], request).await?;
     // goim takes a negative speed for none.
     let rate_per_s = u64::try_from(speed).unwrap_or(0);
-    to_many(&api, "all", tenant.everybody(), Message { rate_per_s, ..message }).await
+    to_many(
+        &api,
+        "all",
+        tenant.everybody(),
+        Message {
+            rate_per_s,
+            ..message
+        },
+    )
+    .await
 }
 
 /// Reads the body, which is the message unchanged. `target` distinguishes messages with the same
@@ -170,24 +256,48 @@ async fn message(
     target: &[&str],
     request: Request,
 ) -> Result<Message, Refusal> {
-    let (id, trace) = (PushId::of(request.headers(), target)?, request::trace(&request));
+    let (id, trace) = (
+        PushId::of(request.headers(), target)?,
+        request::trace(&request),
+    );
     // Base64 makes the message longer by a third.
     let bytes_max = api.limits.push_bytes_max / 4 * 3;
     let payload = request::raw(request, bytes_max, &api.limits).await;
-    let payload = payload.map_err(|error| if error.is_too_large() { error.beyond("push_bytes_max") } else { error })?;
+    let payload = payload.map_err(|error| {
+        if error.is_too_large() {
+            error.beyond("push_bytes_max")
+        } else {
+            error
+        }
+    })?;
     let wants_outcome = !matches!(text(query, OUTCOME), "" | "0" | "false");
-    Ok(Message { id, operation, payload, rate_per_s: 0, wants_outcome, trace })
+    Ok(Message {
+        id,
+        operation,
+        payload,
+        rate_per_s: 0,
+        wants_outcome,
+        trace,
+    })
 }
 
 impl Message {
     /// Push for the first receiver. Pushes for others can share its message.
     fn request(&self, target: Target, api: &Api) -> Result<PushRequest, Error> {
         let is_many = target.is_many();
-        let tenant = if let Target::Topic(topic) = &target { Tenant::of(topic) } else { Tenant::default() };
+        let tenant = if let Target::Topic(topic) = &target {
+            Tenant::of(topic)
+        } else {
+            Tenant::default()
+        };
         let body = PushBody {
             data_b64: Some(Text(STANDARD.encode(&self.payload).into())),
             event: Some(Text(self.operation.to_string().into())),
-            ack: if self.wants_outcome && self.rate_per_s == 0 { Ack::Written } else { Ack::None },
+            ack: if self.wants_outcome && self.rate_per_s == 0 {
+                Ack::Written
+            } else {
+                Ack::None
+            },
             // The service does not learn about a missed message, so the message waits for clients
             // that are about to resume. Broadcasts always do.
             ttl_ms: (!is_many).then_some(u64::MAX),
@@ -196,7 +306,12 @@ impl Message {
         };
         Ok(PushRequest {
             trace: self.trace.clone(),
-            ..body.request(&self.payload, (target, self.id.clone()), &tenant, &api.limits)?
+            ..body.request(
+                &self.payload,
+                (target, self.id.clone()),
+                &tenant,
+                &api.limits,
+            )?
         })
     }
 }
@@ -209,23 +324,35 @@ async fn to_users(
     receivers: Receivers,
     message: Message,
 ) -> Result<Result<Response, PushRefused>, Refusal> {
-    receivers.iter().try_for_each(|(_, user)| caller.check_user(user))?;
+    receivers
+        .iter()
+        .try_for_each(|(_, user)| caller.check_user(user))?;
     let _room = body_budget::take_for_pushes(api, &caller.tenant, receivers.len()).await?;
     let first = message.request(Target::User(Arc::default()), api)?;
-    let pushes =
-        receivers.iter().map(|(_, user)| PushRequest { target: Target::User(Arc::clone(user)), ..first.clone() });
+    let pushes = receivers.iter().map(|(_, user)| PushRequest {
+        target: Target::User(Arc::clone(user)),
+        ..first.clone()
+    });
     let pushed = send(api, "users", pushes.collect()).await?;
     let names = receivers.into_iter().map(|(name, _)| name);
     Ok(pushed.map(|pushed| done(message.wants_outcome.then(|| totals(names.zip(pushed))))))
 }
 
 /// Pushes to a room or to everybody.
-async fn to_many(api: &Api, route: &'static str, target: Target, message: Message) -> Result<Response, Refusal> {
+async fn to_many(
+    api: &Api,
+    route: &'static str,
+    target: Target,
+    message: Message,
+) -> Result<Response, Refusal> {
     let push = message.request(target, api)?;
     let pushed = send(api, route, vec![push]).await?;
     let without_names = |pushed: Results| {
         let totals = totals(std::iter::repeat(String::new()).zip(pushed));
-        PushTotals { offline: Vec::new(), ..totals }
+        PushTotals {
+            offline: Vec::new(),
+            ..totals
+        }
     };
     let answer = pushed.map(|pushed| done(message.wants_outcome.then(|| without_names(pushed))));
     Ok(answer.unwrap_or_else(|refused| failed(Code::ServerError, &refused.to_string())))
@@ -241,7 +368,12 @@ async fn send(
     pushes: Vec<PushRequest>,
 ) -> Result<Result<Results, PushRefused>, Refusal> {
     let pushed = push::send(api, route, &pushes).await.into_vec();
-    report(api, route, pushes.first().and_then(|first| first.trace.as_deref()), &pushed);
+    report(
+        api,
+        route,
+        pushes.first().and_then(|first| first.trace.as_deref()),
+        &pushed,
+    );
     match failure(&pushed) {
         // The key comes from the caller, so the caller has to learn what is wrong with it.
         Some(reused @ PushRefused::KeyReused { .. }) => Err(Error::from(reused.clone()).into()),
@@ -256,18 +388,27 @@ async fn send(
 fn failure(pushed: &[PushResult]) -> Option<&PushRefused> {
     let is_timeout = |pushed: &PushResult| matches!(pushed, Err(PushRefused::Timeout));
     let is_silent = pushed.iter().all(is_timeout);
-    pushed.iter().filter_map(|pushed| pushed.as_ref().err()).find(|refused| match refused {
-        PushRefused::Offline { .. } => false,
-        PushRefused::Timeout => is_silent,
-        _ => true,
-    })
+    pushed
+        .iter()
+        .filter_map(|pushed| pushed.as_ref().err())
+        .find(|refused| match refused {
+            PushRefused::Offline { .. } => false,
+            PushRefused::Timeout => is_silent,
+            _ => true,
+        })
 }
 
 /// Logs failures, which the service may not see. Metrics count all of them.
 fn report(api: &Api, route: &'static str, trace: Option<&Trace>, pushed: &[PushResult]) {
     let refused = pushed.iter().filter_map(|pushed| pushed.as_ref().err());
-    let refused: Vec<_> = refused.filter(|refused| !matches!(refused, PushRefused::Offline { .. })).collect();
-    let failed: u64 = pushed.iter().flatten().map(|pushed| Outcome::of(pushed).failed).sum();
+    let refused: Vec<_> = refused
+        .filter(|refused| !matches!(refused, PushRefused::Offline { .. }))
+        .collect();
+    let failed: u64 = pushed
+        .iter()
+        .flatten()
+        .map(|pushed| Outcome::of(pushed).failed)
+        .sum();
     if (failed > 0 || !refused.is_empty()) && api.goim_failures.is_due() {
         let why = refused.first().map(ToString::to_string);
         let receivers = refused.len();
@@ -288,7 +429,12 @@ fn totals(pushed: impl Iterator<Item = (String, PushResult)>) -> PushTotals {
     for (name, pushed) in pushed {
         match pushed {
             Ok(pushed) => {
-                let Outcome { delivered, failed, queued, .. } = Outcome::of(&pushed);
+                let Outcome {
+                    delivered,
+                    failed,
+                    queued,
+                    ..
+                } = Outcome::of(&pushed);
                 totals.delivered += delivered;
                 totals.failed += failed;
                 totals.queued += queued;

@@ -21,7 +21,9 @@ use switchboard_wire::delivery::CachedEvent;
 use switchboard_wire::peer::Payload;
 use switchboard_wire::request::DirectoryRequest;
 
-use super::parameters::{ANSWERS, APP, CHANNEL, FAILURES, INFO, PREFIX, SIGNATURE, USER, USER_INFO};
+use super::parameters::{
+    ANSWERS, APP, CHANNEL, FAILURES, INFO, PREFIX, SIGNATURE, USER, USER_INFO,
+};
 use super::request::{Refusal, SignedRequest, signed};
 use crate::Api;
 use crate::audit::AuditedRequest;
@@ -57,7 +59,9 @@ impl Attributes {
                 "occupied" | "" => {}
                 _ => {
                     let name = crate::spelling::start_of(name);
-                    return Err(format!("info has {name:?}; it may have user_count, subscription_count and cache"));
+                    return Err(format!(
+                        "info has {name:?}; it may have user_count, subscription_count and cache"
+                    ));
                 }
             }
         }
@@ -74,21 +78,41 @@ fn is_presence(channel: &str) -> bool {
 }
 
 /// Object with the counts of each channel. A count that is not known is left out.
-pub(super) async fn describe(api: &Api, app: &App, channels: &[&str], attributes: Attributes) -> Vec<Value> {
+pub(super) async fn describe(
+    api: &Api,
+    app: &App,
+    channels: &[&str],
+    attributes: Attributes,
+) -> Vec<Value> {
     let mut described = vec![json!({}); channels.len()];
     if attributes.subscription_count {
-        let topics: Vec<Arc<str>> = channels.iter().map(|channel| scope::scoped(&app.id, channel)).collect();
+        let topics: Vec<Arc<str>> = channels
+            .iter()
+            .map(|channel| scope::scoped(&app.id, channel))
+            .collect();
         let counts = counts::subscribers(&*api.backend, &topics, api.limits.gateway_timeout).await;
-        for (object, count) in described.iter_mut().zip(counts).filter(|(_, count)| count.is_some()) {
+        for (object, count) in described
+            .iter_mut()
+            .zip(counts)
+            .filter(|(_, count)| count.is_some())
+        {
             object["subscription_count"] = json!(count);
         }
     }
-    let counted = channels.iter().filter(|channel| attributes.user_count && is_presence(channel));
-    let topics: Vec<Arc<str>> = counted.map(|channel| scope::scoped(&app.id, channel)).collect();
+    let counted = channels
+        .iter()
+        .filter(|channel| attributes.user_count && is_presence(channel));
+    let topics: Vec<Arc<str>> = counted
+        .map(|channel| scope::scoped(&app.id, channel))
+        .collect();
     if !topics.is_empty()
         && let Some(members) = api.backend.members(&topics).await
     {
-        for (object, channel) in described.iter_mut().zip(channels).filter(|(_, channel)| is_presence(channel)) {
+        for (object, channel) in described
+            .iter_mut()
+            .zip(channels)
+            .filter(|(_, channel)| is_presence(channel))
+        {
             object["user_count"] = json!(members.of_channel(&app.id, channel).count());
         }
     }
@@ -101,41 +125,53 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, PREFIX, INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels", |request, api| signed(request, api, channels))
-            .named("pusherListChannels", "List channels")
+        ..Route::new("GET", "/apps/{app}/channels", |request, api| {
+            signed(request, api, channels)
+        })
+        .named("pusherListChannels", "List channels")
     },
     Route {
         rule: Rule::of_process(Access::Pusher),
         parameters: &[APP, SIGNATURE, CHANNEL, INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels/{name}", |request, api| signed(request, api, channel))
-            .named("pusherGetChannel", "Describe a channel")
+        ..Route::new("GET", "/apps/{app}/channels/{name}", |request, api| {
+            signed(request, api, channel)
+        })
+        .named("pusherGetChannel", "Describe a channel")
     },
     Route {
         rule: Rule::of_process(Access::Pusher),
         parameters: &[APP, SIGNATURE, CHANNEL, USER_INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels/{name}/users", |request, api| signed(request, api, users))
-            .named("pusherListUsers", "List the members of a channel")
+        ..Route::new(
+            "GET",
+            "/apps/{app}/channels/{name}/users",
+            |request, api| signed(request, api, users),
+        )
+        .named("pusherListUsers", "List the members of a channel")
     },
     Route {
         rule: Rule::of_process(Access::Pusher),
         parameters: &[APP, SIGNATURE],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/connections", |request, api| signed(request, api, connections))
-            .named("pusherCountConnections", "Count connections")
+        ..Route::new("GET", "/apps/{app}/connections", |request, api| {
+            signed(request, api, connections)
+        })
+        .named("pusherCountConnections", "Count connections")
     },
     Route {
         rule: Rule::of_process(Access::Pusher).audited("user.disconnect"),
         parameters: &[APP, SIGNATURE, USER],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/users/{name}/terminate_connections", |request, api| {
-            signed(request, api, terminate)
-        })
+        ..Route::new(
+            "POST",
+            "/apps/{app}/users/{name}/terminate_connections",
+            |request, api| signed(request, api, terminate),
+        )
         .named("pusherTerminate", "Disconnect a user")
     },
     Route {
@@ -143,9 +179,11 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, USER],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/users/{name}/force_reconnect", |request, api| {
-            signed(request, api, force_reconnect)
-        })
+        ..Route::new(
+            "POST",
+            "/apps/{app}/users/{name}/force_reconnect",
+            |request, api| signed(request, api, force_reconnect),
+        )
         .named("pusherReconnect", "Make a user reconnect")
     },
     // The library for Python leaves the app out.
@@ -154,45 +192,77 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[SIGNATURE, USER],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/users/{name}/terminate_connections", |request, api| signed(request, api, terminate))
-            .named("pusherTerminateByKey", "Disconnect a user")
+        ..Route::new(
+            "POST",
+            "/users/{name}/terminate_connections",
+            |request, api| signed(request, api, terminate),
+        )
+        .named("pusherTerminateByKey", "Disconnect a user")
     },
     health_check("/up").named("pusherIsUp", "Check readiness, as with Reverb"),
     health_check("/ready").named("pusherIsReady", "Check readiness, as with soketi"),
-    health_check("/accept-traffic").named("pusherAcceptsTraffic", "Check readiness, as with soketi"),
+    health_check("/accept-traffic")
+        .named("pusherAcceptsTraffic", "Check readiness, as with soketi"),
 ];
 
 /// `GET /apps/{app}/channels`
 async fn channels(api: Api, request: SignedRequest) -> Result<Response, Refusal> {
-    let (prefix, attributes) = (request.query.get("filter_by_prefix"), Attributes::read(request.query.get("info"))?);
+    let (prefix, attributes) = (
+        request.query.get("filter_by_prefix"),
+        Attributes::read(request.query.get("info"))?,
+    );
     api.backend.view().linearize().await?;
-    let Some(topics) = api.backend.occupied(&scope::scoped(&request.app.id, prefix)) else {
-        return Ok(api.pass_on(&request.parts.uri, &Freshness::from_query(&Query::default(), &api.limits)?).await?);
+    let Some(topics) = api
+        .backend
+        .occupied(&scope::scoped(&request.app.id, prefix))
+    else {
+        return Ok(api
+            .pass_on(
+                &request.parts.uri,
+                &Freshness::from_query(&Query::default(), &api.limits)?,
+            )
+            .await?);
     };
     let channels: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
     let described = describe(&api, &request.app, &channels, attributes).await;
-    Ok(Json(json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() })).into_response())
+    Ok(
+        Json(
+            json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() }),
+        )
+        .into_response(),
+    )
 }
 
 /// `GET /apps/{app}/channels/{name}`
 async fn channel(api: Api, request: SignedRequest) -> Answer {
-    let SignedRequest { app, name, query, .. } = request;
+    let SignedRequest {
+        app, name, query, ..
+    } = request;
     let attributes = Attributes::read(query.get("info"))?;
     ChannelKind::of(&name)?;
     api.backend.view().linearize().await?;
     let topic = scope::scoped(&app.id, &name);
     let mut described = describe(&api, &app, &[&name], attributes).await.remove(0);
-    let found = Some(TopicSessions::find(api.backend.view(), &topic).await).filter(|found| found.is_exact);
+    let found =
+        Some(TopicSessions::find(api.backend.view(), &topic).await).filter(|found| found.is_exact);
     described["occupied"] = json!(!found.ok_or(FreshnessError::Timeout)?.sessions.is_empty());
     if attributes.cache && is_cache(&name) {
-        described["cache"] = json!(cache::recall(&*api.backend, &topic).await.as_ref().map(cached));
+        described["cache"] = json!(
+            cache::recall(&*api.backend, &topic)
+                .await
+                .as_ref()
+                .map(cached)
+        );
     }
     Ok(Json(described))
 }
 
 fn cached(event: &CachedEvent) -> Value {
     let (Payload::Json(text) | Payload::Base64(text)) = &event.message.data;
-    let ttl_ms = event.at_ms.saturating_add(cache::LIFETIME_MS).saturating_sub(clock::wall_ms());
+    let ttl_ms = event
+        .at_ms
+        .saturating_add(cache::LIFETIME_MS)
+        .saturating_sub(clock::wall_ms());
     json!({ "data": text_of(&String::from_utf8_lossy(text)), "ttl": ttl_ms / 1000 })
 }
 
@@ -204,11 +274,17 @@ async fn users(api: Api, request: SignedRequest) -> Result<Response, Refusal> {
     api.backend.view().linearize().await?;
     let has_info = matches!(request.query.get("with_user_info"), "1" | "true");
     let topic = [scope::scoped(&request.app.id, &request.name)];
-    let members = api.backend.members(&topic).await.ok_or(FreshnessError::Timeout)?;
-    let users = members.of_channel(&request.app.id, &request.name).map(|member| ChannelUser {
-        id: member.user,
-        user_info: has_info.then(|| serde_json::from_str(member.info).ok()),
-    });
+    let members = api
+        .backend
+        .members(&topic)
+        .await
+        .ok_or(FreshnessError::Timeout)?;
+    let users = members
+        .of_channel(&request.app.id, &request.name)
+        .map(|member| ChannelUser {
+            id: member.user,
+            user_info: has_info.then(|| serde_json::from_str(member.info).ok()),
+        });
     Ok(Json(BTreeMap::from([("users", users.collect::<Vec<_>>())])).into_response())
 }
 
@@ -226,12 +302,20 @@ async fn connections(api: Api, request: SignedRequest) -> Answer {
     let id = &request.app.id;
     if api.holds_state() {
         api.backend.view().linearize().await?;
-        return Ok(Json(json!({ "connections": api.state().stats_of(Some(id)).connections })));
+        return Ok(Json(
+            json!({ "connections": api.state().stats_of(Some(id)).connections }),
+        ));
     }
     let path = format!("/v1/stats?consistency=linearizable&app={id}");
-    let answer = Deadline::after(api.limits.read_timeout).limit(api.backend.pass_on(&path)).await;
-    let stats = answer.ok().and_then(|answer| serde_json::from_slice::<Value>(&answer.ok()?.body).ok());
-    let connections = stats.and_then(|stats| stats["connections"].as_u64()).ok_or(FreshnessError::NoQuorum)?;
+    let answer = Deadline::after(api.limits.read_timeout)
+        .limit(api.backend.pass_on(&path))
+        .await;
+    let stats = answer
+        .ok()
+        .and_then(|answer| serde_json::from_slice::<Value>(&answer.ok()?.body).ok());
+    let connections = stats
+        .and_then(|stats| stats["connections"].as_u64())
+        .ok_or(FreshnessError::NoQuorum)?;
     Ok(Json(json!({ "connections": connections })))
 }
 
@@ -247,13 +331,24 @@ async fn force_reconnect(api: Api, request: SignedRequest) -> Response {
 
 async fn audited(api: Api, request: SignedRequest, code: CloseCode) -> Response {
     let extensions = &request.parts.extensions;
-    let route = extensions.get::<&Route>().expect("the router adds the route of a request of Pusher");
-    let audited = AuditedRequest::of_app(&api, route.rule.action, (&request.app.id, &request.name), extensions);
+    let route = extensions
+        .get::<&Route>()
+        .expect("the router adds the route of a request of Pusher");
+    let audited = AuditedRequest::of_app(
+        &api,
+        route.rule.action,
+        (&request.app.id, &request.name),
+        extensions,
+    );
 
     // The report has a task of its own, which outlives this handler.
     let report = audited.report(api.clone(), async move {
         let validity = Validity::of_app(&request.app);
-        validity.limit(&*api.backend, disconnect(&api, &request, code)).await.map_err(Refusal::from).into_response()
+        validity
+            .limit(&*api.backend, disconnect(&api, &request, code))
+            .await
+            .map_err(Refusal::from)
+            .into_response()
     });
     report.await
 }
@@ -262,11 +357,27 @@ async fn disconnect(api: &Api, request: &SignedRequest, code: CloseCode) -> Answ
     if !is_user(&request.name) {
         return Err(Invalid::User.to_string().into());
     }
-    let whom =
-        Whom::User { user: scope::scoped(&request.app.id, &request.name), devices: Vec::new(), except: Vec::new() };
-    let release = Release { code: code.code(), reason: None };
-    let (asked, revision) = control::ask(api, DirectoryRequest::Disconnect(Disconnect { whom, release })).await?;
-    control::left(api.backend.view(), asked, revision, api.limits.disconnect_timeout).await;
+    let whom = Whom::User {
+        user: scope::scoped(&request.app.id, &request.name),
+        devices: Vec::new(),
+        except: Vec::new(),
+    };
+    let release = Release {
+        code: code.code(),
+        reason: None,
+    };
+    let (asked, revision) = control::ask(
+        api,
+        DirectoryRequest::Disconnect(Disconnect { whom, release }),
+    )
+    .await?;
+    control::left(
+        api.backend.view(),
+        asked,
+        revision,
+        api.limits.disconnect_timeout,
+    )
+    .await;
     Ok(Json(json!({})))
 }
 
@@ -275,12 +386,24 @@ pub(super) async fn health(State(api): State<Api>, path: MatchedPath) -> Respons
     match api.backend.ready() {
         Ok(()) if path.as_str() == "/up" => Json(json!({ "health": "OK" })).into_response(),
         Ok(()) => "OK".into_response(),
-        Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "Not ready; /readyz says why").into_response(),
+        Err(_) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "Not ready; /readyz says why",
+        )
+            .into_response(),
     }
 }
 
 const fn health_check(path: &'static str) -> Route {
-    const READY: &[Success] = &[Success::of(&["text/plain", crate::route::JSON], "The process can serve requests.")];
+    const READY: &[Success] = &[Success::of(
+        &["text/plain", crate::route::JSON],
+        "The process can serve requests.",
+    )];
     let route = Route::new("GET", path, |request, api| health.call(request, api));
-    Route { rule: Rule::of_process(Access::Pusher), answers: READY, failures: &[failure::UNAVAILABLE], ..route }
+    Route {
+        rule: Rule::of_process(Access::Pusher),
+        answers: READY,
+        failures: &[failure::UNAVAILABLE],
+        ..route
+    }
 }

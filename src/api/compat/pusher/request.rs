@@ -67,34 +67,52 @@ pub(super) struct Parameters(Vec<(String, String)>);
 impl Parameters {
     fn read(query: &str) -> Self {
         let pairs = form_urlencoded::parse(query.as_bytes());
-        let mut pairs: Vec<_> = pairs.map(|(name, value)| (name.to_lowercase(), value.into_owned())).collect();
+        let mut pairs: Vec<_> = pairs
+            .map(|(name, value)| (name.to_lowercase(), value.into_owned()))
+            .collect();
         pairs.sort_by(|one, other| one.0.cmp(&other.0));
         Self(pairs)
     }
 
     /// Value of a parameter; empty if it is missing.
     pub(super) fn get(&self, name: &str) -> &str {
-        self.0.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
+        self.0
+            .iter()
+            .find(|(known, _)| known == name)
+            .map_or("", |(_, value)| value)
     }
 
     /// Checks the key, the time and the signature.
     fn check(&self, app: &App, method: &str, path: &str, now_s: u64) -> Result<(), String> {
         if self.get("auth_key") != &*app.key {
-            return Err(String::from("auth_key is missing, or is not the key of this app"));
+            return Err(String::from(
+                "auth_key is missing, or is not the key of this app",
+            ));
         }
-        let at_s: u64 =
-            self.get("auth_timestamp").parse().map_err(|_| "auth_timestamp is not a Unix time in seconds")?;
+        let at_s: u64 = self
+            .get("auth_timestamp")
+            .parse()
+            .map_err(|_| "auth_timestamp is not a Unix time in seconds")?;
         if at_s.abs_diff(now_s) > SKEW_S_MAX {
             return Err(format!(
                 "Timestamp expired: Given timestamp ({at_s}) not within {SKEW_S_MAX}s of server time ({now_s})"
             ));
         }
         let signed = self.0.iter().filter(|(name, _)| name != "auth_signature");
-        let query = signed.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join("&");
-        let (text, signature) = (|path: &str| format!("{method}\n{path}\n{query}"), self.get("auth_signature"));
+        let query = signed
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect::<Vec<_>>()
+            .join("&");
+        let (text, signature) = (
+            |path: &str| format!("{method}\n{path}\n{query}"),
+            self.get("auth_signature"),
+        );
         // The library for Node signs the path before it escapes it.
         let paths = [path.into(), percent_decode_str(path).decode_utf8_lossy()];
-        if paths.iter().any(|path| is_signed(app, &text(path), signature)) {
+        if paths
+            .iter()
+            .any(|path| is_signed(app, &text(path), signature))
+        {
             return Ok(());
         }
         let text = text(path);
@@ -131,7 +149,11 @@ where
         };
 
         let validity = Validity::of_app(&request.app);
-        validity.limit(&*api.backend, handler(api.clone(), request)).await.map_err(Refusal::from).into_response()
+        validity
+            .limit(&*api.backend, handler(api.clone(), request))
+            .await
+            .map_err(Refusal::from)
+            .into_response()
     })
 }
 
@@ -143,33 +165,67 @@ impl SignedRequest {
         }
         let trace = request::trace(&request);
         let (mut parts, body) = request.into_parts();
-        let path = RawPathParams::from_request_parts(&mut parts, &()).await.map_err(|_| "The path is not UTF-8")?;
-        let segment = |wanted| path.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+        let path = RawPathParams::from_request_parts(&mut parts, &())
+            .await
+            .map_err(|_| "The path is not UTF-8")?;
+        let segment = |wanted| {
+            path.iter()
+                .find(|(name, _)| *name == wanted)
+                .map(|(_, value)| value)
+        };
         let query = Parameters::read(parts.uri.query().unwrap_or_default());
         let id = segment("app");
-        let select = |apps: &Apps| id.map_or_else(|| apps.with_key(query.get("auth_key")), |id| apps.get(id)).cloned();
-        let app = find_app(&*api.backend, select).await?.ok_or_else(|| match id {
-            Some(id) => Refusal(StatusCode::NOT_FOUND, format!("There is no app {id:?}")),
-            None => unauthorized(String::from("auth_key is not the key of an app")),
-        })?;
+        let select = |apps: &Apps| {
+            id.map_or_else(|| apps.with_key(query.get("auth_key")), |id| apps.get(id))
+                .cloned()
+        };
+        let app = find_app(&*api.backend, select)
+            .await?
+            .ok_or_else(|| match id {
+                Some(id) => Refusal(StatusCode::NOT_FOUND, format!("There is no app {id:?}")),
+                None => unauthorized(String::from("auth_key is not the key of an app")),
+            })?;
         check_secret(&app).map_err(|why| Refusal(StatusCode::SERVICE_UNAVAILABLE, why))?;
-        let check = |path: &str| query.check(&app, parts.method.as_str(), path, clock::wall_ms() / 1000);
+        let check =
+            |path: &str| query.check(&app, parts.method.as_str(), path, clock::wall_ms() / 1000);
         // Some libraries sign the prefix that a proxy has removed.
-        let prefix = parts.headers.get("x-forwarded-prefix").and_then(|prefix| prefix.to_str().ok());
-        let prefixed = prefix.map(|prefix| format!("{}{}", prefix.trim_end_matches('/'), parts.uri.path()));
-        check(parts.uri.path()).or_else(|why| prefixed.map_or(Err(why), |path| check(&path))).map_err(unauthorized)?;
+        let prefix = parts
+            .headers
+            .get("x-forwarded-prefix")
+            .and_then(|prefix| prefix.to_str().ok());
+        let prefixed =
+            prefix.map(|prefix| format!("{}{}", prefix.trim_end_matches('/'), parts.uri.path()));
+        check(parts.uri.path())
+            .or_else(|why| prefixed.map_or(Err(why), |path| check(&path)))
+            .map_err(unauthorized)?;
         if !app.settings.enabled {
-            return Err(Refusal(StatusCode::FORBIDDEN, String::from("The app is disabled")));
+            return Err(Refusal(
+                StatusCode::FORBIDDEN,
+                String::from("The app is disabled"),
+            ));
         }
         parts.extensions.insert(Tenant::named(&app.id)?);
 
-        let body = body::raw(Request::from_parts(parts.clone(), body), BODY_BYTES_MAX, &api.limits);
+        let body = body::raw(
+            Request::from_parts(parts.clone(), body),
+            BODY_BYTES_MAX,
+            &api.limits,
+        );
         let body = Validity::of_app(&app).limit(&*api.backend, body).await??;
         let (digest, claimed) = (hex::encode(Md5::digest(&body)), query.get("body_md5"));
         if !(claimed.eq_ignore_ascii_case(&digest) || claimed.is_empty() && body.is_empty()) {
-            return Err(unauthorized(format!("Invalid body_md5: the body has the digest {digest}")));
+            return Err(unauthorized(format!(
+                "Invalid body_md5: the body has the digest {digest}"
+            )));
         }
-        Ok(Self { app, name: segment("name").unwrap_or_default().to_owned(), query, body, trace, parts })
+        Ok(Self {
+            app,
+            name: segment("name").unwrap_or_default().to_owned(),
+            query,
+            body,
+            trace,
+            parts,
+        })
     }
 }
 
@@ -183,11 +239,19 @@ mod tests {
         let query = "info=user%5Fcount&auth_key=key-4711&auth_timestamp=1790000000&auth_version=1.0&Filter_By_Prefix=presence-\
                      &auth_signature=cc28c1ae44142be0b236ca54fcce1c333e96fab86032c5fcfd32d0172bd328f5";
         let check = |more: &str, method, path, now_s| {
-            Parameters::read(&format!("{query}{more}")).check(&app, method, path, now_s).is_ok()
+            Parameters::read(&format!("{query}{more}"))
+                .check(&app, method, path, now_s)
+                .is_ok()
         };
         let (path, now_s) = ("/apps/4711/channels", 1_790_000_000);
-        assert!(check("", "GET", path, now_s + 600) && check("", "GET", "/apps/%34711/channels", now_s));
+        assert!(
+            check("", "GET", path, now_s + 600) && check("", "GET", "/apps/%34711/channels", now_s)
+        );
         assert!(!check("", "GET", path, now_s + 601) && !check("", "GET", path, now_s - 601));
-        assert!(!check("", "POST", path, now_s) && !check("", "GET", "/", now_s) && !check("&a=b", "GET", path, now_s));
+        assert!(
+            !check("", "POST", path, now_s)
+                && !check("", "GET", "/", now_s)
+                && !check("&a=b", "GET", path, now_s)
+        );
     }
 }

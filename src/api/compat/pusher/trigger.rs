@@ -56,7 +56,12 @@ impl PostedEvent {
     /// Channels of the event, each once.
     fn channels(&self) -> Vec<&str> {
         let mut seen = BTreeSet::new();
-        let all = self.channels.iter().flatten().chain(&self.channel).map(String::as_str);
+        let all = self
+            .channels
+            .iter()
+            .flatten()
+            .chain(&self.channel)
+            .map(String::as_str);
         all.filter(|channel| seen.insert(*channel)).collect()
     }
 
@@ -70,9 +75,11 @@ impl PostedEvent {
         self.attributes()?;
         let channels = self.channels();
         if !(1..=channels_max).contains(&channels.len()) {
-            return Err(
-                format!("The event has {} channels; it needs 1, and may have {channels_max}", channels.len()).into()
-            );
+            return Err(format!(
+                "The event has {} channels; it needs 1, and may have {channels_max}",
+                channels.len()
+            )
+            .into());
         }
         for channel in &channels {
             if ChannelKind::of(channel)? == ChannelKind::Encrypted && channels.len() > 1 {
@@ -86,11 +93,24 @@ impl PostedEvent {
             );
             return Err(Refusal(StatusCode::PAYLOAD_TOO_LARGE, why));
         }
-        let except = self.socket_id.as_deref().filter(|id| !id.is_empty()).map_or(Ok(None), connection_of)?;
+        let except = self
+            .socket_id
+            .as_deref()
+            .filter(|id| !id.is_empty())
+            .map_or(Ok(None), connection_of)?;
         let (name, data) = (&*self.name, &payload(&data));
         Ok(channels
             .iter()
-            .map(|channel| ChannelEvent { channel, name, data, except, sender: None }.request(&app.id))
+            .map(|channel| {
+                ChannelEvent {
+                    channel,
+                    name,
+                    data,
+                    except,
+                    sender: None,
+                }
+                .request(&app.id)
+            })
             .collect())
     }
 }
@@ -99,20 +119,28 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_process(Access::Pusher),
         parameters: &[APP, SIGNATURE],
-        body: Some(Content::of::<PostedEvent>(r#"{"name":"hello","channel":"news","data":"{}"}"#)),
+        body: Some(Content::of::<PostedEvent>(
+            r#"{"name":"hello","channel":"news","data":"{}"}"#,
+        )),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/events", |request, api| signed(request, api, one))
-            .named("pusherTrigger", "Send an event")
+        ..Route::new("POST", "/apps/{app}/events", |request, api| {
+            signed(request, api, one)
+        })
+        .named("pusherTrigger", "Send an event")
     },
     Route {
         rule: Rule::of_process(Access::Pusher),
         parameters: &[APP, SIGNATURE],
-        body: Some(Content::of::<PostedBatch>(r#"{"batch":[{"name":"hello","channel":"news","data":"{}"}]}"#)),
+        body: Some(Content::of::<PostedBatch>(
+            r#"{"batch":[{"name":"hello","channel":"news","data":"{}"}]}"#,
+        )),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/batch_events", |request, api| signed(request, api, batch))
-            .named("pusherTriggerBatch", "Send several events")
+        ..Route::new("POST", "/apps/{app}/batch_events", |request, api| {
+            signed(request, api, batch)
+        })
+        .named("pusherTriggerBatch", "Send several events")
     },
 ];
 
@@ -126,7 +154,9 @@ async fn one(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal> {
     }
     let channels = event.channels();
     let described = describe(&api, &request.app, &channels, attributes).await;
-    Ok(Json(json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() })))
+    Ok(Json(
+        json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() }),
+    ))
 }
 
 /// `POST /apps/{app}/batch_events`. An invalid event refuses the whole batch.
@@ -135,8 +165,16 @@ async fn batch(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal>
     let app = &request.app;
     let max = app.settings.batch_events_max;
     if !(1..=max as usize).contains(&batch.len()) {
-        let start = if batch.is_empty() { "Empty batch" } else { "Batch too large" };
-        return Err(format!("{start}: it has {} events, and batch_events_max of the app is {max}", batch.len()).into());
+        let start = if batch.is_empty() {
+            "Empty batch"
+        } else {
+            "Batch too large"
+        };
+        return Err(format!(
+            "{start}: it has {} events, and batch_events_max of the app is {max}",
+            batch.len()
+        )
+        .into());
     }
     let (mut pushes, mut queries) = (Vec::new(), Vec::new());
     for event in &batch {
@@ -157,21 +195,43 @@ async fn batch(api: Api, request: SignedRequest) -> Result<Json<Value>, Refusal>
 fn parse<T: for<'a> Deserialize<'a>>(request: &SignedRequest) -> Result<T, Refusal> {
     let text = body::text(&request.body)?;
     let budget = ListBudget::of(&request.parts.extensions);
-    strict::parse_body(&text, BODY_BYTES_MAX, &UnknownNames::Ignored, budget.as_ref()).map_err(|error| {
+    strict::parse_body(
+        &text,
+        BODY_BYTES_MAX,
+        &UnknownNames::Ignored,
+        budget.as_ref(),
+    )
+    .map_err(|error| {
         let Refusal(status, why) = error.into();
-        Refusal(status, format!("The body can't be read: {}", why.trim_start_matches("body: ")))
+        Refusal(
+            status,
+            format!(
+                "The body can't be read: {}",
+                why.trim_start_matches("body: ")
+            ),
+        )
     })
 }
 
-async fn send(api: &Api, request: &SignedRequest, mut pushes: Vec<PushRequest>) -> Result<(), Refusal> {
+async fn send(
+    api: &Api,
+    request: &SignedRequest,
+    mut pushes: Vec<PushRequest>,
+) -> Result<(), Refusal> {
     let SignedRequest { app, trace, .. } = request;
-    pushes.iter_mut().for_each(|push| push.trace.clone_from(trace));
+    pushes
+        .iter_mut()
+        .for_each(|push| push.trace.clone_from(trace));
     let rate = app.settings.events_per_second;
     if !api.event_rates.take(&app.id, rate, pushes.len()) {
-        let why = format!("The app may send {rate} events a second to this process; see its events_per_second");
+        let why = format!(
+            "The app may send {rate} events a second to this process; see its events_per_second"
+        );
         return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, why));
     }
     app_metrics::events(&api.process, &app.id, "service", pushes.len());
     cache::remember(&*api.backend, &pushes).await;
-    Ok(publish(&*api.backend, pushes).await.map_err(crate::Error::from)?)
+    Ok(publish(&*api.backend, pushes)
+        .await
+        .map_err(crate::Error::from)?)
 }

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use switchboard_directory::{FeedPlace, WebhookReport};
 use tokio::time::Instant;
 
-use crate::courier::retry_queues::{BLOCKING_REFUSALS_MAX, EventBatch, Refusal, RetryPolicy, RetryQueues};
+use crate::courier::retry_queues::{
+    BLOCKING_REFUSALS_MAX, EventBatch, Refusal, RetryPolicy, RetryQueues,
+};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -23,15 +25,27 @@ fn queues() -> RetryQueues {
 /// Adds a change whose text consists of its user and revision.
 fn push(queues: &mut RetryQueues, revision: u64, user: &str) {
     let event = format!("{user}{revision}");
-    queues.push(Some(user.into()).filter(|_| user != "-"), place(revision), event.into());
+    queues.push(
+        Some(user.into()).filter(|_| user != "-"),
+        place(revision),
+        event.into(),
+    );
 }
 
 fn names(batch: &EventBatch) -> String {
-    batch.events.iter().map(|event| std::str::from_utf8(event).unwrap()).collect::<Vec<_>>().join(" ")
+    batch
+        .events
+        .iter()
+        .map(|event| std::str::from_utf8(event).unwrap())
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
 fn refused(error: &str, retry_after_s: u64) -> Refusal {
-    Refusal { error: error.into(), retry_after: Duration::from_secs(retry_after_s) }
+    Refusal {
+        error: error.into(),
+        retry_after: Duration::from_secs(retry_after_s),
+    }
 }
 
 /// Returns all requests that are sent at this moment.
@@ -41,15 +55,23 @@ fn sent(queues: &mut RetryQueues, now: Instant) -> Vec<EventBatch> {
 
 #[test]
 fn a_refused_user_is_tried_again_with_growing_pauses_and_nobody_waits_for_it() {
-    let (mut queues, began) = (RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()), Instant::now());
+    let (mut queues, began) = (
+        RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()),
+        Instant::now(),
+    );
     for (revision, user) in (1..).zip(["a", "b", "a", "-"]) {
         push(&mut queues, revision, user);
     }
     let mut first = sent(&mut queues, began);
-    assert_eq!(first.iter().map(names).collect::<Vec<_>>(), ["a1 a3", "b2", "-4"]);
+    assert_eq!(
+        first.iter().map(names).collect::<Vec<_>>(),
+        ["a1 a3", "b2", "-4"]
+    );
     let of_a = first.remove(0);
     queues.refuse(of_a, &refused("no", 0), began, 7);
-    first.into_iter().for_each(|batch| queues.complete(batch, began));
+    first
+        .into_iter()
+        .for_each(|batch| queues.complete(batch, began));
     push(&mut queues, 5, "a");
     push(&mut queues, 6, "b");
     let of_b = queues.next(began).unwrap();
@@ -61,15 +83,26 @@ fn a_refused_user_is_tried_again_with_growing_pauses_and_nobody_waits_for_it() {
     for pause in growing.chain([3600.0, 3600.0]) {
         let due = queues.due().unwrap();
         let paused = (due - now).as_secs_f64() / pause;
-        assert!((0.75..=1.25).contains(&paused), "{pause} s: {:?}", due - now);
+        assert!(
+            (0.75..=1.25).contains(&paused),
+            "{pause} s: {:?}",
+            due - now
+        );
         assert!(queues.next(due - Duration::from_millis(1)).is_none());
         now = due;
         let again = queues.next(now).unwrap();
-        assert_eq!(names(&again), "a1 a3", "the same changes, so that the receiver knows them again");
+        assert_eq!(
+            names(&again),
+            "a1 a3",
+            "the same changes, so that the receiver knows them again"
+        );
         queues.refuse(again, &refused("still no", 0), now, 8);
     }
     let (report, letters) = queues.report(place(7));
-    assert_eq!((report.next, &report.behind[..]), (place(7), &[(Some(Arc::from("a")), place(1))][..]));
+    assert_eq!(
+        (report.next, &report.behind[..]),
+        (place(7), &[(Some(Arc::from("a")), place(1))][..])
+    );
     assert_eq!((report.delivered, report.dead, letters.len()), (3, 0, 0));
     let failing = report.failing.unwrap();
     assert_eq!((failing.since_ms, &*failing.error), (7, "still no"));
@@ -80,7 +113,15 @@ fn a_refused_user_is_tried_again_with_growing_pauses_and_nobody_waits_for_it() {
     assert_eq!(names(&rest), "a5");
     queues.complete(rest, now);
     let (report, _) = queues.report(place(7));
-    assert_eq!((report.next, report.behind.len(), report.delivered, report.failing), (place(7), 0, 6, None));
+    assert_eq!(
+        (
+            report.next,
+            report.behind.len(),
+            report.delivered,
+            report.failing
+        ),
+        (place(7), 0, 6, None)
+    );
 }
 
 #[test]
@@ -101,15 +142,31 @@ fn what_is_refused_for_too_long_is_given_up_and_what_follows_has_its_time() {
             break now;
         }
     };
-    assert_eq!(gave_up - began, HOUR, "the last attempt comes when the time is over");
+    assert_eq!(
+        gave_up - began,
+        HOUR,
+        "the last attempt comes when the time is over"
+    );
     let (report, letters) = queues.report(place(3));
-    assert_eq!((report.dead, report.next, report.failing.is_some()), (1, place(2), false));
+    assert_eq!(
+        (report.dead, report.next, report.failing.is_some()),
+        (1, place(2), false)
+    );
     let letter = &letters[0];
     assert_eq!(
-        (letter.number, letter.attempts, letter.at_ms, &*letter.error, &*letter.event),
+        (
+            letter.number,
+            letter.attempts,
+            letter.at_ms,
+            &*letter.error,
+            &*letter.event
+        ),
         (1, attempts, 9, "no", "a1")
     );
-    assert!(queues.next(gave_up + HOUR).is_none(), "nothing overtakes it before it is recorded that it is dead");
+    assert!(
+        queues.next(gave_up + HOUR).is_none(),
+        "nothing overtakes it before it is recorded that it is dead"
+    );
     queues.confirm(&report);
     assert!(queues.report(place(3)).1.is_empty());
     let next = queues.next(gave_up).unwrap();
@@ -146,11 +203,24 @@ fn many_users_share_requests_and_are_tried_alone_when_one_is_refused() {
         queues.refuse(batch, &refused("no", 0), now, 7);
     }
     let fresh = sent(&mut queues, now);
-    assert!(fresh.iter().all(|batch| batch.events.len() > 50), "others are not held up: {}", fresh.len());
-    fresh.into_iter().for_each(|batch| queues.complete(batch, now));
+    assert!(
+        fresh.iter().all(|batch| batch.events.len() > 50),
+        "others are not held up: {}",
+        fresh.len()
+    );
+    fresh
+        .into_iter()
+        .for_each(|batch| queues.complete(batch, now));
     let later = now + Duration::from_secs(2);
     let retries = sent(&mut queues, later);
-    assert_eq!(retries.iter().filter(|batch| batch.events.len() == 1).count(), 8, "half of the places are for them");
+    assert_eq!(
+        retries
+            .iter()
+            .filter(|batch| batch.events.len() == 1)
+            .count(),
+        8,
+        "half of the places are for them"
+    );
 }
 
 #[test]
@@ -172,8 +242,14 @@ fn a_request_has_its_limits() {
 
 #[test]
 fn what_is_refused_gives_way_where_there_is_no_room_and_others_are_taken() {
-    let policy = RetryPolicy { longest: Duration::from_secs(16), ..RetryPolicy::new(HOUR) };
-    let (mut queues, mut now) = (RetryQueues::new(policy, WebhookReport::default()), Instant::now());
+    let policy = RetryPolicy {
+        longest: Duration::from_secs(16),
+        ..RetryPolicy::new(HOUR)
+    };
+    let (mut queues, mut now) = (
+        RetryQueues::new(policy, WebhookReport::default()),
+        Instant::now(),
+    );
     let mut revision = 0;
     let mut fill = |queues: &mut RetryQueues| {
         while queues.has_room() {
@@ -192,7 +268,12 @@ fn what_is_refused_gives_way_where_there_is_no_room_and_others_are_taken() {
     }
     // A receiver that is back must get the changes that it takes, in spite of those that it
     // refuses.
-    let is_refused = |batch: &EventBatch| batch.events.iter().any(|event| event.last().unwrap() % 2 == 0);
+    let is_refused = |batch: &EventBatch| {
+        batch
+            .events
+            .iter()
+            .any(|event| event.last().unwrap() % 2 == 0)
+    };
     let (mut delivered, mut gave_way) = (0, 0);
     for _ in 0..100 {
         now += Duration::from_secs(1);
@@ -207,17 +288,24 @@ fn what_is_refused_gives_way_where_there_is_no_room_and_others_are_taken() {
         }
         let (report, letters) = queues.report(place(1));
         assert!(
-            letters.iter().all(|letter| &*letter.error == "no such type" && letter.attempts > BLOCKING_REFUSALS_MAX)
+            letters.iter().all(|letter| &*letter.error == "no such type"
+                && letter.attempts > BLOCKING_REFUSALS_MAX)
         );
         queues.confirm(&report);
         gave_way = report.dead;
     }
-    assert!(delivered > 6000 && gave_way > 2000, "{delivered} were delivered, {gave_way} gave way");
+    assert!(
+        delivered > 6000 && gave_way > 2000,
+        "{delivered} were delivered, {gave_way} gave way"
+    );
 }
 
 #[test]
 fn a_receiver_that_is_back_after_days_gets_what_waits_as_soon_as_it_takes_anything() {
-    let (mut queues, mut now) = (RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()), Instant::now());
+    let (mut queues, mut now) = (
+        RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()),
+        Instant::now(),
+    );
     let began = now;
     for (revision, user) in (1..).zip(["a", "b", "c"]) {
         push(&mut queues, revision, user);
@@ -238,7 +326,10 @@ fn a_receiver_that_is_back_after_days_gets_what_waits_as_soon_as_it_takes_anythi
 
 #[test]
 fn what_is_refused_for_good_keeps_others_from_being_read_for_an_hour_at_most() {
-    let (mut queues, mut now) = (RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()), Instant::now());
+    let (mut queues, mut now) = (
+        RetryQueues::new(RetryPolicy::new(3 * DAY), WebhookReport::default()),
+        Instant::now(),
+    );
     let (began, mut revision, mut delivered) = (now, 0, 0);
     // Changes come so fast that refused ones fill the queues before it is clear which are refused
     // for good.
@@ -248,7 +339,11 @@ fn what_is_refused_for_good_keeps_others_from_being_read_for_an_hour_at_most() {
             push(&mut queues, revision, &format!("u{revision}-"));
         }
         while let Some(batch) = queues.next(now) {
-            if batch.events.iter().any(|event| event.last().unwrap() % 2 == 0) {
+            if batch
+                .events
+                .iter()
+                .any(|event| event.last().unwrap() % 2 == 0)
+            {
                 queues.refuse(batch, &refused("no such type", 0), now, 7);
             } else {
                 delivered += batch.events.len();

@@ -14,8 +14,15 @@ use crate::{Api, Error};
 
 /// Checks that the key reaches the user of a connection. Returns `false` if the app has no
 /// connection with this id: a caller with limits must not act on one that opens afterwards.
-pub(crate) async fn check_connection(api: &Api, caller: &Caller, id: ConnectionId) -> Result<bool, Error> {
-    if !caller.is_limited_to_users() && caller.tenant.app().is_none() && api.backend.apps().is_empty() {
+pub(crate) async fn check_connection(
+    api: &Api,
+    caller: &Caller,
+    id: ConnectionId,
+) -> Result<bool, Error> {
+    if !caller.is_limited_to_users()
+        && caller.tenant.app().is_none()
+        && api.backend.apps().is_empty()
+    {
         return Ok(true);
     }
     let view = api.backend.view();
@@ -37,7 +44,11 @@ pub(crate) async fn check_connection(api: &Api, caller: &Caller, id: ConnectionI
         }
         let searched = api.backend.search_detached(&Who::Holder(id)).await;
         match searched.unanswered.is_empty() {
-            true => Ok(searched.found.into_iter().map(|ended| ended.user).find(is_reached)),
+            true => Ok(searched
+                .found
+                .into_iter()
+                .map(|ended| ended.user)
+                .find(is_reached)),
             false => Err(FreshnessError::Timeout),
         }
     };
@@ -51,7 +62,8 @@ pub(crate) async fn check_connection(api: &Api, caller: &Caller, id: ConnectionI
 /// Error for a missing connection, as the handlers for this role answer.
 pub(super) fn missing(id: &str, access: Access, view: &dyn View) -> Error {
     let why = format!("there is no connection {id}");
-    let not_found = || Error::new(ErrorCode::NotFound, &*why).with("as_of_revision", view.revision());
+    let not_found =
+        || Error::new(ErrorCode::NotFound, &*why).with("as_of_revision", view.revision());
     match access {
         Access::Role(Role::Push) => Error::offline(&*why, view.revision()),
         Access::Role(Role::Control) => not_found().applied(Applied::No),

@@ -22,8 +22,14 @@ pub(crate) fn has_key(headers: &HeaderMap) -> bool {
 
 /// Keys in `Authorization: Bearer …` and `X-API-Key`. Other schemes are for proxies.
 fn keys_in(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
-    let bearers = headers.get_all(header::AUTHORIZATION).iter().filter_map(bearer);
-    let named = headers.get_all(X_API_KEY).iter().map(|value| value.as_bytes().trim_ascii());
+    let bearers = headers
+        .get_all(header::AUTHORIZATION)
+        .iter()
+        .filter_map(bearer);
+    let named = headers
+        .get_all(X_API_KEY)
+        .iter()
+        .map(|value| value.as_bytes().trim_ascii());
     bearers.chain(named).filter(|key| !key.is_empty())
 }
 
@@ -31,10 +37,14 @@ fn keys_in(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
 pub(crate) fn key_of(headers: &HeaderMap) -> Result<&str, Error> {
     let mut keys = keys_in(headers);
     let Some(key) = keys.next() else {
-        return Err(unauthorized("this request needs a key; send it as `Authorization: Bearer KEY`"));
+        return Err(unauthorized(
+            "this request needs a key; send it as `Authorization: Bearer KEY`",
+        ));
     };
     if keys.any(|other| other != key) {
-        return Err(Error::bad_request("Authorization, X-API-Key: they have different keys; send one"));
+        return Err(Error::bad_request(
+            "Authorization, X-API-Key: they have different keys; send one",
+        ));
     }
     std::str::from_utf8(key).map_err(|_| unknown())
 }
@@ -43,13 +53,18 @@ pub(crate) fn key_of(headers: &HeaderMap) -> Result<&str, Error> {
 fn bearer(value: &HeaderValue) -> Option<&[u8]> {
     let value = value.as_bytes().trim_ascii();
     let (scheme, key) = value.split_at_checked(BEARER.len())?;
-    let is_bearer = scheme.eq_ignore_ascii_case(BEARER) && key.first().is_none_or(u8::is_ascii_whitespace);
+    let is_bearer =
+        scheme.eq_ignore_ascii_case(BEARER) && key.first().is_none_or(u8::is_ascii_whitespace);
     is_bearer.then(|| key.trim_ascii())
 }
 
 /// Finds a valid key by its text. For a route that `serves_recovery`, a node that runs alone takes
 /// the keys on its disk.
-pub(crate) fn find(backend: &dyn Backend, text: &str, serves_recovery: bool) -> Result<Arc<ApiKey>, Error> {
+pub(crate) fn find(
+    backend: &dyn Backend,
+    text: &str,
+    serves_recovery: bool,
+) -> Result<Arc<ApiKey>, Error> {
     let hash = KeyHash::of(text);
     let key = match backend.key(&hash) {
         Ok(known) => known.ok_or_else(unknown)?,
@@ -84,7 +99,10 @@ mod tests {
             (&[(AUTHORIZATION, "Basic dTpw"), (X_API_KEY, "k")], Ok("k")),
             (&[(AUTHORIZATION, "Bearer k"), (X_API_KEY, "k")], Ok("k")),
             (&[(AUTHORIZATION, "Bearer k"), (X_API_KEY, "")], Ok("k")),
-            (&[(AUTHORIZATION, "Bearer k"), (X_API_KEY, "l")], Err("different")),
+            (
+                &[(AUTHORIZATION, "Bearer k"), (X_API_KEY, "l")],
+                Err("different"),
+            ),
             (&[(X_API_KEY, "k"), (X_API_KEY, "l")], Err("different")),
             (&[(AUTHORIZATION, "Bearer")], Err("needs a key")),
             (&[(AUTHORIZATION, "Bearerk")], Err("needs a key")),
@@ -98,7 +116,9 @@ mod tests {
             }
             match (key_of(&headers), expected) {
                 (Ok(key), Ok(expected)) => assert_eq!(key, expected),
-                (Err(refused), Err(why)) => assert!(refused.into_body().error.message.contains(why), "{given:?}"),
+                (Err(refused), Err(why)) => {
+                    assert!(refused.into_body().error.message.contains(why), "{given:?}")
+                }
                 (found, _) => panic!("{given:?}: {found:?}"),
             }
         }

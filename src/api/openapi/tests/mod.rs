@@ -23,12 +23,27 @@ fn query(route: &Route) -> BTreeSet<&'static str> {
 
 #[test]
 fn each_route_has_a_name_of_its_own_and_declares_the_parameters_of_its_path() {
-    let ids: BTreeSet<_> = operations().map(|route| route.id).filter(|id| !id.is_empty()).collect();
+    let ids: BTreeSet<_> = operations()
+        .map(|route| route.id)
+        .filter(|id| !id.is_empty())
+        .collect();
     assert_eq!(ids.len(), operations().count());
     for route in operations() {
-        let in_path: Vec<_> = route.path.split('{').skip(1).filter_map(|rest| rest.split('}').next()).collect();
-        let declared = route.parameters().filter(|parameter| parameter.place == "path");
-        assert_eq!(declared.map(|parameter| parameter.name).collect::<Vec<_>>(), in_path, "{}", route.path);
+        let in_path: Vec<_> = route
+            .path
+            .split('{')
+            .skip(1)
+            .filter_map(|rest| rest.split('}').next())
+            .collect();
+        let declared = route
+            .parameters()
+            .filter(|parameter| parameter.place == "path");
+        assert_eq!(
+            declared.map(|parameter| parameter.name).collect::<Vec<_>>(),
+            in_path,
+            "{}",
+            route.path
+        );
     }
 }
 
@@ -37,7 +52,10 @@ fn refusals_of_the_parser_promise_no_body() {
     let description = description(&ApiLimits::default());
     for name in ["414_too_large", "431_too_large"] {
         let response = &description["components"]["responses"][name];
-        assert!(response["description"].is_string() && response["content"].is_null(), "{name}: {response}");
+        assert!(
+            response["description"].is_string() && response["content"].is_null(),
+            "{name}: {response}"
+        );
     }
 }
 
@@ -51,10 +69,14 @@ fn check_references(part: &Value, whole: &Value) {
     match part {
         Value::Object(fields) => {
             if let Some(Value::String(reference)) = fields.get("$ref") {
-                let target = reference.strip_prefix('#').and_then(|pointer| whole.pointer(pointer));
+                let target = reference
+                    .strip_prefix('#')
+                    .and_then(|pointer| whole.pointer(pointer));
                 assert!(target.is_some(), "{reference} leads nowhere");
             }
-            fields.values().for_each(|field| check_references(field, whole));
+            fields
+                .values()
+                .for_each(|field| check_references(field, whole));
         }
         Value::Array(items) => items.iter().for_each(|item| check_references(item, whole)),
         _ => {}

@@ -21,21 +21,34 @@ type Row<'p> = Vec<&'p str>;
 
 /// Tables below a heading, up to the next heading. The first row of each has the titles.
 fn tables<'p>(page: &'p str, heading: &str) -> Vec<Vec<Row<'p>>> {
-    let lines =
-        page.lines().skip_while(|line| line.trim_start_matches('#').trim() != heading || !line.starts_with('#'));
-    let section: Vec<&str> = lines.skip(1).take_while(|line| !line.starts_with('#')).collect();
-    let tables = section.split(|line| !line.starts_with('|')).filter(|table| !table.is_empty());
+    let lines = page.lines().skip_while(|line| {
+        line.trim_start_matches('#').trim() != heading || !line.starts_with('#')
+    });
+    let section: Vec<&str> = lines
+        .skip(1)
+        .take_while(|line| !line.starts_with('#'))
+        .collect();
+    let tables = section
+        .split(|line| !line.starts_with('|'))
+        .filter(|table| !table.is_empty());
     let cells = |line: &&'p str| line.trim_matches('|').split('|').map(str::trim).collect();
-    let tables: Vec<Vec<Row<'p>>> = tables.map(|table| table.iter().map(cells).collect()).collect();
+    let tables: Vec<Vec<Row<'p>>> = tables
+        .map(|table| table.iter().map(cells).collect())
+        .collect();
     assert!(!tables.is_empty(), "there is no table below {heading:?}");
     tables
 }
 
 /// Rows of the tables whose first title is `title`, without their titles.
 fn rows<'p>(page: &'p str, heading: &str, title: &str) -> Vec<Row<'p>> {
-    let tables = tables(page, heading).into_iter().filter(|table| table[0][0].starts_with(title));
+    let tables = tables(page, heading)
+        .into_iter()
+        .filter(|table| table[0][0].starts_with(title));
     let rows: Vec<_> = tables.flat_map(|table| table.into_iter().skip(2)).collect();
-    assert!(!rows.is_empty(), "there is no table {title:?} below {heading:?}");
+    assert!(
+        !rows.is_empty(),
+        "there is no table {title:?} below {heading:?}"
+    );
     rows
 }
 
@@ -56,7 +69,12 @@ fn routes(text: &str) -> Vec<(&str, &str)> {
                 continue;
             }
         };
-        routes.extend(methods.drain(..).chain([method]).map(|method| (method, path)));
+        routes.extend(
+            methods
+                .drain(..)
+                .chain([method])
+                .map(|method| (method, path)),
+        );
     }
     routes
 }
@@ -72,28 +90,43 @@ fn is_of(operation: &Route, (method, path): &(&str, &str)) -> bool {
 #[test]
 fn the_page_lists_all_routes_with_their_roles() {
     let rows = rows(HTTP_API, "Routes", "Route");
-    let rows: Vec<_> = rows.iter().map(|row| (routes(row[0]), code(row[1]).collect::<Vec<_>>(), row[1])).collect();
+    let rows: Vec<_> = rows
+        .iter()
+        .map(|row| (routes(row[0]), code(row[1]).collect::<Vec<_>>(), row[1]))
+        .collect();
     let description = description(&ApiLimits::default());
     for operation in operations() {
         let Route { method, path, .. } = operation;
         if operation.answers.is_empty() {
             continue;
         }
-        let listed = rows.iter().find(|(routes, ..)| routes.iter().any(|route| is_of(operation, route)));
-        let (_, roles, text) = listed.unwrap_or_else(|| panic!("{method} {path} is not on the page"));
-        let role = description["paths"][path][method.to_lowercase()]["x-role"].as_str().unwrap();
+        let listed = rows
+            .iter()
+            .find(|(routes, ..)| routes.iter().any(|route| is_of(operation, route)));
+        let (_, roles, text) =
+            listed.unwrap_or_else(|| panic!("{method} {path} is not on the page"));
+        let role = description["paths"][path][method.to_lowercase()]["x-role"]
+            .as_str()
+            .unwrap();
         let is_role = roles.contains(&role) || (role == "none" && text.starts_with("none"));
         assert!(is_role, "{method} {path}: {role} is not {text}");
     }
     for route in rows.iter().flat_map(|(routes, ..)| routes) {
-        assert!(operations().any(|operation| is_of(operation, route)), "there is no route {route:?}");
+        assert!(
+            operations().any(|operation| is_of(operation, route)),
+            "there is no route {route:?}"
+        );
     }
 }
 
 /// Whether a path on a page, such as `/v1/users/alice`, belongs to a route.
 fn fits(route: &str, path: &str) -> bool {
     let (route, path): (Vec<_>, Vec<_>) = (route.split('/').collect(), path.split('/').collect());
-    route.len() == path.len() && route.iter().zip(path).all(|(part, text)| part.starts_with('{') || *part == text)
+    route.len() == path.len()
+        && route
+            .iter()
+            .zip(path)
+            .all(|(part, text)| part.starts_with('{') || *part == text)
 }
 
 #[test]
@@ -101,17 +134,27 @@ fn requests_on_all_pages_have_a_route_and_its_parameters() {
     let mut count = 0;
     for page in [APPS, HTTP_API, GOIM, KEYS, SESSIONS, WATCHES, WEBHOOKS] {
         for request in page.lines().flat_map(|line| code(line).chain([line])) {
-            let Some((method, target)) = request.split_once(' ') else { continue };
+            let Some((method, target)) = request.split_once(' ') else {
+                continue;
+            };
             let is_ours = target.starts_with("/v1/") || target.starts_with("/goim/");
             if !is_ours || !["GET", "HEAD", "POST", "PUT", "DELETE"].contains(&method) {
                 continue;
             }
             let (path, parameters) = target.split_once('?').unwrap_or((target, ""));
-            let operation = operations().find(|operation| operation.method == method && fits(operation.path, path));
-            let operation = operation.unwrap_or_else(|| panic!("there is no route for {request:?}"));
-            for parameter in parameters.split('&').filter(|parameter| !parameter.is_empty()) {
+            let operation = operations()
+                .find(|operation| operation.method == method && fits(operation.path, path));
+            let operation =
+                operation.unwrap_or_else(|| panic!("there is no route for {request:?}"));
+            for parameter in parameters
+                .split('&')
+                .filter(|parameter| !parameter.is_empty())
+            {
                 let name = parameter.split('=').next().unwrap();
-                assert!(query(operation).contains(name), "{request:?}: there is no parameter {name}");
+                assert!(
+                    query(operation).contains(name),
+                    "{request:?}: there is no parameter {name}"
+                );
             }
             count += 1;
         }
@@ -124,12 +167,19 @@ fn the_page_lists_all_errors() {
     let limits = ApiLimits::default();
     let failures = operations().flat_map(|operation| operation.all_failures(&limits));
     let code_of = |code: &Value| code.as_str().unwrap().to_owned();
-    let described: BTreeSet<_> =
-        failures.map(|failure| (failure.status, code_of(&serde_json::to_value(failure.code).unwrap()))).collect();
+    let described: BTreeSet<_> = failures
+        .map(|failure| {
+            (
+                failure.status,
+                code_of(&serde_json::to_value(failure.code).unwrap()),
+            )
+        })
+        .collect();
     let mut listed = BTreeSet::new();
     for row in rows(HTTP_API, "Errors", "Status") {
         for status in row[0].split(", ") {
-            listed.extend(code(row[1]).map(|code| (status.parse::<u16>().unwrap(), code.to_owned())));
+            listed
+                .extend(code(row[1]).map(|code| (status.parse::<u16>().unwrap(), code.to_owned())));
         }
     }
     // The first is the result of one operation of a batch, and the second of a wrong method.
@@ -156,7 +206,13 @@ const fn all(
     title: &'static str,
     schemas: &'static [&'static str],
 ) -> Fields {
-    Fields { page, heading, title, schemas, is_complete: true }
+    Fields {
+        page,
+        heading,
+        title,
+        schemas,
+        is_complete: true,
+    }
 }
 
 const fn some(
@@ -165,12 +221,23 @@ const fn some(
     title: &'static str,
     schemas: &'static [&'static str],
 ) -> Fields {
-    Fields { page, heading, title, schemas, is_complete: false }
+    Fields {
+        page,
+        heading,
+        title,
+        schemas,
+        is_complete: false,
+    }
 }
 
 const FIELDS: &[Fields] = &[
     all(HTTP_API, "Pushes", "Field", &["PushBody"]),
-    some(HTTP_API, "Users", "Field of a connection", &["ConnectionBody"]),
+    some(
+        HTTP_API,
+        "Users",
+        "Field of a connection",
+        &["ConnectionBody"],
+    ),
     all(HTTP_API, "Disconnecting", "Field", &["DisconnectBody"]),
     all(HTTP_API, "Bans", "Field", &["BanBody"]),
     all(HTTP_API, "Stored messages", "Field", &["MessagePage"]),
@@ -184,9 +251,24 @@ const FIELDS: &[Fields] = &[
     all(SESSIONS, "Sync", "Request field", &["SyncBody"]),
     some(SESSIONS, "Sync", "Response field", &["SyncAnswer"]),
     some(SESSIONS, "register", "Field", &["OpBody"]),
-    all(SESSIONS, "Open a session", "Request field", &["OpenSessionBody"]),
-    some(SESSIONS, "Open a session", "Response field", &["SessionBody"]),
-    some(SESSIONS, "Renew the lease", "Field", &["RenewBody", "RenewAnswer"]),
+    all(
+        SESSIONS,
+        "Open a session",
+        "Request field",
+        &["OpenSessionBody"],
+    ),
+    some(
+        SESSIONS,
+        "Open a session",
+        "Response field",
+        &["SessionBody"],
+    ),
+    some(
+        SESSIONS,
+        "Renew the lease",
+        "Field",
+        &["RenewBody", "RenewAnswer"],
+    ),
     all(WEBHOOKS, "Routes", "Field", &["WebhookBody"]),
     some(WEBHOOKS, "Status", "Field", &["WebhookStatus"]),
 ];
@@ -194,17 +276,37 @@ const FIELDS: &[Fields] = &[
 #[test]
 fn the_pages_name_the_fields_of_bodies() {
     let description = description(&ApiLimits::default());
-    for Fields { page, heading, title, schemas, is_complete } in FIELDS {
+    for Fields {
+        page,
+        heading,
+        title,
+        schemas,
+        is_complete,
+    } in FIELDS
+    {
         let fields = |schema: &&str| {
             let properties = description["components"]["schemas"][schema]["properties"].as_object();
-            properties.unwrap_or_else(|| panic!("{schema} has no fields")).keys().cloned().collect::<Vec<_>>()
+            properties
+                .unwrap_or_else(|| panic!("{schema} has no fields"))
+                .keys()
+                .cloned()
+                .collect::<Vec<_>>()
         };
         let described: BTreeSet<String> = schemas.iter().flat_map(fields).collect();
-        let listed: BTreeSet<String> =
-            rows(page, heading, title).iter().flat_map(|row| code(row[0])).map(str::to_owned).collect();
+        let listed: BTreeSet<String> = rows(page, heading, title)
+            .iter()
+            .flat_map(|row| code(row[0]))
+            .map(str::to_owned)
+            .collect();
         let unknown: Vec<_> = listed.difference(&described).collect();
-        let missing: Vec<_> = described.difference(&listed).filter(|_| *is_complete).collect();
-        assert!(unknown.is_empty() && missing.is_empty(), "{heading}: unknown {unknown:?}, missing {missing:?}");
+        let missing: Vec<_> = described
+            .difference(&listed)
+            .filter(|_| *is_complete)
+            .collect();
+        assert!(
+            unknown.is_empty() && missing.is_empty(),
+            "{heading}: unknown {unknown:?}, missing {missing:?}"
+        );
     }
 }
 
@@ -212,7 +314,10 @@ fn the_pages_name_the_fields_of_bodies() {
 fn the_pages_name_the_parameters_of_queries() {
     let of = |id: &str| query(operations().find(|operation| operation.id == id).unwrap());
     let listed = |page, heading| -> BTreeSet<&str> {
-        rows(page, heading, "Parameter").iter().flat_map(|row| code(row[0])).collect()
+        rows(page, heading, "Parameter")
+            .iter()
+            .flat_map(|row| code(row[0]))
+            .collect()
     };
     assert_eq!(listed(HTTP_API, "Consistency"), of("getUser"));
     assert_eq!(listed(HTTP_API, "Stored messages"), of("listUserMessages"));
@@ -220,14 +325,35 @@ fn the_pages_name_the_parameters_of_queries() {
     assert!(listed(HTTP_API, "Snapshots and backups").is_subset(&of("getStateHash")));
 
     let routes = tables(GOIM, "HTTP API of goim").concat();
-    let routes: Vec<_> = routes.iter().filter(|row| row[0].contains("/goim/")).collect();
-    assert_eq!(routes.len(), operations().filter(|operation| operation.path.starts_with("/goim/")).count());
+    let routes: Vec<_> = routes
+        .iter()
+        .filter(|row| row[0].contains("/goim/"))
+        .collect();
+    assert_eq!(
+        routes.len(),
+        operations()
+            .filter(|operation| operation.path.starts_with("/goim/"))
+            .count()
+    );
     for row in routes {
         let route = super::pages::routes(row[0])[0];
-        let operation = operations().find(|operation| is_of(operation, &route)).unwrap();
-        let required: BTreeSet<&str> = row[1].split("**").skip(1).step_by(2).flat_map(code).collect();
+        let operation = operations()
+            .find(|operation| is_of(operation, &route))
+            .unwrap();
+        let required: BTreeSet<&str> = row[1]
+            .split("**")
+            .skip(1)
+            .step_by(2)
+            .flat_map(code)
+            .collect();
         let described = operation.parameters.iter().copied().flatten();
-        assert_eq!(described.filter(|one| one.is_required).map(|one| one.name).collect::<BTreeSet<_>>(), required);
+        assert_eq!(
+            described
+                .filter(|one| one.is_required)
+                .map(|one| one.name)
+                .collect::<BTreeSet<_>>(),
+            required
+        );
         let named: BTreeSet<&str> = code(row[1]).collect();
         assert!(named.is_subset(&query(operation)), "{route:?}: {named:?}");
     }

@@ -62,42 +62,82 @@ struct AppDeadLetter {
 }
 
 fn letter(letter: &DeadLetter) -> AppDeadLetter {
-    let (event, at) = (serde_json::from_str(&letter.event).unwrap_or_default(), clock::rfc3339(letter.at_ms));
-    AppDeadLetter { event, at, attempts: letter.attempts, error: letter.error.to_string() }
+    let (event, at) = (
+        serde_json::from_str(&letter.event).unwrap_or_default(),
+        clock::rfc3339(letter.at_ms),
+    );
+    AppDeadLetter {
+        event,
+        at,
+        attempts: letter.attempts,
+        error: letter.error.to_string(),
+    }
 }
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_cluster(Role::Admin),
     parameters: &[parameter::APP_ID, parameter::OF_READS],
-    answers: &[Success::json::<AppDeliveries>(200, "Progress and dead letters of each receiver.")],
+    answers: &[Success::json::<AppDeliveries>(
+        200,
+        "Progress and dead letters of each receiver.",
+    )],
     failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-    ..Route::new("GET", "/v1/apps/{id}/webhooks", |request, api| get.call(request, api))
-        .named("getAppWebhooks", "Show the deliveries of an app's webhooks")
+    ..Route::new("GET", "/v1/apps/{id}/webhooks", |request, api| {
+        get.call(request, api)
+    })
+    .named("getAppWebhooks", "Show the deliveries of an app's webhooks")
 }];
 
 /// `GET /v1/apps/{id}/webhooks`
-async fn get(State(api): State<Api>, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
-    let find = |directory: &Directory| directory.outboxes().get(id.text()).cloned().unwrap_or_default();
+async fn get(
+    State(api): State<Api>,
+    id: Segment,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
+    let find = |directory: &Directory| {
+        directory
+            .outboxes()
+            .get(id.text())
+            .cloned()
+            .unwrap_or_default()
+    };
     let (outbox, revision, headers) = match look(&api, &query, &uri, find).await? {
         LocalOrForwarded::Here(found) => found,
         LocalOrForwarded::Elsewhere(answer) => return Ok(answer),
     };
-    let app = api.backend.apps().get(id.text()).cloned().ok_or_else(|| super::missing(&id, revision))?;
+    let app = api
+        .backend
+        .apps()
+        .get(id.text())
+        .cloned()
+        .ok_or_else(|| super::missing(&id, revision))?;
     let status = |webhook: &AppWebhook| {
-        let progress = outbox.receivers.get(&receiver_key(webhook)).cloned().unwrap_or_default();
+        let progress = outbox
+            .receivers
+            .get(&receiver_key(webhook))
+            .cloned()
+            .unwrap_or_default();
         let failing = progress.report.failing.as_ref();
         AppReceiverStatus {
             url: without_password(&webhook.url),
             delivered: progress.report.delivered,
             dead: progress.report.dead,
-            failing: failing
-                .map(|of| WebhookFailing { since: clock::rfc3339(of.since_ms), error: of.error.to_string() }),
+            failing: failing.map(|of| WebhookFailing {
+                since: clock::rfc3339(of.since_ms),
+                error: of.error.to_string(),
+            }),
             letters: progress.letters.iter().rev().map(letter).collect(),
         }
     };
     let webhooks = app.webhooks.iter().map(status).collect();
     Ok(headers.json(
         StatusCode::OK,
-        &AppDeliveries { webhooks, waiting: outbox.changes.len(), dropped: outbox.dropped, revision },
+        &AppDeliveries {
+            webhooks,
+            waiting: outbox.changes.len(),
+            dropped: outbox.dropped,
+            revision,
+        },
     ))
 }

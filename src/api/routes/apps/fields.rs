@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use switchboard_directory::limits::{
-    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, DEFAULT_APP, NAME_BYTES_MAX, PRESENCE_GRACE_MS_MAX,
-    is_app_id, is_app_key,
+    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, DEFAULT_APP, NAME_BYTES_MAX,
+    PRESENCE_GRACE_MS_MAX, is_app_id, is_app_key,
 };
 use switchboard_directory::{App, AppSettings, AppWebhook, Secret};
 use switchboard_runtime::net::http::without_password;
@@ -41,22 +41,32 @@ pub(super) fn created(body: &AppBody, now_ms: u64) -> Result<App, Error> {
     let random_id = || (100_000_000 + random::below(900_000_000)).to_string();
     let id = body.id.as_ref().map_or_else(random_id, ToString::to_string);
     if id == DEFAULT_APP {
-        return Err(Error::bad_request(format!("id: {id:?} names the default app; choose another one")));
+        return Err(Error::bad_request(format!(
+            "id: {id:?} names the default app; choose another one"
+        )));
     }
     if !is_app_id(&id) {
         return Err(invalid_name("id", &id, APP_ID_BYTES_MAX));
     }
-    let (random_key, secret) = (hex::encode(&random::secret()[..10]), secret_or_random(body.secret.as_deref())?);
+    let (random_key, secret) = (
+        hex::encode(&random::secret()[..10]),
+        secret_or_random(body.secret.as_deref())?,
+    );
     with_fields(App::new(&id, &random_key, secret.reveal(), now_ms), body)
 }
 
 /// Existing app with the fields of a request.
 pub(super) fn updated(app: App, body: &AppBody) -> Result<App, Error> {
     if body.id.as_ref().is_some_and(|id| id.to_string() != *app.id) {
-        return Err(Error::bad_request("id: the id of an app never changes; create another app"));
+        return Err(Error::bad_request(
+            "id: the id of an app never changes; create another app",
+        ));
     }
     if body.secret.is_some() {
-        return Err(Error::bad_request(format!("secret: change it with POST /v1/apps/{}/rotate", app.id)));
+        return Err(Error::bad_request(format!(
+            "secret: change it with POST /v1/apps/{}/rotate",
+            app.id
+        )));
     }
     with_fields(app, body)
 }
@@ -70,12 +80,18 @@ pub(super) fn rotated(app: App, body: &RotateBody, now_ms: u64) -> Result<App, E
     }
     let (secret, end_ms) = (secret_or_random(body.secret.as_deref())?, now_ms + grace_ms);
     let previous = if secret == app.secret {
-        app.previous_secret.map(|(previous, until_ms)| (previous, until_ms.min(end_ms)))
+        app.previous_secret
+            .map(|(previous, until_ms)| (previous, until_ms.min(end_ms)))
     } else {
         Some((app.secret, end_ms))
     };
-    let previous_secret = previous.filter(|(previous, until_ms)| *until_ms > now_ms && !is_sealed(previous.reveal()));
-    Ok(App { secret, previous_secret, ..app })
+    let previous_secret =
+        previous.filter(|(previous, until_ms)| *until_ms > now_ms && !is_sealed(previous.reveal()));
+    Ok(App {
+        secret,
+        previous_secret,
+        ..app
+    })
 }
 
 fn with_fields(mut app: App, body: &AppBody) -> Result<App, Error> {
@@ -91,7 +107,10 @@ fn with_fields(mut app: App, body: &AppBody) -> Result<App, Error> {
                 webhooks.len()
             )));
         }
-        let checked = webhooks.iter().enumerate().map(|(index, body)| webhook(index, body, &app.webhooks));
+        let checked = webhooks
+            .iter()
+            .enumerate()
+            .map(|(index, body)| webhook(index, body, &app.webhooks));
         app.webhooks = checked.collect::<Result<_, _>>()?;
     }
     app.settings = settings(app.settings, body)?;
@@ -99,13 +118,21 @@ fn with_fields(mut app: App, body: &AppBody) -> Result<App, Error> {
 }
 
 fn invalid_name(field: &str, text: &str, bytes_max: usize) -> Error {
-    let found = if text.len() > bytes_max { format!("{} bytes", text.len()) } else { format!("{text:?}") };
-    let rule = format!("1 to {bytes_max} ASCII letters, digits, `_`, `-` and `.`, without a leading dot");
+    let found = if text.len() > bytes_max {
+        format!("{} bytes", text.len())
+    } else {
+        format!("{text:?}")
+    };
+    let rule =
+        format!("1 to {bytes_max} ASCII letters, digits, `_`, `-` and `.`, without a leading dot");
     Error::bad_request(format!("{field}: {found}; expected {rule}"))
 }
 
 fn secret_or_random(text: Option<&str>) -> Result<Secret, Error> {
-    text.map_or_else(|| Ok(Secret::new(hex::encode(random::secret()))), |text| secret("secret", text))
+    text.map_or_else(
+        || Ok(Secret::new(hex::encode(random::secret()))),
+        |text| secret("secret", text),
+    )
 }
 
 /// Checks a secret. The error does not contain it.
@@ -126,8 +153,16 @@ fn settings(old: AppSettings, body: &AppBody) -> Result<AppSettings, Error> {
     for (field, value, range) in [
         ("event_bytes_max", body.event_bytes_max, EVENT_BYTES),
         ("batch_events_max", body.batch_events_max, BATCH_EVENTS),
-        ("presence_members_max", body.presence_members_max, PRESENCE_MEMBERS),
-        ("presence_grace_ms", body.presence_grace_ms, PRESENCE_GRACE_MS),
+        (
+            "presence_members_max",
+            body.presence_members_max,
+            PRESENCE_MEMBERS,
+        ),
+        (
+            "presence_grace_ms",
+            body.presence_grace_ms,
+            PRESENCE_GRACE_MS,
+        ),
     ] {
         if let Some(value) = value.filter(|value| !range.contains(value)) {
             return Err(not_within(field, value, range.start(), range.end()));
@@ -137,38 +172,66 @@ fn settings(old: AppSettings, body: &AppBody) -> Result<AppSettings, Error> {
         enabled: body.enabled.unwrap_or(old.enabled),
         client_events: body.client_events.unwrap_or(old.client_events),
         subscription_count: body.subscription_count.unwrap_or(old.subscription_count),
-        clients_without_token: body.clients_without_token.unwrap_or(old.clients_without_token),
+        clients_without_token: body
+            .clients_without_token
+            .unwrap_or(old.clients_without_token),
         connections_max: body.connections_max.unwrap_or(old.connections_max),
         events_per_second: body.events_per_second.unwrap_or(old.events_per_second),
-        client_events_per_second: body.client_events_per_second.unwrap_or(old.client_events_per_second),
+        client_events_per_second: body
+            .client_events_per_second
+            .unwrap_or(old.client_events_per_second),
         event_bytes_max: body.event_bytes_max.unwrap_or(old.event_bytes_max),
         batch_events_max: body.batch_events_max.unwrap_or(old.batch_events_max),
-        presence_members_max: body.presence_members_max.unwrap_or(old.presence_members_max),
+        presence_members_max: body
+            .presence_members_max
+            .unwrap_or(old.presence_members_max),
         presence_grace_ms: body.presence_grace_ms.unwrap_or(old.presence_grace_ms),
     })
 }
 
 /// Checks a webhook. A URL that is copied from an answer keeps the password that the answer hides.
-fn webhook(index: usize, body: &AppWebhookBody, current: &[AppWebhook]) -> Result<AppWebhook, Error> {
+fn webhook(
+    index: usize,
+    body: &AppWebhookBody,
+    current: &[AppWebhook],
+) -> Result<AppWebhook, Error> {
     webhooks::check_url(&format!("webhooks[{index}].url"), &body.url)?;
-    let channel_prefix = request::optional_name(format!("webhooks[{index}].channel_prefix"), &body.channel_prefix)?;
-    let copied = current.iter().find(|webhook| without_password(&webhook.url) == body.url);
-    let url = copied.map_or_else(|| body.url.as_str().into(), |webhook| Arc::clone(&webhook.url));
+    let channel_prefix = request::optional_name(
+        format!("webhooks[{index}].channel_prefix"),
+        &body.channel_prefix,
+    )?;
+    let copied = current
+        .iter()
+        .find(|webhook| without_password(&webhook.url) == body.url);
+    let url = copied.map_or_else(
+        || body.url.as_str().into(),
+        |webhook| Arc::clone(&webhook.url),
+    );
     let mut events = body.events.clone();
     events.sort_unstable();
     events.dedup();
-    Ok(AppWebhook { url, events, channel_prefix, batch: body.batch })
+    Ok(AppWebhook {
+        url,
+        events,
+        channel_prefix,
+        batch: body.batch,
+    })
 }
 
 /// App without its secrets.
 pub(super) fn details(app: &App) -> AppDetails {
-    let public = |webhook: &AppWebhook| AppWebhook { url: without_password(&webhook.url).into(), ..webhook.clone() };
+    let public = |webhook: &AppWebhook| AppWebhook {
+        url: without_password(&webhook.url).into(),
+        ..webhook.clone()
+    };
     let previous_end = app.previous_secret.as_ref().map(|(_, until_ms)| *until_ms);
     AppDetails {
         id: app.id.to_string(),
         key: app.key.to_string(),
         secret: None,
-        previous_secret_expires: previous_end.filter(|end| *end > clock::wall_ms()).map(clock::rfc3339),
+        previous_secret_expires: previous_end
+            .filter(|end| *end > clock::wall_ms())
+            .map(clock::rfc3339),
         settings: app.settings,
         webhooks: app.webhooks.iter().map(public).collect(),
         fixed: app.is_fixed,
@@ -185,7 +248,10 @@ mod tests {
 
     #[test]
     fn a_repeated_rotation_keeps_the_previous_secret_and_can_end_it() {
-        let body = |grace_ms| RotateBody { secret: Some("new".into()), grace_ms: Some(grace_ms) };
+        let body = |grace_ms| RotateBody {
+            secret: Some("new".into()),
+            grace_ms: Some(grace_ms),
+        };
         let once = rotated(App::new("1", "key", "old", 0), &body(100), 1000).unwrap();
         assert_eq!(once.previous_secret, Some((Secret::new("old"), 1100)));
         assert_eq!(rotated(once.clone(), &body(100), 1050).unwrap(), once);
@@ -198,6 +264,9 @@ mod tests {
         let app = created(&from_value(body).unwrap(), 0).unwrap();
         let copy = json!({"webhooks": details(&app).webhooks});
         assert!(!copy.to_string().contains("hidden"), "{copy}");
-        assert_eq!(updated(app.clone(), &from_value(copy).unwrap()).unwrap(), app);
+        assert_eq!(
+            updated(app.clone(), &from_value(copy).unwrap()).unwrap(),
+            app
+        );
     }
 }

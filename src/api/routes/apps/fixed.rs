@@ -22,18 +22,33 @@ pub fn fixed_app(mut entry: Map<String, Value>, read_ms: u64) -> Result<App, Str
     let message = |error: Error| error.into_body().error.message;
     let previous_secret = match entry.remove(PREVIOUS_SECRET) {
         None | Some(Value::Null) => None,
-        Some(Value::String(text)) => Some((fields::secret(PREVIOUS_SECRET, &text).map_err(message)?, NEVER_MS)),
+        Some(Value::String(text)) => Some((
+            fields::secret(PREVIOUS_SECRET, &text).map_err(message)?,
+            NEVER_MS,
+        )),
         Some(_) => return Err(format!("{PREVIOUS_SECRET}: not a text")),
     };
-    let missing = ["id", "key", "secret"].into_iter().find(|field| entry.get(*field).is_none_or(Value::is_null));
-    let body: AppBody = strict::parse(&Value::Object(entry).to_string()).map_err(|why| without_position(&why))?;
+    let missing = ["id", "key", "secret"]
+        .into_iter()
+        .find(|field| entry.get(*field).is_none_or(Value::is_null));
+    let body: AppBody =
+        strict::parse(&Value::Object(entry).to_string()).map_err(|why| without_position(&why))?;
     if let Some(field) = missing {
-        return Err(format!("{field}: missing; a fixed app needs an id, a key and a secret"));
+        return Err(format!(
+            "{field}: missing; a fixed app needs an id, a key and a secret"
+        ));
     }
-    Ok(App { previous_secret, is_fixed: true, ..fields::created(&body, read_ms).map_err(message)? })
+    Ok(App {
+        previous_secret,
+        is_fixed: true,
+        ..fields::created(&body, read_ms).map_err(message)?
+    })
 }
 
 /// Error of the parser without its position in the JSON text, which is not that in the file.
 fn without_position(why: &str) -> String {
-    why.rsplit_once(" at line ").map_or(why, |(why, _)| why).trim_start_matches("body: ").to_owned()
+    why.rsplit_once(" at line ")
+        .map_or(why, |(why, _)| why)
+        .trim_start_matches("body: ")
+        .to_owned()
 }

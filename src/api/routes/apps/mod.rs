@@ -31,9 +31,13 @@ pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_cluster(Role::Admin),
         parameters: &[parameter::OF_READS],
-        answers: &[Success::json::<AppList>(200, "Apps without their secrets, ordered by ID.")],
+        answers: &[Success::json::<AppList>(
+            200,
+            "Apps without their secrets, ordered by ID.",
+        )],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/apps", |request, api| list.call(request, api)).named("listApps", "List apps")
+        ..Route::new("GET", "/v1/apps", |request, api| list.call(request, api))
+            .named("listApps", "List apps")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("app.create"),
@@ -41,24 +45,36 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<AppBody>(r#"{"id":"4711","client_events":true}"#).optional()),
         answers: &[Success::json::<AppDetails>(201, "The new app.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/apps", |request, api| create.call(request, api)).named("createApp", "Create an app")
+        ..Route::new("POST", "/v1/apps", |request, api| create.call(request, api))
+            .named("createApp", "Create an app")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin),
         parameters: &[parameter::APP_ID, parameter::OF_READS],
-        answers: &[Success::json::<AppDetails>(200, "The app without its secret.")],
+        answers: &[Success::json::<AppDetails>(
+            200,
+            "The app without its secret.",
+        )],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/apps/{id}", |request, api| get.call(request, api)).named("getApp", "Show an app")
+        ..Route::new("GET", "/v1/apps/{id}", |request, api| {
+            get.call(request, api)
+        })
+        .named("getApp", "Show an app")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("app.update"),
         parameters: &[parameter::APP_ID],
         description: "Changes the fields in the body, except for the ID and the secret.",
         body: Some(Content::of::<AppBody>(r#"{"connections_max":5000}"#)),
-        answers: &[Success::json::<AppDetails>(200, "The changed app without its secret.")],
+        answers: &[Success::json::<AppDetails>(
+            200,
+            "The changed app without its secret.",
+        )],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("PATCH", "/v1/apps/{id}", |request, api| update.call(request, api))
-            .named("updateApp", "Change an app")
+        ..Route::new("PATCH", "/v1/apps/{id}", |request, api| {
+            update.call(request, api)
+        })
+        .named("updateApp", "Change an app")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("app.remove"),
@@ -66,27 +82,41 @@ pub(crate) const ROUTES: &[Route] = &[
         description: "Closes the clients of the app, and removes its keys and webhooks.",
         answers: &[Success::empty(204, "The app is removed.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/apps/{id}", |request, api| remove.call(request, api))
-            .named("removeApp", "Remove an app")
+        ..Route::new("DELETE", "/v1/apps/{id}", |request, api| {
+            remove.call(request, api)
+        })
+        .named("removeApp", "Remove an app")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("app.rotate"),
         parameters: &[parameter::APP_ID],
         body: Some(Content::of::<RotateBody>(r#"{"grace_ms":600000}"#).optional()),
-        answers: &[Success::json::<AppDetails>(200, "The app with its new secret.")],
+        answers: &[Success::json::<AppDetails>(
+            200,
+            "The app with its new secret.",
+        )],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/apps/{id}/rotate", |request, api| rotate.call(request, api))
-            .named("rotateAppSecret", "Replace the secret of an app")
+        ..Route::new("POST", "/v1/apps/{id}/rotate", |request, api| {
+            rotate.call(request, api)
+        })
+        .named("rotateAppSecret", "Replace the secret of an app")
     },
 ];
 
 /// `POST /v1/apps`
-async fn create(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+async fn create(
+    State(api): State<Api>,
+    target: AuditTarget,
+    request: Request,
+) -> Result<Response, Error> {
     let body: AppBody = request::json_or_default(request, &api.limits).await?;
     let app = fields::created(&body, clock::wall_ms())?;
     target.set(&*app.id);
     check_destinations(&api, &body).await?;
-    Ok(answer(StatusCode::CREATED, &with_secret(&store(&api, app).await?)))
+    Ok(answer(
+        StatusCode::CREATED,
+        &with_secret(&store(&api, app).await?),
+    ))
 }
 
 /// `GET /v1/apps`: every process has all apps.
@@ -108,14 +138,20 @@ async fn update(State(api): State<Api>, id: Segment, request: Request) -> Result
     let body: AppBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     let app = fields::updated(changeable(&api, &id).await?, &body)?;
     check_destinations(&api, &body).await?;
-    Ok(answer(StatusCode::OK, &fields::details(&store(&api, app).await?)))
+    Ok(answer(
+        StatusCode::OK,
+        &fields::details(&store(&api, app).await?),
+    ))
 }
 
 /// `POST /v1/apps/{id}/rotate`
 async fn rotate(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
     let body: RotateBody = request::json_or_default(request, &api.limits).await?;
     let app = fields::rotated(changeable(&api, &id).await?, &body, clock::wall_ms())?;
-    Ok(answer(StatusCode::OK, &with_secret(&store(&api, app).await?)))
+    Ok(answer(
+        StatusCode::OK,
+        &with_secret(&store(&api, app).await?),
+    ))
 }
 
 /// `DELETE /v1/apps/{id}`
@@ -126,20 +162,30 @@ async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> 
 }
 
 async fn read(api: &Api, query: &Query) -> Result<(Apps, Revision, RevisionHeaders), Error> {
-    let apps = |view: &dyn View| AtRevision { revision: view.revision(), value: api.backend.apps() };
-    Freshness::from_query(query, &api.limits)?.read(api.backend.view(), apps).await
+    let apps = |view: &dyn View| AtRevision {
+        revision: view.revision(),
+        value: api.backend.apps(),
+    };
+    Freshness::from_query(query, &api.limits)?
+        .read(api.backend.view(), apps)
+        .await
 }
 
 /// Current version of an app that no file defines.
 async fn changeable(api: &Api, id: &Segment) -> Result<App, Error> {
-    let found = read(api, &Query::default()).await.and_then(|(apps, revision, _)| match apps.get(id.text()) {
-        Some(app) if app.is_fixed => {
-            let why = format!("the app {} is fixed: change it in the --apps-file of the directory nodes", app.id);
-            Err(Error::new(ErrorCode::Conflict, why))
-        }
-        Some(app) => Ok(App::clone(app)),
-        None => Err(missing(id, revision)),
-    });
+    let found = read(api, &Query::default())
+        .await
+        .and_then(|(apps, revision, _)| match apps.get(id.text()) {
+            Some(app) if app.is_fixed => {
+                let why = format!(
+                    "the app {} is fixed: change it in the --apps-file of the directory nodes",
+                    app.id
+                );
+                Err(Error::new(ErrorCode::Conflict, why))
+            }
+            Some(app) => Ok(App::clone(app)),
+            None => Err(missing(id, revision)),
+        });
     found.map_err(|error| error.applied(Applied::No))
 }
 
@@ -172,7 +218,10 @@ async fn commit(api: &Api, request: DirectoryRequest) -> Result<Revision, Error>
 }
 
 fn with_secret(app: &App) -> AppDetails {
-    AppDetails { secret: Some(app.secret.reveal().to_owned()), ..fields::details(app) }
+    AppDetails {
+        secret: Some(app.secret.reveal().to_owned()),
+        ..fields::details(app)
+    }
 }
 
 fn answer(status: StatusCode, app: &AppDetails) -> Response {

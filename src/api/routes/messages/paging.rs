@@ -36,7 +36,11 @@ impl Start {
 
     /// Number of messages that the start itself asks for.
     pub(super) fn count(self) -> Option<usize> {
-        if let Self::Last(count) = self { usize::try_from(count).ok() } else { None }
+        if let Self::Last(count) = self {
+            usize::try_from(count).ok()
+        } else {
+            None
+        }
     }
 
     /// Request for at most `limit` messages.
@@ -48,32 +52,58 @@ impl Start {
             Self::Last(count) => (ReadFrom::Last(count), limit),
             Self::Now => (ReadFrom::After(0), 0),
         };
-        Read { stream, from, count_max, bytes_max: PAGE_BYTES_MAX }
+        Read {
+            stream,
+            from,
+            count_max,
+            bytes_max: PAGE_BYTES_MAX,
+        }
     }
 
     /// Answer for the page that [`Self::read`] got. Only a page without entries moves the position
     /// to the head, because the store may have left later entries out of any other page.
     pub(super) fn answer(self, page: &Page) -> MessagePage {
-        let mut reached = if let Self::Since(position) = self { Some(position) } else { None };
+        let mut reached = if let Self::Since(position) = self {
+            Some(position)
+        } else {
+            None
+        };
         let mut is_chain = true;
         for Entry { link, .. } in &page.entries {
             is_chain &= reached.is_none_or(|reached| reached == link.previous());
             reached = Some(link.position);
         }
-        let position = page.entries.last().map_or(page.head, |last| last.link.position);
+        let position = page
+            .entries
+            .last()
+            .map_or(page.head, |last| last.link.position);
         is_chain &= reached.is_none_or(|reached| reached == position);
         let messages: Vec<_> = page.entries.iter().filter_map(body_of).collect();
         let recovered = is_chain && messages.len() == page.entries.len();
-        MessagePage { messages, position: position.to_string(), more: position != page.head, recovered }
+        MessagePage {
+            messages,
+            position: position.to_string(),
+            more: position != page.head,
+            recovered,
+        }
     }
 }
 
 /// Message of an entry; `None` if the entry is damaged or of a later release.
 fn body_of(entry: &Entry) -> Option<StoredMessageBody> {
-    let StoredMessage { id, event, data, devices, .. } = StoredMessage::of(entry)?;
+    let StoredMessage {
+        id,
+        event,
+        data,
+        devices,
+        ..
+    } = StoredMessage::of(entry)?;
     let text = |bytes: &[u8]| str::from_utf8(bytes).ok().map(str::to_owned);
     let (data, data_b64) = match &data {
-        Payload::Json(json) => (Some(RawValueEq(RawValue::from_string(text(json)?).ok()?)), None),
+        Payload::Json(json) => (
+            Some(RawValueEq(RawValue::from_string(text(json)?).ok()?)),
+            None,
+        ),
         Payload::Base64(base64) => (None, Some(text(base64)?)),
     };
     Some(StoredMessageBody {
@@ -94,13 +124,29 @@ mod tests {
     use super::*;
 
     fn at(offset: u32) -> Position {
-        Position { offset: offset.into(), tag: offset }
+        Position {
+            offset: offset.into(),
+            tag: offset,
+        }
     }
 
     fn entry(offset: u32, json: &str) -> Entry {
         let data = Payload::Json(json.to_owned().into());
-        let message = StoredMessage { id: "m".into(), event: None, data, devices: Vec::new(), except: Vec::new() };
-        Entry { link: Link { position: at(offset), previous_tag: offset - 1 }, at_ms: 0, body: message.body() }
+        let message = StoredMessage {
+            id: "m".into(),
+            event: None,
+            data,
+            devices: Vec::new(),
+            except: Vec::new(),
+        };
+        Entry {
+            link: Link {
+                position: at(offset),
+                previous_tag: offset - 1,
+            },
+            at_ms: 0,
+            body: message.body(),
+        }
     }
 
     /// Follows a stream with these offsets in pages of 2. Returns the payloads, and `gap` ahead of
@@ -108,12 +154,29 @@ mod tests {
     fn followed(mut start: Start, offsets: &[u32], head: u32) -> String {
         let mut seen = Vec::new();
         for _ in 0..10 {
-            let after = if let Start::Since(position) = start { position.offset } else { 0 };
-            let later = offsets.iter().filter(|offset| u64::from(**offset) > after).take(2);
-            let entries = later.map(|offset| entry(*offset, &offset.to_string())).collect();
-            let page = start.answer(&Page { oldest: at(0), head: at(head), entries });
+            let after = if let Start::Since(position) = start {
+                position.offset
+            } else {
+                0
+            };
+            let later = offsets
+                .iter()
+                .filter(|offset| u64::from(**offset) > after)
+                .take(2);
+            let entries = later
+                .map(|offset| entry(*offset, &offset.to_string()))
+                .collect();
+            let page = start.answer(&Page {
+                oldest: at(0),
+                head: at(head),
+                entries,
+            });
             seen.extend((!page.recovered).then(|| String::from("gap")));
-            seen.extend(page.messages.iter().map(|message| message.data.as_ref().unwrap().0.to_string()));
+            seen.extend(
+                page.messages
+                    .iter()
+                    .map(|message| message.data.as_ref().unwrap().0.to_string()),
+            );
             if !page.more {
                 assert_eq!(page.position, at(head).to_string());
                 return seen.join(" ");
@@ -141,16 +204,38 @@ mod tests {
             (Start::Oldest, &[5, 21, 22], 22, "gap 5 21 22"),
             (Start::Since(at(4)), &[5], 20, "5 gap"),
         ] {
-            assert_eq!(followed(start, offsets, head), seen, "{start:?} {offsets:?}");
+            assert_eq!(
+                followed(start, offsets, head),
+                seen,
+                "{start:?} {offsets:?}"
+            );
         }
     }
 
     #[test]
     fn an_unreadable_entry_is_a_gap_that_the_position_passes() {
-        for unreadable in [Entry { body: "\u{2}".into(), ..entry(6, "6") }, entry(6, "{")] {
-            let page = Page { oldest: at(4), head: at(7), entries: vec![entry(5, "5"), unreadable] };
-            let MessagePage { messages, position, more, recovered } = Start::Since(at(4)).answer(&page);
-            assert_eq!((messages.len(), position, more, recovered), (1, at(6).to_string(), true, false));
+        for unreadable in [
+            Entry {
+                body: "\u{2}".into(),
+                ..entry(6, "6")
+            },
+            entry(6, "{"),
+        ] {
+            let page = Page {
+                oldest: at(4),
+                head: at(7),
+                entries: vec![entry(5, "5"), unreadable],
+            };
+            let MessagePage {
+                messages,
+                position,
+                more,
+                recovered,
+            } = Start::Since(at(4)).answer(&page);
+            assert_eq!(
+                (messages.len(), position, more, recovered),
+                (1, at(6).to_string(), true, false)
+            );
         }
     }
 }

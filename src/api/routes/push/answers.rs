@@ -29,10 +29,16 @@ pub(crate) fn single(pushed: Pushed<'_>) -> Response {
 pub(crate) fn single_body(pushed: Pushed<'_>) -> (StatusCode, Vec<u8>) {
     let mut json = Json(Vec::with_capacity(ANSWER_BYTES_USUAL));
     let status = json.push(pushed);
-    if let Some(totals) = pushed.1.totals.as_ref().filter(|_| pushed.0.target.is_for_processes()) {
+    if let Some(totals) = pushed
+        .1
+        .totals
+        .as_ref()
+        .filter(|_| pushed.0.target.is_for_processes())
+    {
         json.raw(",\"sessions\":[");
         for (index, epoch) in totals.sessions.iter().enumerate() {
-            json.field(if index == 0 { "\"s-" } else { ",\"s-" }, epoch).raw("\"");
+            json.field(if index == 0 { "\"s-" } else { ",\"s-" }, epoch)
+                .raw("\"");
         }
         json.raw("]");
     }
@@ -54,13 +60,18 @@ pub(super) fn batch<'a>(
             Ok(pushed) => {
                 let status = json.push(pushed).as_u16();
                 if is_independent {
-                    json.flag(",\"stale\":", &pushed.1.is_stale).field(",\"status\":", &status);
+                    json.flag(",\"stale\":", &pushed.1.is_stale)
+                        .field(",\"status\":", &status);
                 }
                 json.raw("}")
             }
-            Err(error) if is_independent => {
-                json.field("", &error.clone().with("status", error.http_status().as_u16()).into_body())
-            }
+            Err(error) if is_independent => json.field(
+                "",
+                &error
+                    .clone()
+                    .with("status", error.http_status().as_u16())
+                    .into_body(),
+            ),
             Err(error) => json.field("", &error.into_body()),
         };
     }
@@ -79,39 +90,83 @@ impl Json {
     }
 
     fn field(&mut self, before: &str, value: &(impl Serialize + ?Sized)) -> &mut Self {
-        serde_json::to_writer(&mut self.raw(before).0, value).expect("bodies of ours have a JSON form");
+        serde_json::to_writer(&mut self.raw(before).0, value)
+            .expect("bodies of ours have a JSON form");
         self
     }
 
     /// Like [`Self::field`], unless the value is its default.
     fn flag<T: Serialize + Default + PartialEq>(&mut self, before: &str, value: &T) -> &mut Self {
-        if is_default(value) { self } else { self.field(before, value) }
+        if is_default(value) {
+            self
+        } else {
+            self.field(before, value)
+        }
     }
 
     /// Adds the answer to a push without its closing brace, and returns its status.
     fn push(&mut self, (request, pushed): Pushed<'_>) -> StatusCode {
-        let Outcome { delivered, failed, queued, word } = Outcome::of(pushed);
+        let Outcome {
+            delivered,
+            failed,
+            queued,
+            word,
+        } = Outcome::of(pushed);
         // Without acknowledgements, a broadcast is only accepted.
-        let is_accepted = request.target.is_many() && request.message.ack == Ack::None && word != PushOutcome::Failed;
-        let outcome = if is_accepted { PushOutcome::Accepted } else { word };
-        let lacking = || pushed.results.iter().filter(|receipt| reply_of(receipt).is_err()).count() as u64;
+        let is_accepted = request.target.is_many()
+            && request.message.ack == Ack::None
+            && word != PushOutcome::Failed;
+        let outcome = if is_accepted {
+            PushOutcome::Accepted
+        } else {
+            word
+        };
+        let lacking = || {
+            pushed
+                .results
+                .iter()
+                .filter(|receipt| reply_of(receipt).is_err())
+                .count() as u64
+        };
         let (position, offline) = stored_fields(pushed);
-        self.field("{\"id\":", pushed.stored.as_ref().map_or(&*request.message.id, |stored| &stored.id))
-            .field(",\"outcome\":", &outcome)
-            .field(",\"delivered\":", &delivered)
-            .field(",\"failed\":", &failed)
-            .flag(",\"queued\":", &queued)
-            .flag(",\"reply_errors\":", &pushed.totals.as_ref().map_or_else(lacking, |totals| totals.reply_errors))
-            .field(",\"revision\":", &pushed.revision)
-            .raw(",\"results\":[");
+        self.field(
+            "{\"id\":",
+            pushed
+                .stored
+                .as_ref()
+                .map_or(&*request.message.id, |stored| &stored.id),
+        )
+        .field(",\"outcome\":", &outcome)
+        .field(",\"delivered\":", &delivered)
+        .field(",\"failed\":", &failed)
+        .flag(",\"queued\":", &queued)
+        .flag(
+            ",\"reply_errors\":",
+            &pushed
+                .totals
+                .as_ref()
+                .map_or_else(lacking, |totals| totals.reply_errors),
+        )
+        .field(",\"revision\":", &pushed.revision)
+        .raw(",\"results\":[");
         for (index, receipt) in pushed.results.iter().enumerate() {
             self.raw(if index == 0 { "" } else { "," }).receipt(receipt);
         }
         self.raw("]")
-            .flag(",\"unanswered\":", &pushed.totals.as_ref().map_or(&[][..], |totals| &totals.unanswered))
+            .flag(
+                ",\"unanswered\":",
+                &pushed
+                    .totals
+                    .as_ref()
+                    .map_or(&[][..], |totals| &totals.unanswered),
+            )
             .flag(",\"position\":", &position)
             .flag(",\"offline\":", &offline);
-        if outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK }
+        if outcome == PushOutcome::Accepted {
+            StatusCode::ACCEPTED
+        } else {
+            StatusCode::OK
+        }
     }
 
     fn receipt(&mut self, receipt: &Receipt) {
@@ -130,13 +185,23 @@ impl Json {
 
 /// Fields `position` and `offline`, which only a stored push has.
 pub(super) fn stored_fields(pushed: &PushReport) -> (Option<String>, Option<bool>) {
-    let Some(stored) = &pushed.stored else { return (None, None) };
-    (Some(stored.position.to_string()), stored.is_routed.then_some(pushed.is_offline))
+    let Some(stored) = &pushed.stored else {
+        return (None, None);
+    };
+    (
+        Some(stored.position.to_string()),
+        stored.is_routed.then_some(pushed.is_offline),
+    )
 }
 
 fn reply_of(receipt: &Receipt) -> Result<Option<&RawValue>, ReplyError> {
-    let text = receipt.reply.as_ref().map(|reply| reply.as_deref().map_err(|error| *error)).transpose()?;
-    text.map(|text| serde_json::from_str(text).map_err(|_| ReplyError::Invalid)).transpose()
+    let text = receipt
+        .reply
+        .as_ref()
+        .map(|reply| reply.as_deref().map_err(|error| *error))
+        .transpose()?;
+    text.map(|text| serde_json::from_str(text).map_err(|_| ReplyError::Invalid))
+        .transpose()
 }
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -144,7 +209,10 @@ pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 pub(super) fn is_stale(pushed: &PushResult) -> bool {
-    matches!(pushed, Ok(PushReport { is_stale: true, .. }) | Err(PushRefused::Offline { is_stale: true, .. }))
+    matches!(
+        pushed,
+        Ok(PushReport { is_stale: true, .. }) | Err(PushRefused::Offline { is_stale: true, .. })
+    )
 }
 
 /// Result of a push: counts of targets, and the overall outcome.
@@ -158,28 +226,53 @@ pub(crate) struct Outcome {
 impl Outcome {
     pub(crate) fn of(pushed: &PushReport) -> Self {
         let count = |statuses: &[TargetStatus]| {
-            pushed.results.iter().filter(|result| statuses.contains(&result.status)).count() as u64
+            pushed
+                .results
+                .iter()
+                .filter(|result| statuses.contains(&result.status))
+                .count() as u64
         };
         let (delivered, failed, queued) = match &pushed.totals {
             Some(totals) => (totals.delivered, totals.failed, totals.queued),
             None => {
-                let written = if pushed.ack == Ack::Client { 0 } else { count(&[TargetStatus::Written]) };
+                let written = if pushed.ack == Ack::Client {
+                    0
+                } else {
+                    count(&[TargetStatus::Written])
+                };
                 let delivered = written + count(&[TargetStatus::Acked]);
                 let queued = count(&[TargetStatus::Queued]);
-                (delivered, pushed.results.len() as u64 - delivered - queued, queued)
+                (
+                    delivered,
+                    pushed.results.len() as u64 - delivered - queued,
+                    queued,
+                )
             }
         };
-        let is_all_excepted = |stored: &StoredPush| stored.is_routed && !pushed.is_offline && failed == 0;
+        let is_all_excepted =
+            |stored: &StoredPush| stored.is_routed && !pushed.is_offline && failed == 0;
         let word = match (delivered, failed, queued) {
             // Clients get a stored message later.
-            (0, ..) if pushed.stored.as_deref().is_some_and(|stored| !is_all_excepted(stored)) => PushOutcome::Accepted,
+            (0, ..)
+                if pushed
+                    .stored
+                    .as_deref()
+                    .is_some_and(|stored| !is_all_excepted(stored)) =>
+            {
+                PushOutcome::Accepted
+            }
             (0, 0, 1..) => PushOutcome::Accepted,
             // If the caller excluded every target, there was nothing to do, so nothing failed.
             (_, 0, _) => PushOutcome::Delivered,
             (0, _, 0) => PushOutcome::Failed,
             _ => PushOutcome::Partial,
         };
-        Self { delivered, failed, queued, word }
+        Self {
+            delivered,
+            failed,
+            queued,
+            word,
+        }
     }
 }
 

@@ -29,16 +29,29 @@ pub(crate) const ROUTES: &[Route] = &[Route {
         r#"{"items":[{"user":"alice","data":1},{"topic":"room:7","data":2}]}"#,
         |example| request::check::<PushBatch<'_>>(example),
     )),
-    answers: &[Success::json::<PushBatchAnswer>(200, "Result or error of each push.")],
+    answers: &[Success::json::<PushBatchAnswer>(
+        200,
+        "Result or error of each push.",
+    )],
     failures: &[failure::TIMEOUT],
-    ..Route::new("POST", "/v1/push:batch", |request, api| batch.call(request, api))
-        .named("pushBatch", "Send several pushes in order")
+    ..Route::new("POST", "/v1/push:batch", |request, api| {
+        batch.call(request, api)
+    })
+    .named("pushBatch", "Send several pushes in order")
 }];
 
 /// `POST /v1/push:batch`
-async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
+async fn batch(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let (key, trace) = (key_of(request.headers()).map(<[u8]>::to_vec), request::trace(&request));
+    let (key, trace) = (
+        key_of(request.headers()).map(<[u8]>::to_vec),
+        request::trace(&request),
+    );
     let body = request::json_text(request, api.limits.push_batch_bytes_max, &api.limits).await?;
     let (items, is_independent) = items_of(body.parse()?, key.is_some(), &api)?;
     if !is_independent && items.iter().any(|item| item.idempotency_key.is_some()) {
@@ -46,44 +59,77 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
             .meet("field", "idempotency_key", &[])
             .map_err(|why| Error::bad_request(format!("items: {why}")))?;
     }
-    let (mut requests, mut checks) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
+    let (mut requests, mut checks) = (
+        Vec::with_capacity(items.len()),
+        Vec::with_capacity(items.len()),
+    );
     let of_batch = caller.tenant.stored("batch");
     for (index, item) in items.into_iter().enumerate() {
-        let id =
-            (!is_independent).then(|| PushId::new(key.as_deref(), &[&of_batch, itoa::Buffer::new().format(index)]));
+        let id = (!is_independent).then(|| {
+            PushId::new(
+                key.as_deref(),
+                &[&of_batch, itoa::Buffer::new().format(index)],
+            )
+        });
         let id = id.transpose()?;
         // The request itself has paid for one push.
-        let is_allowed = if is_independent && index > 0 { access::check_rate(&api, &caller) } else { Ok(()) };
-        checks.push(match is_allowed.and_then(|()| request_of(item, id, &body.bytes, &caller, &api)) {
-            Ok(request) => check_target(&api, &caller, &request.target)
-                .await
-                .map(|()| requests.push(PushRequest { trace: trace.clone(), ..caller.sends(request) })),
-            Err(refused) => Err(refused),
-        });
+        let is_allowed = if is_independent && index > 0 {
+            access::check_rate(&api, &caller)
+        } else {
+            Ok(())
+        };
+        checks.push(
+            match is_allowed.and_then(|()| request_of(item, id, &body.bytes, &caller, &api)) {
+                Ok(request) => check_target(&api, &caller, &request.target)
+                    .await
+                    .map(|()| {
+                        requests.push(PushRequest {
+                            trace: trace.clone(),
+                            ..caller.sends(request)
+                        })
+                    }),
+                Err(refused) => Err(refused),
+            },
+        );
     }
     fresh.prepare(api.backend.view(), &mut requests).await?;
     let results = send(&api, "batch", &requests).await;
     let mut pushes = requests.iter().zip(&results);
     let item = |checked: Result<(), Error>| {
-        let (request, result) = checked.map(|()| pushes.next().expect("every push has a result"))?;
+        let (request, result) =
+            checked.map(|()| pushes.next().expect("every push has a result"))?;
         Ok((request, result.as_ref().map_err(Clone::clone)?))
     };
-    Ok(answers::batch(checks.into_iter().map(item), is_independent, results.iter().any(is_stale)))
+    Ok(answers::batch(
+        checks.into_iter().map(item),
+        is_independent,
+        results.iter().any(is_stale),
+    ))
 }
 
 /// Items of a batch, and whether they are independent.
-fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<(Vec<PushItem<'a>>, bool), Error> {
+fn items_of<'a>(
+    batch: PushBatch<'a>,
+    has_key: bool,
+    api: &Api,
+) -> Result<(Vec<PushItem<'a>>, bool), Error> {
     let (name, items) = match (batch.items, batch.independent) {
         // Earlier releases ignore the second list.
         (Some(items), _) => ("items", items),
         (None, Some(_)) if has_key => {
-            return Err(Error::bad_request("Idempotency-Key: independent pushes have a field `idempotency_key` each"));
+            return Err(Error::bad_request(
+                "Idempotency-Key: independent pushes have a field `idempotency_key` each",
+            ));
         }
         (None, Some(items)) => ("independent", items),
         (None, None) => return Err(Error::bad_request("body: missing field `items`")),
     };
     if items.len() > api.limits.push_items_max {
-        let why = format!("{name}: {}; at most {} a batch", items.len(), api.limits.push_items_max);
+        let why = format!(
+            "{name}: {}; at most {} a batch",
+            items.len(),
+            api.limits.push_items_max
+        );
         return Err(Error::too_large(why).beyond("push_items_max"));
     }
     Ok((items, name == "independent"))
@@ -98,25 +144,44 @@ fn request_of(
     api: &Api,
 ) -> Result<PushRequest, Error> {
     let (target, id) = address_of(&item, id, caller, api)?;
-    let body = PushBody { rate_per_s: item.rate_per_s, ..item.into_body() };
+    let body = PushBody {
+        rate_per_s: item.rate_per_s,
+        ..item.into_body()
+    };
     body.check_size(&api.limits)?;
     body.request(source, (target, id), &caller.tenant, &api.limits)
 }
 
-fn address_of(item: &PushItem<'_>, id: Option<PushId>, caller: &Caller, api: &Api) -> Result<(Target, PushId), Error> {
+fn address_of(
+    item: &PushItem<'_>,
+    id: Option<PushId>,
+    caller: &Caller,
+    api: &Api,
+) -> Result<(Target, PushId), Error> {
     let key = item.idempotency_key.as_deref().map(str::as_bytes);
     let target = match (&item.user, &item.connection, &item.topic) {
         // Earlier releases ignore the field beside another receiver.
         (None, None, None) if let Some(names) = &item.sessions_of => {
-            let (target, own) = processes(&caller.tenant, (names, item.fallback.as_deref()), Vec::new(), None, key)?;
+            let (target, own) = processes(
+                &caller.tenant,
+                (names, item.fallback.as_deref()),
+                Vec::new(),
+                None,
+                key,
+            )?;
             return Ok((target, id.unwrap_or(own)));
         }
         (Some(user), None, None) => Target::User(caller.tenant.user(user)?),
-        (None, Some(text), None) => {
-            Target::Connection(request::connection(text)?.ok_or_else(|| no_such_connection(text, api.backend.view()))?)
-        }
+        (None, Some(text), None) => Target::Connection(
+            request::connection(text)?
+                .ok_or_else(|| no_such_connection(text, api.backend.view()))?,
+        ),
         (None, None, Some(topic)) => Target::Topic(caller.tenant.topic(topic)?),
-        _ => return Err(Error::bad_request("user, connection, topic: an item names exactly one of them")),
+        _ => {
+            return Err(Error::bad_request(
+                "user, connection, topic: an item names exactly one of them",
+            ));
+        }
     };
     let named = match &target {
         Target::User(user) => ["user", user],
@@ -132,7 +197,9 @@ pub(crate) async fn check_target(api: &Api, caller: &Caller, target: &Target) ->
     match target {
         Target::User(user) => caller.check_user(user),
         Target::Topic(topic) => caller.check_subscribers(topic),
-        Target::Topics(topics) => topics.iter().try_for_each(|topic| caller.check_subscribers(topic)),
+        Target::Topics(topics) => topics
+            .iter()
+            .try_for_each(|topic| caller.check_subscribers(topic)),
         Target::All | Target::Processes(_) => caller.check_all(),
         Target::Session(epoch) => {
             caller.check_all()?;

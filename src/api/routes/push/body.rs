@@ -204,12 +204,19 @@ impl StreamPush<'_> {
         }
         // A repeated push can find other topics, and a process that checks it would refuse it.
         let names = self.sessions_of.as_ref().filter(|_| self.ack == Ack::None);
-        let names = names.ok_or_else(|| Error::bad_request("split: only with `sessions_of`, and ack `none`"))?;
-        match self.data.map(|data| serde_json::from_str::<Vec<&RawValue>>(data.get())) {
-            Some(Ok(list)) if list.len() == names.len() => {
-                Ok(list.iter().map(|element| source.slice_ref(element.get().as_bytes())).collect())
-            }
-            _ => Err(Error::bad_request("data: a split push has a list with one element for each of `sessions_of`")),
+        let names = names
+            .ok_or_else(|| Error::bad_request("split: only with `sessions_of`, and ack `none`"))?;
+        match self
+            .data
+            .map(|data| serde_json::from_str::<Vec<&RawValue>>(data.get()))
+        {
+            Some(Ok(list)) if list.len() == names.len() => Ok(list
+                .iter()
+                .map(|element| source.slice_ref(element.get().as_bytes()))
+                .collect()),
+            _ => Err(Error::bad_request(
+                "data: a split push has a list with one element for each of `sessions_of`",
+            )),
         }
     }
 }
@@ -217,12 +224,20 @@ impl StreamPush<'_> {
 impl PushBody<'_> {
     /// Checks the size of a payload that is part of a larger body.
     pub(crate) fn check_size(&self, limits: &ApiLimits) -> Result<(), Error> {
-        let bytes = self.data.map_or(0, |data| data.get().len()) + self.data_b64.as_deref().map_or(0, str::len);
+        let bytes = self.data.map_or(0, |data| data.get().len())
+            + self.data_b64.as_deref().map_or(0, str::len);
         if bytes <= limits.push_bytes_max {
             return Ok(());
         }
-        let field = if self.data.is_some() { "data" } else { "data_b64" };
-        let why = format!("{field}: {bytes} bytes; at most {} a message", limits.push_bytes_max);
+        let field = if self.data.is_some() {
+            "data"
+        } else {
+            "data_b64"
+        };
+        let why = format!(
+            "{field}: {bytes} bytes; at most {} a message",
+            limits.push_bytes_max
+        );
         Err(Error::too_large(why).beyond("push_bytes_max"))
     }
 
@@ -234,30 +249,53 @@ impl PushBody<'_> {
         tenant: &Tenant,
         limits: &ApiLimits,
     ) -> Result<PushRequest, Error> {
-        let Self { ack, rate_per_s, store, .. } = self;
-        if rate_per_s != 0 && !(matches!(target, Target::Topic(_) | Target::All) && ack == Ack::None) {
+        let Self {
+            ack,
+            rate_per_s,
+            store,
+            ..
+        } = self;
+        if rate_per_s != 0
+            && !(matches!(target, Target::Topic(_) | Target::All) && ack == Ack::None)
+        {
             let why = "rate_per_s: only with ack `none`, and only of a push to a topic or to all";
             return Err(Error::bad_request(why));
         }
-        let rate_per_s =
-            u32::try_from(rate_per_s).map_err(|_| request::not_within("rate_per_s", rate_per_s, 0, u32::MAX))?;
+        let rate_per_s = u32::try_from(rate_per_s)
+            .map_err(|_| request::not_within("rate_per_s", rate_per_s, 0, u32::MAX))?;
         let timeout_max = limits.timeout_max.as_millis();
-        let timeout_ms = self.timeout_ms.map_or(limits.push_timeout.as_millis(), u128::from);
+        let timeout_ms = self
+            .timeout_ms
+            .map_or(limits.push_timeout.as_millis(), u128::from);
         if timeout_ms == 0 || timeout_ms > timeout_max {
-            return Err(request::not_within("timeout_ms", timeout_ms, 1, timeout_max));
+            return Err(request::not_within(
+                "timeout_ms",
+                timeout_ms,
+                1,
+                timeout_max,
+            ));
         }
-        let event = self.event.map(|event| request::optional_name("event", &event)).transpose()?;
+        let event = self
+            .event
+            .map(|event| request::optional_name("event", &event))
+            .transpose()?;
         // Broadcasts are streams, so detached clients should receive them later, and no caller
         // learns about missed ones. A push to one user reports the failure, so that the caller can
         // reach the user in another way.
-        let ttl_ms = self.ttl_ms.or_else(|| limits.push_ttl.of(tenant.app()).map(clock::millis));
+        let ttl_ms = self
+            .ttl_ms
+            .or_else(|| limits.push_ttl.of(tenant.app()).map(clock::millis));
         let keep_ms = ttl_ms.unwrap_or(if target.is_many() { u64::MAX } else { 0 });
         let (target, topic) = with_topic(target, tenant);
         if store == Some(true) && !matches!(target, Target::User(_) | Target::Topic(_)) {
-            return Err(Error::bad_request("store: only a push to a user or to a topic can be stored"));
+            return Err(Error::bad_request(
+                "store: only a push to a user or to a topic can be stored",
+            ));
         }
         if ack == Ack::Client && matches!(target, Target::Session(_) | Target::Processes(_)) {
-            return Err(Error::bad_request("ack: a push to a session reaches no client; use `written` or `none`"));
+            return Err(Error::bad_request(
+                "ack: a push to a session reaches no client; use `written` or `none`",
+            ));
         }
         let data = payload(source, self.data, self.data_b64)?;
         let message = Message {
@@ -266,7 +304,11 @@ impl PushBody<'_> {
             topic,
             event,
             // A broadcast can outlast its request, at a limited rate or in a cache.
-            data: if target.is_many() { data.copied() } else { data },
+            data: if target.is_many() {
+                data.copied()
+            } else {
+                data
+            },
             ack,
             timeout_ms: u32::try_from(timeout_ms).expect("checked against the longest timeout"),
             keep_ms: u32::try_from(keep_ms).unwrap_or(u32::MAX),
@@ -282,7 +324,11 @@ impl PushBody<'_> {
             except: shared(request::connections("except", &self.except)?),
             rate_per_s,
             may_wait: ttl_ms.is_some_and(|ttl_ms| ttl_ms > 0),
-            storage: Storage { wish: store, key_memory_s, sender: 0 },
+            storage: Storage {
+                wish: store,
+                key_memory_s,
+                sender: 0,
+            },
             ..PushRequest::new(target, message)
         })
     }
@@ -290,25 +336,41 @@ impl PushBody<'_> {
 
 /// List that the pushes to many users share. An empty one needs no allocation.
 fn shared<T>(list: Vec<T>) -> Arc<[T]> {
-    if list.is_empty() { Arc::default() } else { list.into() }
+    if list.is_empty() {
+        Arc::default()
+    } else {
+        list.into()
+    }
 }
 
 /// Target for the router, and the topic of its message. The topic without a name stands for an app.
 fn with_topic(target: Target, tenant: &Tenant) -> (Target, Option<Arc<str>>) {
     match &target {
-        Target::Topic(topic) if scope::bare(topic).is_empty() => (Target::All, Some(Arc::clone(topic))),
+        Target::Topic(topic) if scope::bare(topic).is_empty() => {
+            (Target::All, Some(Arc::clone(topic)))
+        }
         Target::Topic(topic) => (target.clone(), Some(Arc::clone(topic))),
         Target::Session(_) => (target, tenant.app().map(|app| scope::scoped(app, ""))),
         _ => (target, None),
     }
 }
 
-fn payload(source: &Bytes, data: Option<&RawValue>, data_b64: Option<Text<'_>>) -> Result<Payload, Error> {
+fn payload(
+    source: &Bytes,
+    data: Option<&RawValue>,
+    data_b64: Option<Text<'_>>,
+) -> Result<Payload, Error> {
     match (data, data_b64) {
         (Some(json), None) => Ok(Payload::Json(source.slice_ref(json.get().as_bytes()))),
-        (None, Some(text)) if STANDARD.decode(&*text).is_ok() => Ok(Payload::Base64(text.0.into_owned().into())),
-        (None, Some(_)) => Err(Error::bad_request("data_b64: not base64 of the standard alphabet with padding")),
-        (Some(_), Some(_)) => Err(Error::bad_request("data, data_b64: only one of them is allowed")),
+        (None, Some(text)) if STANDARD.decode(&*text).is_ok() => {
+            Ok(Payload::Base64(text.0.into_owned().into()))
+        }
+        (None, Some(_)) => Err(Error::bad_request(
+            "data_b64: not base64 of the standard alphabet with padding",
+        )),
+        (Some(_), Some(_)) => Err(Error::bad_request(
+            "data, data_b64: only one of them is allowed",
+        )),
         (None, None) => Err(Error::bad_request("data: missing; send it, or data_b64")),
     }
 }
@@ -329,9 +391,17 @@ impl PushId {
 
     /// Creates an id. A part of the target must be a stored name, so that apps share no ids.
     pub(crate) fn new(key: Option<&[u8]>, target: &[&str]) -> Result<Self, Error> {
-        let Some(key) = key else { return Ok(Self { text: random::nonce_after("m-"), is_keyed: false }) };
+        let Some(key) = key else {
+            return Ok(Self {
+                text: random::nonce_after("m-"),
+                is_keyed: false,
+            });
+        };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            let why = format!("Idempotency-Key: {} bytes; 1 to {KEY_BYTES_MAX} are allowed", key.len());
+            let why = format!(
+                "Idempotency-Key: {} bytes; 1 to {KEY_BYTES_MAX} are allowed",
+                key.len()
+            );
             return Err(Error::bad_request(why));
         }
         let mut hash = Sha256::new();
@@ -343,11 +413,16 @@ impl PushId {
         let (prefix, digits) = text.split_at_mut(KEYED_PREFIX.len());
         prefix.copy_from_slice(KEYED_PREFIX.as_bytes());
         hex::encode_to_slice(&hash.finalize()[..16], digits).expect("a byte has two digits");
-        Ok(Self { text: str::from_utf8(&text).expect("digits follow a text").into(), is_keyed: true })
+        Ok(Self {
+            text: str::from_utf8(&text).expect("digits follow a text").into(),
+            is_keyed: true,
+        })
     }
 }
 
 /// `Idempotency-Key` of a request.
 pub(super) fn key_of(headers: &HeaderMap) -> Option<&[u8]> {
-    headers.get(const { HeaderName::from_static("idempotency-key") }).map(|key| key.as_bytes())
+    headers
+        .get(const { HeaderName::from_static("idempotency-key") })
+        .map(|key| key.as_bytes())
 }

@@ -33,8 +33,13 @@ pub(crate) const ROUTES: &[Route] = &[
         )),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/v1/topics:push", |request, api| to_topics.call(request, api))
-            .named("pushToTopics", "Push once to each subscriber of several topics")
+        ..Route::new("POST", "/v1/topics:push", |request, api| {
+            to_topics.call(request, api)
+        })
+        .named(
+            "pushToTopics",
+            "Push once to each subscriber of several topics",
+        )
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::All),
@@ -42,48 +47,92 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/v1/sessions/{session}/push", |request, api| to_session.call(request, api))
-            .named("pushToSession", "Push to the process behind a session stream")
+        ..Route::new("POST", "/v1/sessions/{session}/push", |request, api| {
+            to_session.call(request, api)
+        })
+        .named(
+            "pushToSession",
+            "Push to the process behind a session stream",
+        )
     },
 ];
 
 /// `POST /v1/topics:push`
-async fn to_topics(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
+async fn to_topics(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let (key, trace) = (key_of(request.headers()).map(<[u8]>::to_vec), request::trace(&request));
-    let text = request::json_text(request, api.limits.push_bytes_max + api.limits.body_bytes_max, &api.limits).await?;
+    let (key, trace) = (
+        key_of(request.headers()).map(<[u8]>::to_vec),
+        request::trace(&request),
+    );
+    let text = request::json_text(
+        request,
+        api.limits.push_bytes_max + api.limits.body_bytes_max,
+        &api.limits,
+    )
+    .await?;
     let body: TopicsPushBody<'_> = text.parse()?;
     let topics = topics(&caller.tenant, ("topics", &body.topics))?;
-    topics.iter().try_for_each(|topic| caller.check_subscribers(topic))?;
+    topics
+        .iter()
+        .try_for_each(|topic| caller.check_subscribers(topic))?;
     let (id, body) = (id_of_list(key.as_deref(), &topics)?, body.into_body());
     body.check_size(&api.limits)?;
-    let request = body.request(&text.bytes, (Target::Topics(topics), id), &caller.tenant, &api.limits)?;
+    let request = body.request(
+        &text.bytes,
+        (Target::Topics(topics), id),
+        &caller.tenant,
+        &api.limits,
+    )?;
     let mut requests = [PushRequest { trace, ..request }];
     fresh.prepare(api.backend.view(), &mut requests).await?;
     let results = send(&api, "topics", &requests).await;
-    Ok(answers::single((&requests[0], results[0].as_ref().map_err(Clone::clone)?)))
+    Ok(answers::single((
+        &requests[0],
+        results[0].as_ref().map_err(Clone::clone)?,
+    )))
 }
 
 /// Checks a list of topics, and returns their stored names in order, each once.
-pub(crate) fn topics(tenant: &Tenant, (field, names): (&str, &[String])) -> Result<Arc<[Arc<str>]>, Error> {
+pub(crate) fn topics(
+    tenant: &Tenant,
+    (field, names): (&str, &[String]),
+) -> Result<Arc<[Arc<str>]>, Error> {
     check_count((field, names))?;
     if let [name] = names {
         return Ok([tenant.topic(name)?].into());
     }
     let mut met = BTreeSet::new();
-    Ok(tenant.topics(names)?.into_iter().filter(|topic| met.insert(Arc::clone(topic))).collect())
+    Ok(tenant
+        .topics(names)?
+        .into_iter()
+        .filter(|topic| met.insert(Arc::clone(topic)))
+        .collect())
 }
 
 fn check_count((field, names): (&str, &[String])) -> Result<(), Error> {
     if (1..=OP_TOPICS_MAX).contains(&names.len()) {
         return Ok(());
     }
-    Err(Error::bad_request(format!("{field}: {} names; 1 to {OP_TOPICS_MAX} are allowed", names.len())))
+    Err(Error::bad_request(format!(
+        "{field}: {} names; 1 to {OP_TOPICS_MAX} are allowed",
+        names.len()
+    )))
 }
 
 /// Id of a push to these topics.
 pub(crate) fn id_of_list(key: Option<&[u8]>, topics: &[Arc<str>]) -> Result<PushId, Error> {
-    PushId::new(key, &["topics"].into_iter().chain(topics.iter().map(|topic| &**topic)).collect::<Vec<_>>())
+    PushId::new(
+        key,
+        &["topics"]
+            .into_iter()
+            .chain(topics.iter().map(|topic| &**topic))
+            .collect::<Vec<_>>(),
+    )
 }
 
 /// Target of a push to the processes behind topics, and its id for an idempotency key. A split push
@@ -97,11 +146,21 @@ pub(crate) fn processes(
 ) -> Result<(Target, PushId), Error> {
     let topics = match elements.is_empty() {
         true => topics(tenant, ("sessions_of", names))?,
-        false => check_count(("sessions_of", names)).and_then(|()| tenant.topics(names))?.into(),
+        false => check_count(("sessions_of", names))
+            .and_then(|()| tenant.topics(names))?
+            .into(),
     };
     let id = PushId::new(key, &["sessions_of", &topics[0]])?;
     let fallback = fallback.map(|topic| tenant.topic(topic)).transpose()?;
-    Ok((Target::Processes(Arc::new(Processes { topics, elements, fallback, sender })), id))
+    Ok((
+        Target::Processes(Arc::new(Processes {
+            topics,
+            elements,
+            fallback,
+            sender,
+        })),
+        id,
+    ))
 }
 
 /// `POST /v1/sessions/{session}/push`
@@ -111,19 +170,36 @@ async fn to_session(
     query: Query,
     request: Request,
 ) -> Result<Response, Error> {
-    let (view, tenant) = (api.backend.view(), Caller::of(request.extensions())?.tenant.clone());
-    let missing = || Error::offline(format!("there is no session {}", session.text()), view.revision());
+    let (view, tenant) = (
+        api.backend.view(),
+        Caller::of(request.extensions())?.tenant.clone(),
+    );
+    let missing = || {
+        Error::offline(
+            format!("there is no session {}", session.text()),
+            view.revision(),
+        )
+    };
     let target = match session.session() {
-        Some(epoch) => check_session(view, epoch).await.map(|()| Target::Session(epoch)),
+        Some(epoch) => check_session(view, epoch)
+            .await
+            .map(|()| Target::Session(epoch)),
         None => Err(missing()),
     };
-    let id = PushId::of(request.headers(), &[&tenant.stored("session"), session.text()])?;
+    let id = PushId::of(
+        request.headers(),
+        &[&tenant.stored("session"), session.text()],
+    )?;
     push(&api, (target, id, None), &query, request).await
 }
 
 /// Refuses a live session without a stream, whose process takes no messages.
 pub(super) async fn check_session(view: &dyn View, epoch: Epoch) -> Result<(), Error> {
-    let lacks_stream = || view.session(epoch).value.is_some_and(|session| session.attachment.is_none());
+    let lacks_stream = || {
+        view.session(epoch)
+            .value
+            .is_some_and(|session| session.attachment.is_none())
+    };
     // The attachment follows the session by a moment.
     if lacks_stream() {
         view.refresh(LINEARIZE_MAX).await?;

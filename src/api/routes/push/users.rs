@@ -36,10 +36,15 @@ pub(crate) const ROUTES: &[Route] = &[Route {
         r#"{"users":["alice","bob"],"event":"news","data":{"title":"Doors open at 8"}}"#,
         |example| request::check::<UsersPushBody<'_>>(example),
     )),
-    answers: &[Success::json::<UsersPushAnswer>(200, "Result for each user.")],
+    answers: &[Success::json::<UsersPushAnswer>(
+        200,
+        "Result for each user.",
+    )],
     failures: &[failure::CONFLICT, failure::KEY_REUSED, failure::TIMEOUT],
-    ..Route::new("POST", "/v1/users:push", |request, api| to_users.call(request, api))
-        .named("pushToUsers", "Push to a list of users")
+    ..Route::new("POST", "/v1/users:push", |request, api| {
+        to_users.call(request, api)
+    })
+    .named("pushToUsers", "Push to a list of users")
 }];
 
 /// A [`UsersPushAnswer`] with the positions of stored messages.
@@ -67,20 +72,47 @@ struct UserResult {
 }
 
 /// `POST /v1/users:push`
-async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
+async fn to_users(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let (id, trace) = (PushId::of(request.headers(), &[&caller.tenant.stored("users")])?, request::trace(&request));
-    let body =
-        request::json_text(request, api.limits.push_bytes_max + api.limits.lookup_bytes_max, &api.limits).await?;
+    let (id, trace) = (
+        PushId::of(request.headers(), &[&caller.tenant.stored("users")])?,
+        request::trace(&request),
+    );
+    let body = request::json_text(
+        request,
+        api.limits.push_bytes_max + api.limits.lookup_bytes_max,
+        &api.limits,
+    )
+    .await?;
     let (users, first) = parse(&body, &caller, id, &api.limits)?;
     let _room = body_budget::take_for_pushes(&api, &caller.tenant, users.len()).await?;
-    let push =
-        |user: &Arc<str>| PushRequest { target: Target::User(Arc::clone(user)), trace: trace.clone(), ..first.clone() };
-    let mut pushes: Vec<_> = users.iter().filter(|user| caller.reaches_user(user)).map(push).collect();
+    let push = |user: &Arc<str>| PushRequest {
+        target: Target::User(Arc::clone(user)),
+        trace: trace.clone(),
+        ..first.clone()
+    };
+    let mut pushes: Vec<_> = users
+        .iter()
+        .filter(|user| caller.reaches_user(user))
+        .map(push)
+        .collect();
     fresh.prepare(api.backend.view(), &mut pushes).await?;
     let answer = match users.is_empty() {
-        true => UserResults { revision: api.backend.view().revision(), ..UserResults::default() },
-        false => answer(first.message.id.to_string(), &users, &caller, &send(&api, "users", &pushes).await)?,
+        true => UserResults {
+            revision: api.backend.view().revision(),
+            ..UserResults::default()
+        },
+        false => answer(
+            first.message.id.to_string(),
+            &users,
+            &caller,
+            &send(&api, "users", &pushes).await,
+        )?,
     };
     Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &answer))
 }
@@ -95,28 +127,50 @@ fn parse(
     let mut body: UsersPushBody<'_> = text.parse()?;
     let (users, body) = (std::mem::take(&mut body.users), body.into_body());
     if users.len() > limits.push_users_max {
-        let why = format!("users: {}; at most {} a push", users.len(), limits.push_users_max);
+        let why = format!(
+            "users: {}; at most {} a push",
+            users.len(),
+            limits.push_users_max
+        );
         return Err(Error::too_large(why).beyond("push_users_max"));
     }
     body.check_size(limits)?;
     let (mut users, mut named) = (caller.tenant.users(&users)?, HashSet::new());
     users.retain(|user| named.insert(Arc::clone(user)));
-    Ok((users, caller.sends(body.request(&text.bytes, (Target::User(Arc::default()), id), &caller.tenant, limits)?)))
+    Ok((
+        users,
+        caller.sends(body.request(
+            &text.bytes,
+            (Target::User(Arc::default()), id),
+            &caller.tenant,
+            limits,
+        )?),
+    ))
 }
 
 /// Creates the answer. `pushed` has a result for each user that the caller reaches.
-fn answer(id: String, users: &[Arc<str>], caller: &Caller, pushed: &[PushResult]) -> Result<UserResults, Error> {
+fn answer(
+    id: String,
+    users: &[Arc<str>],
+    caller: &Caller,
+    pushed: &[PushResult],
+) -> Result<UserResults, Error> {
     // A result for one user has no place for the reason.
     if let Some(Err(refused @ PushRefused::NotStored(why))) = pushed.first()
         && !matches!(why, NotStored::Store(StoreError::Unknown(_)))
-        && pushed.iter().all(|other| other.as_ref().err() == Some(refused))
+        && pushed
+            .iter()
+            .all(|other| other.as_ref().err() == Some(refused))
     {
         return Err(refused.clone().into());
     }
     // An idempotency key belongs to one message, for all of its users.
     let is_reused = |pushed: &PushResult| matches!(pushed, Err(PushRefused::KeyReused { .. }));
     if pushed.iter().any(is_reused) {
-        return Err(PushRefused::KeyReused { partly: !pushed.iter().all(is_reused) }.into());
+        return Err(PushRefused::KeyReused {
+            partly: !pushed.iter().all(is_reused),
+        }
+        .into());
     }
     let revision = pushed.iter().filter_map(|pushed| match pushed {
         Ok(pushed) => Some(pushed.revision),
@@ -124,28 +178,67 @@ fn answer(id: String, users: &[Arc<str>], caller: &Caller, pushed: &[PushResult]
         Err(_) => None,
     });
     let revision = revision.min().unwrap_or(0);
-    let (mut outcomes, stale, mut pushed) = (BTreeMap::new(), pushed.iter().any(is_stale), pushed.iter());
+    let (mut outcomes, stale, mut pushed) =
+        (BTreeMap::new(), pushed.iter().any(is_stale), pushed.iter());
     let result = |user: &Arc<str>| {
-        let pushed =
-            caller.reaches_user(user).then(|| pushed.next().expect("every user that the caller reaches has a result"));
+        let pushed = caller.reaches_user(user).then(|| {
+            pushed
+                .next()
+                .expect("every user that the caller reaches has a result")
+        });
         let word = pushed.map_or(FORBIDDEN, outcome_label);
         *outcomes.entry(word.to_owned()).or_default() += 1;
-        let told = UserPushed { user: scope::bare(user).to_owned(), outcome: word.to_owned(), ..UserPushed::default() };
+        let told = UserPushed {
+            user: scope::bare(user).to_owned(),
+            outcome: word.to_owned(),
+            ..UserPushed::default()
+        };
         let told = match &pushed {
             Some(Ok(pushed)) => {
-                let Outcome { delivered, failed, queued, .. } = Outcome::of(pushed);
-                let as_of_revision = (pushed.is_offline && pushed.stored.is_some()).then_some(pushed.revision);
-                UserPushed { delivered, failed, queued, as_of_revision, ..told }
+                let Outcome {
+                    delivered,
+                    failed,
+                    queued,
+                    ..
+                } = Outcome::of(pushed);
+                let as_of_revision =
+                    (pushed.is_offline && pushed.stored.is_some()).then_some(pushed.revision);
+                UserPushed {
+                    delivered,
+                    failed,
+                    queued,
+                    as_of_revision,
+                    ..told
+                }
             }
-            Some(Err(PushRefused::Offline { as_of, .. })) => UserPushed { as_of_revision: Some(*as_of), ..told },
+            Some(Err(PushRefused::Offline { as_of, .. })) => UserPushed {
+                as_of_revision: Some(*as_of),
+                ..told
+            },
             Some(Err(_)) | None => told,
         };
         let pushed = pushed.and_then(|pushed| pushed.as_ref().ok());
-        let replies = pushed.iter().flat_map(|pushed| &pushed.results).filter_map(|result| result.reply.as_ref());
-        let reply_errors = replies.filter(|reply| !matches!(reply, Ok(text) if &**text == "null")).count() as u64;
+        let replies = pushed
+            .iter()
+            .flat_map(|pushed| &pushed.results)
+            .filter_map(|result| result.reply.as_ref());
+        let reply_errors = replies
+            .filter(|reply| !matches!(reply, Ok(text) if &**text == "null"))
+            .count() as u64;
         let (position, offline) = pushed.map(stored_fields).unwrap_or_default();
-        UserResult { told, reply_errors, position, offline }
+        UserResult {
+            told,
+            reply_errors,
+            position,
+            offline,
+        }
     };
     let results = users.iter().map(result).collect();
-    Ok(UserResults { id, outcomes, results, revision, stale })
+    Ok(UserResults {
+        id,
+        outcomes,
+        results,
+        revision,
+        stale,
+    })
 }

@@ -32,12 +32,19 @@ pub(super) async fn change(
     change: &SubscriptionChange,
     revision: Revision,
 ) -> Result<SubscribeAnswer, Error> {
-    let mut answer = SubscribeAnswer { connections: 0, refused: Vec::new(), unanswered: Vec::new(), revision };
+    let mut answer = SubscribeAnswer {
+        connections: 0,
+        refused: Vec::new(),
+        unanswered: Vec::new(),
+        revision,
+    };
     let (view, mut asked, mut is_unknown) = (api.backend.view(), BTreeSet::new(), false);
     for _ in 0..=MOVES_MAX {
         let former = former_connections(api, user, &mut answer.unanswered).await;
         let groups = groups(api, &found, former, &mut asked);
-        let asks = groups.iter().map(|(epoch, (session, ids))| ask(api, (*epoch, session), ids, change));
+        let asks = groups
+            .iter()
+            .map(|(epoch, (session, ids))| ask(api, (*epoch, session), ids, change));
         let mut has_moved = false;
         for ((session, ids), results) in groups.values().zip(join_all(asks).await) {
             let Some(results) = results else {
@@ -46,7 +53,9 @@ pub(super) async fn change(
                 continue;
             };
             has_moved |= results.contains(&Subscribed::Gone);
-            ids.iter().zip(results).for_each(|(id, result)| add(&mut answer, *id, result));
+            ids.iter()
+                .zip(results)
+                .for_each(|(id, result)| add(&mut answer, *id, result));
         }
         if !has_moved || view.refresh(LINEARIZE_MAX).await.is_err() {
             break;
@@ -56,7 +65,10 @@ pub(super) async fn change(
     answer.unanswered.sort();
     answer.unanswered.dedup();
     if answer.connections == 0 && is_unknown {
-        let why = format!("{} did not answer; the request may have taken effect there", answer.unanswered.join(", "));
+        let why = format!(
+            "{} did not answer; the request may have taken effect there",
+            answer.unanswered.join(", ")
+        );
         return Err(Error::new(ErrorCode::Unavailable, why).applied(Applied::Unknown));
     }
     Ok(answer)
@@ -64,11 +76,28 @@ pub(super) async fn change(
 
 /// Former connections of a user, with the names of their gateways. Adds the gateways that may have
 /// further ones to `unanswered`.
-async fn former_connections(api: &Api, user: &str, unanswered: &mut Vec<String>) -> Vec<(ConnectionId, Arc<str>)> {
-    let known = api.backend.view().departed().of_user(user).into_iter().map(|former| (former.id, former.gateway));
+async fn former_connections(
+    api: &Api,
+    user: &str,
+    unanswered: &mut Vec<String>,
+) -> Vec<(ConnectionId, Arc<str>)> {
+    let known = api
+        .backend
+        .view()
+        .departed()
+        .of_user(user)
+        .into_iter()
+        .map(|former| (former.id, former.gateway));
     let searched = api.backend.search_detached(&Who::User(user.into())).await;
     unanswered.extend(searched.unanswered.iter().map(ToString::to_string));
-    known.chain(searched.found.into_iter().map(|ended| (ended.id, ended.gateway))).collect()
+    known
+        .chain(
+            searched
+                .found
+                .into_iter()
+                .map(|ended| (ended.id, ended.gateway)),
+        )
+        .collect()
 }
 
 /// Groups the live and the former connections of a user that were not `asked` yet.
@@ -79,14 +108,25 @@ fn groups(
     asked: &mut BTreeSet<ConnectionId>,
 ) -> Groups {
     let (view, mut groups) = (api.backend.view(), Groups::new());
-    let live = found.iter().map(|found| (found.id, found.id.epoch, Arc::clone(&found.session)));
+    let live = found
+        .iter()
+        .map(|found| (found.id, found.id.epoch, Arc::clone(&found.session)));
     let former = former.into_iter().filter_map(|(id, gateway)| {
-        let is_its = |session: &Session| session.gateway == gateway && session.addresses.peer.is_some();
-        let (epoch, session, _) = view.sessions().value.into_iter().find(|(_, session, _)| is_its(session))?;
+        let is_its =
+            |session: &Session| session.gateway == gateway && session.addresses.peer.is_some();
+        let (epoch, session, _) = view
+            .sessions()
+            .value
+            .into_iter()
+            .find(|(_, session, _)| is_its(session))?;
         Some((id, epoch, session))
     });
     for (id, epoch, session) in live.chain(former).filter(|(id, ..)| asked.insert(*id)) {
-        groups.entry(epoch).or_insert((session, Vec::new())).1.push(id);
+        groups
+            .entry(epoch)
+            .or_insert((session, Vec::new()))
+            .1
+            .push(id);
     }
     groups
 }
@@ -101,13 +141,32 @@ async fn ask(
     // The same as for a push, because an entry has to be committed.
     let within = api.limits.push_timeout;
     let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
-    let ask = GatewayAsk::Subscribe { connections: ids.to_vec(), topics: topics.clone(), begins: *begins, timeout_ms };
+    let ask = GatewayAsk::Subscribe {
+        connections: ids.to_vec(),
+        topics: topics.clone(),
+        begins: *begins,
+        timeout_ms,
+    };
     // Longer than `timeout_ms`, so that the gateway can report its own timeout.
-    match api.backend.ask_gateway(epoch, session, ask, within + api.limits.gateway_timeout).await {
+    match api
+        .backend
+        .ask_gateway(epoch, session, ask, within + api.limits.gateway_timeout)
+        .await
+    {
         Some(GatewayAnswer::Subscribed(results)) if results.len() == ids.len() => Some(results),
         None if session.addresses.peer.is_none() && session.attachment.is_none() => {
-            let why = format!("{} is a custom gateway, which keeps the topics of its clients itself", session.gateway);
-            Some(vec![Subscribed::Refused { code: String::from("unsupported"), why, temporary: false }; ids.len()])
+            let why = format!(
+                "{} is a custom gateway, which keeps the topics of its clients itself",
+                session.gateway
+            );
+            Some(vec![
+                Subscribed::Refused {
+                    code: String::from("unsupported"),
+                    why,
+                    temporary: false
+                };
+                ids.len()
+            ])
         }
         _ => None,
     }
@@ -120,8 +179,17 @@ fn add(answer: &mut SubscribeAnswer, id: ConnectionId, result: Subscribed) {
             answer.revision = answer.revision.max(revision);
         }
         Subscribed::Gone => {}
-        Subscribed::Refused { code, why, temporary } => {
-            answer.refused.push(SubscribeRefused { connection: id.to_string(), code, message: why, temporary });
+        Subscribed::Refused {
+            code,
+            why,
+            temporary,
+        } => {
+            answer.refused.push(SubscribeRefused {
+                connection: id.to_string(),
+                code,
+                message: why,
+                temporary,
+            });
         }
     }
 }

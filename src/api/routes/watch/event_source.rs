@@ -47,7 +47,15 @@ pub(super) fn frames(
     stop: CancellationToken,
     permit: SharePermit,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
-    let events = EventStream { api, request, feed: None, out_since: None, is_told: false, stop, _permit: permit };
+    let events = EventStream {
+        api,
+        request,
+        feed: None,
+        out_since: None,
+        is_told: false,
+        stop,
+        _permit: permit,
+    };
     let all = stream::unfold(events, |mut events| async move {
         let stop = events.stop.clone();
         let frame = stop.run_until_cancelled(events.next()).await??;
@@ -64,7 +72,9 @@ pub(super) fn refusal(error: Error) -> impl Stream<Item = Result<Bytes, Infallib
 impl EventStream {
     /// Next frame; `None` at the end of the stream.
     async fn next(&mut self) -> Option<Bytes> {
-        let Some(feed) = &mut self.feed else { return self.open().await };
+        let Some(feed) = &mut self.feed else {
+            return self.open().await;
+        };
         let silence = sleep_until(Instant::now() + HEARTBEAT);
         let item = tokio::select! {
             biased;
@@ -78,7 +88,11 @@ impl EventStream {
             return Some(StreamFormat::ServerSentEvents.heartbeat());
         };
         (self.out_since, self.is_told) = (None, false);
-        let resume = item.resume.as_deref().and_then(marks::read).unwrap_or((item.mark, None));
+        let resume = item
+            .resume
+            .as_deref()
+            .and_then(marks::read)
+            .unwrap_or((item.mark, None));
         (self.request.from, self.request.settled) = (Some(resume.0), resume.1);
         Some(StreamFormat::ServerSentEvents.frame(&item))
     }

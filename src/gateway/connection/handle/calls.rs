@@ -22,9 +22,16 @@ impl Handle {
     }
 
     /// Queues a call for the connection of this session, and returns the wait for its outcome.
-    pub(crate) fn call(&self, epoch: Epoch, tail: PushTail) -> Result<oneshot::Receiver<CallOutcome>, Obstacle> {
+    pub(crate) fn call(
+        &self,
+        epoch: Epoch,
+        tail: PushTail,
+    ) -> Result<oneshot::Receiver<CallOutcome>, Obstacle> {
         let queued = self.change(|outbox| {
-            if outbox.is_ending() || !outbox.belongs_to(epoch) || outbox.is_moving(self.context.now_ms()) {
+            if outbox.is_ending()
+                || !outbox.belongs_to(epoch)
+                || outbox.is_moving(self.context.now_ms())
+            {
                 Err(Obstacle::Gone)
             } else if !self.has_lease_of(epoch) {
                 Err(Obstacle::Fenced)

@@ -16,7 +16,10 @@ use crate::recovery::idempotency::KeyedMessages;
 
 /// Limits of a connected client's sent messages while replay buffers are scarce. They cover the
 /// messages on their way in a drain.
-const SCARCE: BufferLimits = BufferLimits { messages: 256, bytes: 256 << 10 };
+const SCARCE: BufferLimits = BufferLimits {
+    messages: 256,
+    bytes: 256 << 10,
+};
 
 impl ConnectionContext {
     /// Counts a broadcast toward the size of all replay buffers, once for all of its receivers.
@@ -33,7 +36,10 @@ impl ConnectionContext {
     /// too large.
     fn current_replay_limits(&self) -> BufferLimits {
         match self.replay_bytes() > self.replay_bytes_max {
-            true => BufferLimits { messages: self.replay_limits.messages.min(1), bytes: 0 },
+            true => BufferLimits {
+                messages: self.replay_limits.messages.min(1),
+                bytes: 0,
+            },
             false => self.replay_limits,
         }
     }
@@ -54,7 +60,11 @@ impl ConnectionContext {
 impl Handle {
     /// Limits of the replay buffer now. Only clients of our protocol have one.
     pub(super) fn replay_limits(&self) -> BufferLimits {
-        if self.kind.can().resume { self.context.current_replay_limits() } else { BufferLimits::default() }
+        if self.kind.can().resume {
+            self.context.current_replay_limits()
+        } else {
+            BufferLimits::default()
+        }
     }
 
     /// Limits of the replay buffer while the client is connected. Most of these clients have their
@@ -62,7 +72,10 @@ impl Handle {
     pub(super) fn sent_limits(&self) -> BufferLimits {
         let BufferLimits { messages, bytes } = self.replay_limits();
         match self.context.replay_bytes() > self.context.replay_bytes_max / 2 {
-            true => BufferLimits { messages: messages.min(SCARCE.messages), bytes: bytes.min(SCARCE.bytes) },
+            true => BufferLimits {
+                messages: messages.min(SCARCE.messages),
+                bytes: bytes.min(SCARCE.bytes),
+            },
             false => BufferLimits { messages, bytes },
         }
     }
@@ -80,12 +93,16 @@ impl Handle {
 
     /// Whether the gateway closes the socket of a client that is expected back.
     pub(crate) fn is_about_to_detach(&self) -> bool {
-        self.kind.can().resume && self.close_reason().is_some_and(|reason| close::reconnect(reason.number()))
+        self.kind.can().resume
+            && self
+                .close_reason()
+                .is_some_and(|reason| close::reconnect(reason.number()))
     }
 
     /// Whether another connection has taken the place of this one.
     pub(crate) fn is_superseded(&self) -> bool {
-        self.close_reason().is_some_and(|reason| reason.number() == close::CloseCode::Superseded.code())
+        self.close_reason()
+            .is_some_and(|reason| reason.number() == close::CloseCode::Superseded.code())
     }
 
     /// Whether the client can still resume from here: it has not resumed elsewhere, and its time is
@@ -123,7 +140,11 @@ impl Handle {
     /// Returns the messages after `seq` and the state of a client that is back on another socket,
     /// and closes this connection.
     pub(crate) fn hand_over(&self, seq: u64) -> (Missed, ClientState) {
-        self.close(if self.is_drained() { CloseReason::overtaken() } else { CloseReason::resumed() });
+        self.close(if self.is_drained() {
+            CloseReason::overtaken()
+        } else {
+            CloseReason::resumed()
+        });
         let now_ms = self.context.now_ms();
         let (missed, state, dropped) = self.change(|outbox| {
             let mut state = outbox.client_state(now_ms);
@@ -144,10 +165,23 @@ impl Handle {
     }
 
     fn note_dropped(&self, dropped: Option<DroppedMessage>) {
-        let Some(DroppedMessage { message, close_code }) = dropped else { return };
+        let Some(DroppedMessage {
+            message,
+            close_code,
+        }) = dropped
+        else {
+            return;
+        };
         let (id, bytes, attempts) = (message.id(), message.bytes(), message.attempt());
         let serial = self.serial();
-        tracing::warn!(id, bytes, attempts, close_code, serial, "message dropped, because its client rejects it");
+        tracing::warn!(
+            id,
+            bytes,
+            attempts,
+            close_code,
+            serial,
+            "message dropped, because its client rejects it"
+        );
         self.context.metrics.message_dropped();
     }
 
@@ -203,11 +237,15 @@ impl Handle {
     /// Ends a resume: the client continues at this position, and gets the missed messages next.
     /// `earlier` has the keyed messages of its old connection.
     pub(crate) fn resume(&self, start: ResumePosition, missed: Missed, earlier: Vec<KeyedMessage>) {
-        missed.tails.iter().for_each(|tail| self.context.charge(tail));
+        missed
+            .tails
+            .iter()
+            .for_each(|tail| self.context.charge(tail));
         self.change(|outbox| {
             let limits = &self.context.key_limits;
-            let inheritance =
-                self.with_keyed(|keyed, now| keyed.inherit(self.serial(), (earlier, &missed), now, limits));
+            let inheritance = self.with_keyed(|keyed, now| {
+                keyed.inherit(self.serial(), (earlier, &missed), now, limits)
+            });
             outbox.resume(start, missed);
             outbox.inherit(inheritance);
         });
@@ -218,6 +256,13 @@ impl Handle {
     fn with_keyed<T>(&self, change: impl FnOnce(&mut KeyedMessages, Instant) -> T) -> T {
         let now = Instant::now();
         let mut of_apps = self.context.keyed.lock();
-        change(of_apps.of(scope::app_of(&self.client.user), now, &self.context.key_limits), now)
+        change(
+            of_apps.of(
+                scope::app_of(&self.client.user),
+                now,
+                &self.context.key_limits,
+            ),
+            now,
+        )
     }
 }

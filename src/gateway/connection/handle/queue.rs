@@ -29,7 +29,13 @@ impl<'a> OutboxWriter<'a> {
         context: &'a ConnectionContext,
         user: &'a str,
     ) -> Self {
-        Self { outbox, epoch, fenced, context, user }
+        Self {
+            outbox,
+            epoch,
+            fenced,
+            context,
+            user,
+        }
     }
 
     /// Whether nothing is written until the gateway has its lease again.
@@ -44,13 +50,22 @@ impl<'a> OutboxWriter<'a> {
 
     /// Queues a message. Its ticket is settled when the result is known; without a ticket a queued
     /// message counts as written.
-    pub(crate) fn push(&mut self, content: PushContent<'_>, ticket: Option<(Ticket, Ack)>) -> TargetStatus {
+    pub(crate) fn push(
+        &mut self,
+        content: PushContent<'_>,
+        ticket: Option<(Ticket, Ack)>,
+    ) -> TargetStatus {
         if self.fenced && !waits_for_lease(content.tail) {
             outbox::settle(ticket, TargetStatus::Fenced);
             return TargetStatus::Fenced;
         }
-        let bytes = self.context.outbox_bytes_max(self.user, self.outbox.bytes() + content.tail.bytes());
-        let limits = BufferLimits { bytes, ..self.context.outbox_limits };
+        let bytes = self
+            .context
+            .outbox_bytes_max(self.user, self.outbox.bytes() + content.tail.bytes());
+        let limits = BufferLimits {
+            bytes,
+            ..self.context.outbox_limits
+        };
         match self.outbox.push(self.epoch, content, ticket, limits) {
             EnqueueOutcome::Queued => TargetStatus::Written,
             // The sender has asked for this, so it is no failure.

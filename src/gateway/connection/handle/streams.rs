@@ -8,7 +8,9 @@ use switchboard_wire::peer::TopicDecision;
 use switchboard_wire::stored::Position;
 
 use super::Handle;
-use crate::recovery::cursors::{Check, Cursors, Finding, Need, Opening, Request, Start, StreamNotice};
+use crate::recovery::cursors::{
+    Check, Cursors, Finding, Need, Opening, Request, Start, StreamNotice,
+};
 use crate::transport::labels::StreamKey;
 
 impl Handle {
@@ -46,7 +48,9 @@ impl Handle {
         let has_unknown_topics = self.outbox().has_unknown_topics;
         match self.spare_position(topic) {
             Some(position) => Start::Since(position),
-            None if has_unknown_topics && self.decision(topic) != Some(TopicDecision::Unsubscribed) => {
+            None if has_unknown_topics
+                && self.decision(topic) != Some(TopicDecision::Unsubscribed) =>
+            {
                 Start::AfterGap(None)
             }
             None => Start::Now,
@@ -69,8 +73,13 @@ impl Handle {
     /// Begins the first streams. They go on with the first answers, after the `welcome`.
     pub(crate) fn open_first_streams(&self, openings: Vec<Opening>) {
         let mut outbox = self.outbox();
-        openings.into_iter().for_each(|opening| outbox.cursors().open(opening, Request::CONNECT));
-        outbox.cursors.iter_mut().for_each(|cursors| cursors.confirm(Request::CONNECT));
+        openings
+            .into_iter()
+            .for_each(|opening| outbox.cursors().open(opening, Request::CONNECT));
+        outbox
+            .cursors
+            .iter_mut()
+            .for_each(|cursors| cursors.confirm(Request::CONNECT));
     }
 
     /// Begins further streams. They rest until the returned request is confirmed.
@@ -89,7 +98,11 @@ impl Handle {
 
     /// Ends the streams of topics with these stored names.
     pub(crate) fn close_streams(&self, topics: &[Arc<str>]) {
-        self.with_cursors(|cursors| topics.iter().for_each(|topic| cursors.close(scope::bare(topic))));
+        self.with_cursors(|cursors| {
+            topics
+                .iter()
+                .for_each(|topic| cursors.close(scope::bare(topic)))
+        });
     }
 
     /// Compares all streams with the store.
@@ -122,7 +135,13 @@ impl Handle {
 
     /// Like [`Self::record_miss`], unless the client gets this message from the store.
     pub(crate) fn record_miss_of(&self, tail: &PushTail) -> bool {
-        self.change(|outbox| if outbox.recovers(tail) { outbox.may_resume() } else { outbox.record_miss() })
+        self.change(|outbox| {
+            if outbox.recovers(tail) {
+                outbox.may_resume()
+            } else {
+                outbox.record_miss()
+            }
+        })
     }
 
     /// Takes over the streams of a handle that was never welcomed.

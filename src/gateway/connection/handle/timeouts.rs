@@ -35,9 +35,12 @@ impl Handle {
             return None;
         }
         let is_served = self.serves(&outbox);
-        let is_unread =
-            !is_served || outbox.is_resuming() || (!self.kind.can().speak_before_grant && outbox.grant().is_none());
-        if is_unread || (self.heartbeat.liveness == Liveness::Posting && self.may_be_shut_out(now_ms)) {
+        let is_unread = !is_served
+            || outbox.is_resuming()
+            || (!self.kind.can().speak_before_grant && outbox.grant().is_none());
+        if is_unread
+            || (self.heartbeat.liveness == Liveness::Posting && self.may_be_shut_out(now_ms))
+        {
             // No sign of life can arrive, so the silence of the client does not count.
             self.heard(now_ms);
         }
@@ -53,7 +56,11 @@ impl Handle {
         };
         let has_calls_to_finish = outbox.postpone_drain_for_calls(now_ms + RECHECK_MS);
         let drain_ms = outbox.drain_close_ms().unwrap_or(u64::MAX);
-        let over = [(silent_ms, CloseCode::NoPong), (register_ms, CloseCode::Overloaded), (drain_ms, CloseCode::Drain)];
+        let over = [
+            (silent_ms, CloseCode::NoPong),
+            (register_ms, CloseCode::Overloaded),
+            (drain_ms, CloseCode::Drain),
+        ];
         if let Some((_, code)) = over.into_iter().find(|(due_ms, _)| now_ms >= *due_ms) {
             drop(outbox);
             self.close(match code {
@@ -67,17 +74,31 @@ impl Handle {
             outbox.ping(pings);
             self.wake();
         }
-        let recheck_ms = if outbox.grant().is_some() && !has_calls_to_finish { u64::MAX } else { now_ms + RECHECK_MS };
+        let recheck_ms = if outbox.grant().is_some() && !has_calls_to_finish {
+            u64::MAX
+        } else {
+            now_ms + RECHECK_MS
+        };
         // A ping can start the time for an answer.
         let silent_ms = self.heartbeat.over_ms(timing);
-        Some(ping_ms.min(silent_ms).min(register_ms).min(drain_ms).min(recheck_ms).min(expires_ms))
+        Some(
+            ping_ms
+                .min(silent_ms)
+                .min(register_ms)
+                .min(drain_ms)
+                .min(recheck_ms)
+                .min(expires_ms),
+        )
     }
 
     /// Whether new requests of the client may reach no gateway, because the lease has lapsed during
     /// this connection, and lately. Without a majority of the nodes no gateway is ready.
     fn may_be_shut_out(&self, now_ms: u64) -> bool {
         let open_ms = now_ms.saturating_sub(self.opened_ms.get());
-        self.context.lease.held_for().is_none_or(|held| millis(held) < open_ms.min(BALANCER_LAG_MS))
+        self.context
+            .lease
+            .held_for()
+            .is_none_or(|held| millis(held) < open_ms.min(BALANCER_LAG_MS))
     }
 
     /// Whether the client only receives.
@@ -126,7 +147,11 @@ impl Handle {
         if !self.kind.can().answer_probes {
             return !self.is_ending();
         }
-        !self.is_one_way() && deadline.limit(self.probe()).await.is_ok_and(|answered| answered.is_ok())
+        !self.is_one_way()
+            && deadline
+                .limit(self.probe())
+                .await
+                .is_ok_and(|answered| answered.is_ok())
     }
 
     /// Records that the client is there now: it has answered a control ping, or has taken more of a

@@ -12,7 +12,10 @@ impl Handle {
     /// Whether the client may subscribe to the topic with this stored name.
     pub(crate) fn may_subscribe(&self, topic: &str) -> bool {
         self.permissions.may_subscribe(scope::bare(topic))
-            || matches!(self.decision(topic), Some(TopicDecision::Subscribed | TopicDecision::Authorized))
+            || matches!(
+                self.decision(topic),
+                Some(TopicDecision::Subscribed | TopicDecision::Authorized)
+            )
     }
 
     pub(crate) fn decision(&self, topic: &str) -> Option<TopicDecision> {
@@ -28,7 +31,10 @@ impl Handle {
     pub(crate) fn decisions_for_next_gateway(&self) -> TopicDecisions {
         let outbox = self.outbox();
         let may_have_lost_topics = !outbox.may_resume() || outbox.has_gap();
-        decisions::for_next_gateway(outbox.decisions.all(), outbox.has_unknown_topics || may_have_lost_topics)
+        decisions::for_next_gateway(
+            outbox.decisions.all(),
+            outbox.has_unknown_topics || may_have_lost_topics,
+        )
     }
 
     /// Replaces the decisions about topics. Returns `false` if the client has gone on without them.
@@ -37,7 +43,9 @@ impl Handle {
         let mut outbox = self.outbox();
         for topic in topics.iter().filter(|_| self.kind.can().hear_of_topics) {
             // As many as the client can have topics, and as many that it has lost.
-            outbox.decisions.set(topic, decision, 2 * self.subscriptions_max());
+            outbox
+                .decisions
+                .set(topic, decision, 2 * self.subscriptions_max());
         }
         outbox.may_resume()
     }

@@ -40,7 +40,9 @@ impl InFlightPushes {
 
     /// Makes `written` the final status, for a client that can't acknowledge.
     pub(crate) fn expect_no_acks(&mut self) {
-        self.tickets.iter_mut().for_each(|(_, _, ack)| *ack = Ack::Written);
+        self.tickets
+            .iter_mut()
+            .for_each(|(_, _, ack)| *ack = Ack::Written);
     }
 }
 
@@ -63,13 +65,28 @@ pub(crate) struct Burst {
 impl Burst {
     /// Burst with nothing to write.
     pub(crate) fn new(framing: Framing) -> Self {
-        let (frames, sent, pings) = (Frames::new(framing), InFlightPushes::default(), Pings::default());
-        Self { grant_notice: None, replies: Vec::new(), frames, sent, pings, goodbye: None, close_reason: None }
+        let (frames, sent, pings) = (
+            Frames::new(framing),
+            InFlightPushes::default(),
+            Pings::default(),
+        );
+        Self {
+            grant_notice: None,
+            replies: Vec::new(),
+            frames,
+            sent,
+            pings,
+            goodbye: None,
+            close_reason: None,
+        }
     }
 
     /// Newest revision that the client learns from this burst.
     pub(crate) fn confirms(&self) -> Option<Revision> {
         let granted = self.grant_notice.map(|notice| notice.revision);
-        self.replies.iter().map(Reply::revision).fold(granted, Option::max)
+        self.replies
+            .iter()
+            .map(Reply::revision)
+            .fold(granted, Option::max)
     }
 }

@@ -65,14 +65,23 @@ impl Outbox {
 
     /// Whether the client is drained, and should move by now.
     pub(crate) fn is_moving(&self, now_ms: u64) -> bool {
-        self.drain.as_ref().is_some_and(|drain| drain.is_due(now_ms))
+        self.drain
+            .as_ref()
+            .is_some_and(|drain| drain.is_due(now_ms))
     }
 
     /// Begins the grace of a drained client again at `from_ms`, if it has an open call. Returns
     /// whether it has one.
     pub(crate) fn postpone_drain_for_calls(&mut self, from_ms: u64) -> bool {
-        let is_busy = self.calls.as_ref().is_some_and(|calls| !calls.open.is_empty());
-        self.drain.as_mut().filter(|_| is_busy).map(|drain| drain.postpone(from_ms)).is_some()
+        let is_busy = self
+            .calls
+            .as_ref()
+            .is_some_and(|calls| !calls.open.is_empty());
+        self.drain
+            .as_mut()
+            .filter(|_| is_busy)
+            .map(|drain| drain.postpone(from_ms))
+            .is_some()
     }
 
     /// Queues a call. Calls get half of the `limits`, so that they alone make no client a slow one.
@@ -83,29 +92,57 @@ impl Outbox {
         limits: BufferLimits,
     ) -> Result<oneshot::Receiver<CallOutcome>, Obstacle> {
         let calls = self.calls.as_mut().ok_or(Obstacle::UnsupportedClient)?;
-        let push = Push { epoch, origin: Origin::Call, ..Push::without_ticket(Arc::new(tail)) };
-        let (queued, half) =
-            (self.queued.plus(&push), BufferLimits { messages: limits.messages / 2, bytes: limits.bytes / 2 });
-        let is_full = calls.open.len() >= OPEN_CALLS_MAX.get() || (queued.messages > 1 && queued.exceeds(half));
+        let push = Push {
+            epoch,
+            origin: Origin::Call,
+            ..Push::without_ticket(Arc::new(tail))
+        };
+        let (queued, half) = (
+            self.queued.plus(&push),
+            BufferLimits {
+                messages: limits.messages / 2,
+                bytes: limits.bytes / 2,
+            },
+        );
+        let is_full = calls.open.len() >= OPEN_CALLS_MAX.get()
+            || (queued.messages > 1 && queued.exceeds(half));
         if is_full || calls.open.contains_key(push.tail.id()) {
             return Err(Obstacle::Busy);
         }
         let (outcome, receiver) = oneshot::channel();
-        calls.open.insert(push.tail.id().into(), OpenCall { outcome, is_queued: true });
+        calls.open.insert(
+            push.tail.id().into(),
+            OpenCall {
+                outcome,
+                is_queued: true,
+            },
+        );
         self.append(push);
         Ok(receiver)
     }
 
     /// Records that a call has left the queue for the socket.
     pub(super) fn note_call_sent(&mut self, push: &Push) {
-        let calls = self.calls.as_mut().expect("only a client that takes calls gets one");
+        let calls = self
+            .calls
+            .as_mut()
+            .expect("only a client that takes calls gets one");
         calls.answers_due = (calls.answers_due + 1).min(2 * OPEN_CALLS_MAX.get());
-        calls.open.get_mut(push.tail.id()).expect("a call leaves the queue when it ends").is_queued = false;
+        calls
+            .open
+            .get_mut(push.tail.id())
+            .expect("a call leaves the queue when it ends")
+            .is_queued = false;
     }
 
     /// Ends a call with the answer of its client.
     pub(crate) fn answer_call(&mut self, id: &str, answer: CallAnswer) -> AnswerReceipt {
-        let Some(calls) = &mut self.calls else { return AnswerReceipt { is_taken: false, was_due: false } };
+        let Some(calls) = &mut self.calls else {
+            return AnswerReceipt {
+                is_taken: false,
+                was_due: false,
+            };
+        };
         let receipt = AnswerReceipt {
             is_taken: calls.open.get(id).is_some_and(|call| !call.is_queued),
             was_due: calls.answers_due > 0,
@@ -119,13 +156,18 @@ impl Outbox {
 
     /// Ends a call that nobody waits for any more. A client that has got it is told this reason.
     pub(crate) fn cancel_call(&mut self, id: &str, reason: &str) {
-        let Some(call) = self.calls.as_mut().and_then(|calls| calls.open.remove(id)) else { return };
+        let Some(call) = self.calls.as_mut().and_then(|calls| calls.open.remove(id)) else {
+            return;
+        };
         if call.is_queued {
             self.remove_calls(|tail| tail.id() == id);
             call.end(Obstacle::Stalled);
         } else {
             // Each burst takes these frames, so the open calls bound their number.
-            let frame = format!(r#"{{"type":"cancel","id":{},"reason":"{reason}"}}"#, json!(id));
+            let frame = format!(
+                r#"{{"type":"cancel","id":{},"reason":"{reason}"}}"#,
+                json!(id)
+            );
             self.add_reply(Reply::Notice(Notice::Frame(frame.into())));
             call.end(Interruption::Timeout);
         }
@@ -134,13 +176,20 @@ impl Outbox {
     /// Ends the calls in the queue, so that their senders can find the client elsewhere.
     pub(super) fn drop_queued_calls(&mut self) {
         let Some(calls) = &mut self.calls else { return };
-        calls.open.extract_if(.., |_, call| call.is_queued).for_each(|(_, call)| call.end(Obstacle::Gone));
+        calls
+            .open
+            .extract_if(.., |_, call| call.is_queued)
+            .for_each(|(_, call)| call.end(Obstacle::Gone));
         self.remove_calls(|_| true);
     }
 
     /// Ends the calls that a stopped socket can't answer.
     pub(super) fn end_calls(&mut self) {
-        let open = self.calls.take().into_iter().flat_map(|calls| calls.open.into_values());
+        let open = self
+            .calls
+            .take()
+            .into_iter()
+            .flat_map(|calls| calls.open.into_values());
         open.for_each(|call| call.end(Interruption::Disconnected));
     }
 

@@ -43,7 +43,11 @@ impl Phase {
 
     pub(super) fn set_stalled(&mut self, is_stalled: bool) {
         if !self.is_ending() {
-            *self = if is_stalled { Self::Stalled } else { Self::Open };
+            *self = if is_stalled {
+                Self::Stalled
+            } else {
+                Self::Open
+            };
         }
     }
 
@@ -81,7 +85,12 @@ pub(super) struct DrainNotice {
 
 impl DrainNotice {
     pub(super) fn new(reason: CloseReason, grace_ms: Range<u64>) -> Self {
-        Self { reason, is_sent: false, close_ms: grace_ms.end, grace_ms }
+        Self {
+            reason,
+            is_sent: false,
+            close_ms: grace_ms.end,
+            grace_ms,
+        }
     }
 
     /// Whether the client may be opening its next connection.
@@ -91,7 +100,9 @@ impl DrainNotice {
 
     /// Gives the client its whole grace from this time on.
     pub(super) fn postpone(&mut self, from_ms: u64) {
-        self.close_ms = self.close_ms.max(from_ms.saturating_add(self.grace_ms.end - self.grace_ms.start));
+        self.close_ms = self
+            .close_ms
+            .max(from_ms.saturating_add(self.grace_ms.end - self.grace_ms.start));
     }
 
     pub(super) fn is_sent(&self) -> bool {

@@ -114,13 +114,20 @@ impl Registration {
 
     /// Begins a registration in this session. A wait for the place goes on.
     pub(super) fn request(&mut self, epoch: Epoch) {
-        self.request = Some(RegistrationRequest { epoch, pending_ms: self.pending_ms() });
+        self.request = Some(RegistrationRequest {
+            epoch,
+            pending_ms: self.pending_ms(),
+        });
     }
 
     /// Records that the connection waits for its place; repeated or after the grant, this does
     /// nothing.
     pub(super) fn set_pending(&mut self, epoch: Epoch, now_ms: u64) {
-        if let Some(request) = self.request.as_mut().filter(|request| request.epoch == epoch) {
+        if let Some(request) = self
+            .request
+            .as_mut()
+            .filter(|request| request.epoch == epoch)
+        {
             request.pending_ms.get_or_insert(now_ms);
         }
     }
@@ -143,7 +150,11 @@ impl Registration {
             LastGrant::Unannounced(notice) => notice.former,
             LastGrant::Announced(known) => Some(known.epoch),
         };
-        self.grant = LastGrant::Unannounced(GrantNotice { grant, revision, former });
+        self.grant = LastGrant::Unannounced(GrantNotice {
+            grant,
+            revision,
+            former,
+        });
         self.request = None;
         true
     }
@@ -154,22 +165,36 @@ mod tests {
     use super::*;
 
     fn grant(epoch: Epoch) -> ConnectionGrant {
-        ConnectionGrant { epoch, granted: epoch + 1 }
+        ConnectionGrant {
+            epoch,
+            granted: epoch + 1,
+        }
     }
 
     #[test]
     fn a_rebound_names_the_session_that_the_client_knows() {
         let mut registration = Registration::default();
         // The client learns of neither the first nor the third session.
-        for (epoch, is_told, former) in [(2, false, None), (4, true, None), (6, false, Some(4)), (8, true, Some(4))] {
+        for (epoch, is_told, former) in [
+            (2, false, None),
+            (4, true, None),
+            (6, false, Some(4)),
+            (8, true, Some(4)),
+        ] {
             registration.request(epoch);
             assert!(registration.set_granted(grant(epoch), epoch + 1));
             let notice = registration.notice().unwrap();
-            assert_eq!((notice.grant, notice.former, notice.is_welcome()), (grant(epoch), former, former.is_none()));
+            assert_eq!(
+                (notice.grant, notice.former, notice.is_welcome()),
+                (grant(epoch), former, former.is_none())
+            );
             assert_eq!(registration.is_welcomed(), former.is_some());
             if is_told {
                 assert_eq!(registration.take_notice(), Some(notice));
-                assert_eq!((registration.take_notice(), registration.grant()), (None, Some(grant(epoch))));
+                assert_eq!(
+                    (registration.take_notice(), registration.grant()),
+                    (None, Some(grant(epoch)))
+                );
             }
         }
     }
@@ -178,14 +203,24 @@ mod tests {
     fn a_wait_for_the_place_goes_on_in_a_later_session() {
         let mut registration = Registration::default();
         registration.request(2);
-        assert_eq!(registration.current_epoch(), Some(2), "pushes may come before the answer");
+        assert_eq!(
+            registration.current_epoch(),
+            Some(2),
+            "pushes may come before the answer"
+        );
         registration.set_pending(2, 100);
         registration.request(4);
         registration.set_pending(2, 200);
         registration.set_pending(4, 300);
-        assert_eq!((registration.pending_ms(), registration.current_epoch()), (Some(100), None));
+        assert_eq!(
+            (registration.pending_ms(), registration.current_epoch()),
+            (Some(100), None)
+        );
         assert!(registration.belongs_to(4) && !registration.belongs_to(2));
         assert!(registration.set_granted(grant(4), 5));
-        assert_eq!((registration.pending_ms(), registration.current_epoch()), (None, Some(4)));
+        assert_eq!(
+            (registration.pending_ms(), registration.current_epoch()),
+            (None, Some(4))
+        );
     }
 }

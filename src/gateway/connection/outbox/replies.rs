@@ -41,15 +41,28 @@ impl Backlog {
 }
 
 impl Replies {
-    fn add_presence(&mut self, topic: &Arc<str>, change: Option<Reply>, state: &Arc<PresenceFrame>, bytes_max: usize) {
-        let place = self.presence.iter().position(|(queued, _)| queued == topic).unwrap_or_else(|| {
-            self.presence.push_back((Arc::clone(topic), Backlog::Changes(Vec::new())));
-            self.presence.len() - 1
-        });
+    fn add_presence(
+        &mut self,
+        topic: &Arc<str>,
+        change: Option<Reply>,
+        state: &Arc<PresenceFrame>,
+        bytes_max: usize,
+    ) {
+        let place = self
+            .presence
+            .iter()
+            .position(|(queued, _)| queued == topic)
+            .unwrap_or_else(|| {
+                self.presence
+                    .push_back((Arc::clone(topic), Backlog::Changes(Vec::new())));
+                self.presence.len() - 1
+            });
         let (_, backlog) = &mut self.presence[place];
 
         // A single change fits whatever its size.
-        let fits = |change: &Reply| self.change_bytes == 0 || self.change_bytes + change.memory_bytes() <= bytes_max;
+        let fits = |change: &Reply| {
+            self.change_bytes == 0 || self.change_bytes + change.memory_bytes() <= bytes_max
+        };
         if let Some(change) = change.filter(fits)
             && let Backlog::Changes(changes) = backlog
         {
@@ -85,12 +98,19 @@ impl Replies {
 impl Outbox {
     /// Queues an answer or a notice. Returns whether the client is closed because it does not read.
     pub(crate) fn reply(&mut self, reply: Reply, limits: BufferLimits) -> bool {
-        let is_full = self.replies.as_ref().filter(|replies| !replies.answers.is_empty()).is_some_and(|replies| {
-            // The rate limit of the client bounds the number of its answers.
-            let has_too_many = matches!(reply, Reply::Notice(_)) && replies.answers.len() >= limits.messages;
-            // Large answers can come at once, and a socket that takes data gets them at once.
-            has_too_many || (self.is_stalled() && replies.answer_bytes + reply.memory_bytes() > limits.bytes)
-        });
+        let is_full = self
+            .replies
+            .as_ref()
+            .filter(|replies| !replies.answers.is_empty())
+            .is_some_and(|replies| {
+                // The rate limit of the client bounds the number of its answers.
+                let has_too_many =
+                    matches!(reply, Reply::Notice(_)) && replies.answers.len() >= limits.messages;
+                // Large answers can come at once, and a socket that takes data gets them at once.
+                has_too_many
+                    || (self.is_stalled()
+                        && replies.answer_bytes + reply.memory_bytes() > limits.bytes)
+            });
         if is_full {
             self.close(CloseReason::slow(limits));
         }
@@ -121,25 +141,42 @@ impl Outbox {
     ) {
         if !self.is_ending() {
             let change = change.map(|text| Reply::Notice(Notice::Frame(Arc::clone(text))));
-            self.replies.get_or_insert_default().add_presence(topic, change, state, limits.bytes / PRESENCE_DIVISOR);
+            self.replies.get_or_insert_default().add_presence(
+                topic,
+                change,
+                state,
+                limits.bytes / PRESENCE_DIVISOR,
+            );
         }
     }
 
     /// Drops the waiting presence of these topics.
     pub(crate) fn end_presence(&mut self, topics: &[Arc<str>]) {
         if let Some(replies) = &mut self.replies {
-            replies.presence.retain(|(topic, _)| !topics.contains(topic));
-            replies.change_bytes = replies.presence.iter().map(|(_, backlog)| backlog.change_bytes()).sum();
+            replies
+                .presence
+                .retain(|(topic, _)| !topics.contains(topic));
+            replies.change_bytes = replies
+                .presence
+                .iter()
+                .map(|(_, backlog)| backlog.change_bytes())
+                .sum();
         }
     }
 
     pub(super) fn reply_bytes(&self) -> usize {
-        self.replies.as_ref().map_or(0, |replies| replies.answer_bytes + replies.change_bytes)
+        self.replies
+            .as_ref()
+            .map_or(0, |replies| replies.answer_bytes + replies.change_bytes)
     }
 
     /// Takes the replies of the next burst.
     pub(super) fn take_replies(&mut self, bytes_max: usize) -> Vec<Reply> {
-        let due = self.replies.as_mut().map(|replies| replies.take(bytes_max)).unwrap_or_default();
+        let due = self
+            .replies
+            .as_mut()
+            .map(|replies| replies.take(bytes_max))
+            .unwrap_or_default();
         self.replies.take_if(|replies| replies.presence.is_empty());
         due
     }
@@ -150,7 +187,10 @@ mod tests {
     use super::*;
     use crate::connection::reply::{ChannelFrames, TopicChanges, UserChanges};
 
-    const LIMITS: BufferLimits = BufferLimits { messages: 100, bytes: 4000 };
+    const LIMITS: BufferLimits = BufferLimits {
+        messages: 100,
+        bytes: 4000,
+    };
 
     /// Queues a change of 400 bytes, which leads to a state of 5,000.
     fn change(outbox: &mut Outbox, topic: &str, number: u32) {
@@ -198,21 +238,46 @@ mod tests {
         let text = "1".repeat(1500);
         let id = || Some(serde_json::value::RawValue::from_string(text.clone()).unwrap());
         let shared = || vec![Arc::from(&*text)];
-        let users = || UserChanges { online: vec![text.clone()], offline: Vec::new(), revision: 1 };
+        let users = || UserChanges {
+            online: vec![text.clone()],
+            offline: Vec::new(),
+            revision: 1,
+        };
         let kinds: [&dyn Fn() -> Reply; 6] = [
             &|| Reply::Subscribed(id(), 1, Box::default()),
-            &|| Reply::Refusal(id(), crate::connection::reply::SubscriptionError::too_early()),
+            &|| {
+                Reply::Refusal(
+                    id(),
+                    crate::connection::reply::SubscriptionError::too_early(),
+                )
+            },
             &|| Reply::Notice(Notice::Frame(text.as_str().into())),
             &|| Reply::Notice(Notice::Users(Arc::new(users()))),
-            &|| Reply::Notice(Notice::Topics(Arc::new(TopicChanges { begins: true, topics: shared() }))),
-            &|| Reply::Notice(Notice::Channel(Arc::new(ChannelFrames { channel: "c".into(), frames: shared() }))),
+            &|| {
+                Reply::Notice(Notice::Topics(Arc::new(TopicChanges {
+                    begins: true,
+                    topics: shared(),
+                })))
+            },
+            &|| {
+                Reply::Notice(Notice::Channel(Arc::new(ChannelFrames {
+                    channel: "c".into(),
+                    frames: shared(),
+                })))
+            },
         ];
         for kind in kinds {
             for is_stalled in [false, true] {
                 let mut outbox = Outbox::default();
                 outbox.set_stalled(is_stalled);
-                assert_eq!([(); 4].map(|()| outbox.reply(kind(), LIMITS)), [false, false, is_stalled, false]);
-                assert_eq!((outbox.is_ending(), outbox.reply_bytes() == 0), (is_stalled, is_stalled));
+                assert_eq!(
+                    [(); 4].map(|()| outbox.reply(kind(), LIMITS)),
+                    [false, false, is_stalled, false]
+                );
+                assert_eq!(
+                    (outbox.is_ending(), outbox.reply_bytes() == 0),
+                    (is_stalled, is_stalled)
+                );
             }
         }
     }

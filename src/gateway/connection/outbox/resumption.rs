@@ -69,9 +69,13 @@ impl Resumption {
     pub(super) fn backlog(&self) -> QueueSize {
         match *self {
             Self::None | Self::InProgress => QueueSize::default(),
-            Self::Done { backlog: (messages, bytes), .. } => {
-                QueueSize { messages: messages as usize, bytes: bytes as usize }
-            }
+            Self::Done {
+                backlog: (messages, bytes),
+                ..
+            } => QueueSize {
+                messages: messages as usize,
+                bytes: bytes as usize,
+            },
         }
     }
 
@@ -181,7 +185,12 @@ impl Outbox {
 
     /// Stores a message for a client that is detached, or about to be. Returns `false` if there is
     /// no room or the client is back.
-    pub(crate) fn store(&mut self, tail: &Arc<PushTail>, until_ms: u64, limits: BufferLimits) -> bool {
+    pub(crate) fn store(
+        &mut self,
+        tail: &Arc<PushTail>,
+        until_ms: u64,
+        limits: BufferLimits,
+    ) -> bool {
         if !self.may_resume() || limits.messages == 0 {
             return false;
         }
@@ -189,7 +198,10 @@ impl Outbox {
             return true;
         }
         if self.is_stopped() {
-            return self.replay.buffer_or_new().is_some_and(|buffer| buffer.store(Arc::clone(tail), until_ms, limits));
+            return self
+                .replay
+                .buffer_or_new()
+                .is_some_and(|buffer| buffer.store(Arc::clone(tail), until_ms, limits));
         }
         // Nothing is written any more. `stop` moves pushes without a ticket into the replay buffer.
         let push = Push::without_ticket(Arc::clone(tail));
@@ -201,14 +213,25 @@ impl Outbox {
     }
 
     /// Like [`Self::store`], for a push that the client may have from its old connection already.
-    pub(crate) fn store_push(&mut self, tail: &Arc<PushTail>, until_ms: u64, limits: BufferLimits) -> bool {
-        (self.may_resume() && self.resumption.has_replayed(tail)) || self.store(tail, until_ms, limits)
+    pub(crate) fn store_push(
+        &mut self,
+        tail: &Arc<PushTail>,
+        until_ms: u64,
+        limits: BufferLimits,
+    ) -> bool {
+        (self.may_resume() && self.resumption.has_replayed(tail))
+            || self.store(tail, until_ms, limits)
     }
 
     /// Stores a broadcast that a client does not get now, because it is detached or about to be;
     /// its sender does not try elsewhere. Returns `false` if the client is back, or if there is no
     /// room: then the client has to start over.
-    pub(crate) fn store_broadcast(&mut self, tail: &Arc<PushTail>, until_ms: u64, limits: BufferLimits) -> bool {
+    pub(crate) fn store_broadcast(
+        &mut self,
+        tail: &Arc<PushTail>,
+        until_ms: u64,
+        limits: BufferLimits,
+    ) -> bool {
         // A service that repeats a push with its key sends it again.
         let is_stored = tail.is_keyed() && self.holds(tail);
         is_stored
@@ -218,7 +241,12 @@ impl Outbox {
     }
 
     /// Stores a message, or makes the client start over if there is no room.
-    fn store_or_record_gap(&mut self, tail: &Arc<PushTail>, until_ms: u64, limits: BufferLimits) -> bool {
+    fn store_or_record_gap(
+        &mut self,
+        tail: &Arc<PushTail>,
+        until_ms: u64,
+        limits: BufferLimits,
+    ) -> bool {
         let is_pointless = tail.is_shared() && self.replay.has_gap();
         if !self.may_resume() || limits.messages == 0 || is_pointless {
             return false;
@@ -242,12 +270,18 @@ impl Outbox {
     /// Records that a push for a client that is detached, or about to be, was not kept. Returns
     /// `false` if the client can't resume from here.
     pub(crate) fn record_miss(&mut self) -> bool {
-        self.replay.buffer_or_new().map(ReplayBuffer::record_miss).is_some()
+        self.replay
+            .buffer_or_new()
+            .map(ReplayBuffer::record_miss)
+            .is_some()
     }
 
     /// Records that a gateway has begun to resume the client.
     pub(crate) fn await_hand_over(&mut self) {
-        self.replay.buffer_or_new().into_iter().for_each(|buffer| buffer.is_awaited = true);
+        self.replay
+            .buffer_or_new()
+            .into_iter()
+            .for_each(|buffer| buffer.is_awaited = true);
     }
 
     /// Whether a gateway has begun to resume the client.
@@ -257,8 +291,15 @@ impl Outbox {
 
     /// State that follows the client to its next connection.
     pub(crate) fn client_state(&self, now_ms: u64) -> ClientState {
-        let has_missed = self.replay.buffer().is_some_and(|buffer| buffer.has_miss(now_ms));
-        ClientState { has_missed, decisions: self.decisions.all(), keyed: Vec::new() }
+        let has_missed = self
+            .replay
+            .buffer()
+            .is_some_and(|buffer| buffer.has_miss(now_ms));
+        ClientState {
+            has_missed,
+            decisions: self.decisions.all(),
+            keyed: Vec::new(),
+        }
     }
 
     /// Whether the client has resumed here from another gateway, or is about to.
@@ -281,7 +322,12 @@ impl Outbox {
         self.drop_unsent();
         // While the gateway had no session, broadcasts did not come here, and the client does not
         // know that.
-        if seq < self.rebound_seq || self.registration.notice().is_some_and(|notice| !notice.is_welcome()) {
+        if seq < self.rebound_seq
+            || self
+                .registration
+                .notice()
+                .is_some_and(|notice| !notice.is_welcome())
+        {
             buffer.record_gap();
         }
         // A client that claims more than was sent can't continue, and its replay buffer is freed,
@@ -289,7 +335,12 @@ impl Outbox {
         let missing = self.last_seq.checked_sub(seq).unwrap_or(u64::MAX);
         let (since, known_at) = (self.since, self.resumption.known_at());
         let before = self.resumption.take_replayed().into_vec();
-        let mut missed = Missed { since, known_at, before, ..buffer.missed(missing, now_ms) };
+        let mut missed = Missed {
+            since,
+            known_at,
+            before,
+            ..buffer.missed(missing, now_ms)
+        };
         for push in std::mem::take(&mut self.pushes) {
             self.queued.remove(&push);
             if missed.complete || !push.tail.is_shared() {
@@ -312,13 +363,26 @@ impl Outbox {
         if start != ResumePosition::default() {
             self.since = start.since;
         }
-        let Missed { tails: missed, before, .. } = missed;
-        let replayed = missed.iter().rev().cloned().chain(before).take(REPLAYED_MAX.get()).collect();
+        let Missed {
+            tails: missed,
+            before,
+            ..
+        } = missed;
+        let replayed = missed
+            .iter()
+            .rev()
+            .cloned()
+            .chain(before)
+            .take(REPLAYED_MAX.get())
+            .collect();
         let mut backlog = QueueSize::default();
         // Pushes to the user during the resume may have arrived at both connections.
         let mut here = std::mem::take(&mut self.pushes);
         for tail in missed {
-            let twice = here.iter().position(|push| push.tail.id() == tail.id()).and_then(|at| here.remove(at));
+            let twice = here
+                .iter()
+                .position(|push| push.tail.id() == tail.id())
+                .and_then(|at| here.remove(at));
             let ticket = twice.and_then(|push| {
                 self.queued.remove(&push);
                 push.ticket
@@ -332,11 +396,19 @@ impl Outbox {
                 }
                 false => ticket,
             };
-            let push = Push { epoch: grant.epoch, ticket, ..Push::without_ticket(tail) };
+            let push = Push {
+                epoch: grant.epoch,
+                ticket,
+                ..Push::without_ticket(tail)
+            };
             backlog = backlog.plus(&push);
             self.append(push);
         }
-        self.resumption = Resumption::Done { known_at: start.known_at, replayed, backlog: backlog.narrow() };
+        self.resumption = Resumption::Done {
+            known_at: start.known_at,
+            replayed,
+            backlog: backlog.narrow(),
+        };
         for push in here {
             if self.is_due(&push.tail) {
                 self.pushes.push_back(push);
@@ -348,7 +420,13 @@ impl Outbox {
     }
 
     /// Applies the keyed messages of the old connection to the queue after a resume.
-    pub(crate) fn inherit(&mut self, Inheritance { mut replayed, repeated }: Inheritance) {
+    pub(crate) fn inherit(
+        &mut self,
+        Inheritance {
+            mut replayed,
+            repeated,
+        }: Inheritance,
+    ) {
         for mut push in std::mem::take(&mut self.pushes) {
             let id = push.tail.is_keyed().then(|| id_digest(push.tail.id()));
             if let Some(first) = id.and_then(|id| repeated.get(&id)) {
@@ -363,7 +441,11 @@ impl Outbox {
                 if push.tail.is_notice() {
                     progress.settle(TargetStatus::Refused);
                 } else if push.ticket.is_none() {
-                    let ack = if push.tail.asks_for_ack() { Ack::Client } else { Ack::Written };
+                    let ack = if push.tail.asks_for_ack() {
+                        Ack::Client
+                    } else {
+                        Ack::Written
+                    };
                     push.ticket = Some((Ticket::without_sender(progress), ack));
                 }
             }
@@ -377,7 +459,9 @@ impl Outbox {
     /// start over.
     pub(super) fn is_due(&mut self, tail: &PushTail) -> bool {
         let known_at = self.resumption.known_at();
-        let Some(resolved) = tail.resolved().filter(|resolved| *resolved < known_at) else { return true };
+        let Some(resolved) = tail.resolved().filter(|resolved| *resolved < known_at) else {
+            return true;
+        };
         // The cursor drops a second copy, and fetches a lost one.
         if self.recovers(tail) {
             return true;
@@ -391,8 +475,15 @@ impl Outbox {
 
     /// Whether the client gets this message at its next resume.
     fn holds(&self, tail: &PushTail) -> bool {
-        self.pushes.iter().rev().take(REPLAYED_MAX.get()).any(|push| push.tail.id() == tail.id())
-            || self.replay.buffer().is_some_and(|buffer| buffer.holds(tail))
+        self.pushes
+            .iter()
+            .rev()
+            .take(REPLAYED_MAX.get())
+            .any(|push| push.tail.id() == tail.id())
+            || self
+                .replay
+                .buffer()
+                .is_some_and(|buffer| buffer.holds(tail))
     }
 
     /// Returns the ticket of a message, unless the client has or gets a replayed copy, because the
@@ -405,7 +496,11 @@ impl Outbox {
         if !self.resumption.has_replayed(tail) {
             return Some(ticket);
         }
-        match self.pushes.iter_mut().find(|push| push.ticket.is_none() && push.tail.id() == tail.id()) {
+        match self
+            .pushes
+            .iter_mut()
+            .find(|push| push.ticket.is_none() && push.tail.id() == tail.id())
+        {
             Some(push) => push.ticket = ticket,
             None => settle(ticket, TargetStatus::Written),
         }

@@ -13,8 +13,11 @@ impl Outbox {
 
     /// Whether the client gets this message from the store if it misses it here.
     pub(crate) fn recovers(&self, tail: &PushTail) -> bool {
-        let has =
-            |(topic, _): (Option<&str>, _)| self.cursors.as_ref().is_some_and(|of| of.has(topic.unwrap_or(INBOX)));
+        let has = |(topic, _): (Option<&str>, _)| {
+            self.cursors
+                .as_ref()
+                .is_some_and(|of| of.has(topic.unwrap_or(INBOX)))
+        };
         self.cursors.is_some() && tail.stored().is_some_and(has)
     }
 
@@ -26,8 +29,13 @@ impl Outbox {
         self.queued.remove(&push);
         let follows_all = self.follows_all;
         let passage = self.cursors().pass(push, follows_all);
-        passage.successor.into_iter().for_each(|next| self.prepend(next));
-        passage.due.inspect(|due| self.queued = self.queued.plus(due))
+        passage
+            .successor
+            .into_iter()
+            .for_each(|next| self.prepend(next));
+        passage
+            .due
+            .inspect(|due| self.queued = self.queued.plus(due))
     }
 
     /// Applies the answer to a check, and returns the notices that precede the queued messages.
@@ -42,9 +50,14 @@ impl Outbox {
 
     /// Drops the messages that came from the store or wait for others.
     pub(super) fn drop_stored(&mut self) {
-        let Some(cursors) = &mut self.cursors else { return };
+        let Some(cursors) = &mut self.cursors else {
+            return;
+        };
         cursors.drop_messages();
-        self.pushes.iter().filter(|push| push.origin != Origin::Live).for_each(|push| self.queued.remove(push));
+        self.pushes
+            .iter()
+            .filter(|push| push.origin != Origin::Live)
+            .for_each(|push| self.queued.remove(push));
         self.pushes.retain(|push| push.origin == Origin::Live);
     }
 }

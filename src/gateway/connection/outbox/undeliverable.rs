@@ -49,10 +49,15 @@ impl Outbox {
             ticket.settle(TargetStatus::Refused);
         }
         let newer = usize::try_from(self.last_seq.checked_sub(seq)?).ok()?;
-        let Replay::Possible(Some(buffer)) = &mut self.replay else { return None };
+        let Replay::Possible(Some(buffer)) = &mut self.replay else {
+            return None;
+        };
         let message = buffer.replace(newer, |message| message.dropped(close_code))?;
         self.rejection = None;
-        Some(DroppedMessage { message, close_code })
+        Some(DroppedMessage {
+            message,
+            close_code,
+        })
     }
 
     /// Whether the client closed its socket because a frame other than a push was too large, such
@@ -64,7 +69,9 @@ impl Outbox {
     /// Counts another attempt for the message after `seq`, because of which the client closed its
     /// socket. Returns the message if that was the last attempt.
     pub(crate) fn count_attempt(&self, seq: u64, missed: &mut Missed) -> Option<DroppedMessage> {
-        let close_code = self.rejection.filter(|_| missed.complete && !self.rejects_notices())?;
+        let close_code = self
+            .rejection
+            .filter(|_| missed.complete && !self.rejects_notices())?;
         let rejected = missed.tails.first_mut().filter(|_| seq < self.last_seq)?;
         if rejected.attempt() < ATTEMPTS_MAX
             && let Some(next) = rejected.next_attempt()
@@ -77,7 +84,10 @@ impl Outbox {
             Some(notice) => *rejected = Arc::new(notice),
             None => drop(missed.tails.remove(0)),
         }
-        Some(DroppedMessage { message, close_code })
+        Some(DroppedMessage {
+            message,
+            close_code,
+        })
     }
 
     /// Records the size of a frame that is sent: a push with this `seq`, or another frame if it is

@@ -21,7 +21,11 @@ impl Accepts {
         self.0.extend_from_slice(operations);
         self.0.sort_unstable();
         self.0.dedup();
-        if self.0.len() > ACCEPTS_MAX { Err(TooManyOperations) } else { Ok(()) }
+        if self.0.len() > ACCEPTS_MAX {
+            Err(TooManyOperations)
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn remove(&mut self, operations: &[i32]) {
@@ -32,7 +36,10 @@ impl Accepts {
 /// Reads a list such as `1001,1002`. An unreadable one is empty, so that it changes nothing.
 pub(super) fn read_list(body: &[u8]) -> Vec<i32> {
     let text = std::str::from_utf8(body).unwrap_or_default();
-    text.split(',').map(|number| number.trim().parse()).collect::<Result<_, _>>().unwrap_or_default()
+    text.split(',')
+        .map(|number| number.trim().parse())
+        .collect::<Result<_, _>>()
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -44,7 +51,15 @@ mod tests {
     #[test]
     fn a_list_changes_the_operations_or_nothing() {
         let mut accepts = Accepts::default();
-        for list in ["1002,1001", "1001", "", "1003,x", "1003,", "1,99999999999", "\u{b2}"] {
+        for list in [
+            "1002,1001",
+            "1001",
+            "",
+            "1003,x",
+            "1003,",
+            "1,99999999999",
+            "\u{b2}",
+        ] {
             accepts.add(&read_list(list.as_bytes())).unwrap();
         }
         assert_eq!(accepts, Accepts(vec![1001, 1002]));
@@ -52,6 +67,9 @@ mod tests {
         assert!(!accepts.contains(1001) && accepts.contains(1002));
         let mut all = String::new();
         (0..5000).for_each(|number| write!(all, "{number},").unwrap());
-        assert_eq!(accepts.add(&read_list(all.trim_end_matches(',').as_bytes())), Err(TooManyOperations));
+        assert_eq!(
+            accepts.add(&read_list(all.trim_end_matches(',').as_bytes())),
+            Err(TooManyOperations)
+        );
     }
 }

@@ -24,7 +24,10 @@ const PROTOCOL: &str = "goim";
 
 /// Policy of keys: the newest connection has the key at once, also if the former one is at a
 /// gateway that does not respond.
-pub(super) const KEY_POLICY: Policy = Policy::NewestWins { per: Per::User, handover: Handover::Immediate };
+pub(super) const KEY_POLICY: Policy = Policy::NewestWins {
+    per: Per::User,
+    handover: Handover::Immediate,
+};
 
 /// Time in which a client whose silence is over can still be heard. Its heartbeat may be in the
 /// socket already, because this process was stalled.
@@ -53,7 +56,12 @@ struct GoimGrant {
 
 /// Decides on a client by its authentication message. The error is a sentence for the log.
 pub(super) async fn admit(
-    Goim { driver, authenticator, settings, .. }: &Goim,
+    Goim {
+        driver,
+        authenticator,
+        settings,
+        ..
+    }: &Goim,
     body: &[u8],
     attributes: &RequestAttributes,
     remote: Option<&Arc<str>>,
@@ -62,22 +70,51 @@ pub(super) async fn admit(
         let identity = Identity::read(body)?;
         return admitted(driver, identity, None, remote, settings.silence_max());
     };
-    let claimed = ClientClaims { foreign: Some((PROTOCOL, body)), ..ClientClaims::default() };
-    let granted = service.ask_for(&claimed, attributes, read_grant).await.map_err(|denied| {
-        driver.metrics().auth_failed(denied.reason);
-        denied.to_string()
-    })?;
-    let GoimGrant { identity, grant, is_anonymous, silence_max } = granted;
-    if authenticator.find_app(grant.app.as_deref()).await.map_err(|denied| denied.to_string())?.is_some() {
-        return Err(String::from("clients of goim exist only in the default app"));
+    let claimed = ClientClaims {
+        foreign: Some((PROTOCOL, body)),
+        ..ClientClaims::default()
+    };
+    let granted = service
+        .ask_for(&claimed, attributes, read_grant)
+        .await
+        .map_err(|denied| {
+            driver.metrics().auth_failed(denied.reason);
+            denied.to_string()
+        })?;
+    let GoimGrant {
+        identity,
+        grant,
+        is_anonymous,
+        silence_max,
+    } = granted;
+    if authenticator
+        .find_app(grant.app.as_deref())
+        .await
+        .map_err(|denied| denied.to_string())?
+        .is_some()
+    {
+        return Err(String::from(
+            "clients of goim exist only in the default app",
+        ));
     }
     let silence_max = silence_max.unwrap_or(settings.silence_max());
-    admitted(driver, identity, Some((grant, is_anonymous)), remote, silence_max)
+    admitted(
+        driver,
+        identity,
+        Some((grant, is_anonymous)),
+        remote,
+        silence_max,
+    )
 }
 
 /// Reads the answer of the authorization service: the fields of goim, and any claims of a token.
 fn read_grant(mut claims: Map<String, Value>) -> Decision<GoimGrant> {
-    let mut take = |names: &[&str]| names.iter().filter_map(|name| claims.remove(*name)).find(|value| !value.is_null());
+    let mut take = |names: &[&str]| {
+        names
+            .iter()
+            .filter_map(|name| claims.remove(*name))
+            .find(|value| !value.is_null())
+    };
     let text = |value: Option<Value>, name: &str| match value {
         None => Ok(String::new()),
         Some(Value::String(text)) => Ok(text),
@@ -85,7 +122,9 @@ fn read_grant(mut claims: Map<String, Value>) -> Decision<GoimGrant> {
     };
     let mid = match take(&["mid"]) {
         None => 0,
-        Some(Value::String(mid)) => mid.parse().map_err(|_| String::from("mid has to be an integer"))?,
+        Some(Value::String(mid)) => mid
+            .parse()
+            .map_err(|_| String::from("mid has to be an integer"))?,
         Some(mid) => mid.as_i64().ok_or("mid has to be an integer")?,
     };
     let key = text(take(&["key"]), "key")?;
@@ -94,7 +133,9 @@ fn read_grant(mut claims: Map<String, Value>) -> Decision<GoimGrant> {
     let accepts = accepts.map_err(|_| "accepts has to be a list of operations")?;
     let silence_max = match take(&["heartbeat"]) {
         None => None,
-        Some(seconds) => Some(read_seconds(&seconds).ok_or("heartbeat has to be a positive number of seconds")?),
+        Some(seconds) => {
+            Some(read_seconds(&seconds).ok_or("heartbeat has to be a positive number of seconds")?)
+        }
     };
     let is_anonymous = mid == 0 && !claims.contains_key("user") && !claims.contains_key("sub");
     if let Some(user) = user_of_mid(mid) {
@@ -105,12 +146,24 @@ fn read_grant(mut claims: Map<String, Value>) -> Decision<GoimGrant> {
     }
     // goim lets every client change its room, so only an explicit claim restricts that.
     claims.entry("subscribe").or_insert_with(|| "*".into());
-    let identity = Identity { mid, key, room, accepts };
-    Ok(granted(claims)?.map(|grant| GoimGrant { identity, grant, is_anonymous, silence_max }))
+    let identity = Identity {
+        mid,
+        key,
+        room,
+        accepts,
+    };
+    Ok(granted(claims)?.map(|grant| GoimGrant {
+        identity,
+        grant,
+        is_anonymous,
+        silence_max,
+    }))
 }
 
 fn read_seconds(seconds: &Value) -> Option<Duration> {
-    Duration::try_from_secs_f64(seconds.as_f64()?).ok().filter(|time| !time.is_zero())
+    Duration::try_from_secs_f64(seconds.as_f64()?)
+        .ok()
+        .filter(|time| !time.is_zero())
 }
 
 /// Creates the registrations of a client that may connect.
@@ -121,17 +174,27 @@ fn admitted(
     remote: Option<&Arc<str>>,
     silence_max: Duration,
 ) -> Result<AdmittedClient, String> {
-    let Identity { mid, key, room, accepts: wanted } = identity;
+    let Identity {
+        mid,
+        key,
+        room,
+        accepts: wanted,
+    } = identity;
     let user = match &grant {
         Some((grant, is_anonymous)) => (!is_anonymous).then(|| grant.user.to_string()),
         None => user_of_mid(mid),
     };
     let key_user = match key.as_str() {
         "" => None,
-        key => Some(user_of_key(key).ok_or("a key is at most 246 bytes of text without control characters")?),
+        key => Some(
+            user_of_key(key)
+                .ok_or("a key is at most 246 bytes of text without control characters")?,
+        ),
     };
     if !room.is_empty() && !is_name(&room) {
-        return Err(String::from("a room is at most 128 bytes of text without control characters"));
+        return Err(String::from(
+            "a room is at most 128 bytes of text without control characters",
+        ));
     }
     let mut accepts = Accepts::default();
     accepts.add(&wanted).map_err(|error| error.to_string())?;
@@ -146,8 +209,8 @@ fn admitted(
     let grant = grant.map(|(grant, _)| grant);
     let meta = grant.as_ref().and_then(|grant| grant.meta.clone());
     // goim has no limit for the connections of a user, so only an explicit policy sets one.
-    let is_limited =
-        grant.as_ref().is_some_and(|grant| grant.policy.is_some()) || driver.peers.settings.policy.claim().is_some();
+    let is_limited = grant.as_ref().is_some_and(|grant| grant.policy.is_some())
+        || driver.peers.settings.policy.claim().is_some();
     let new = |who| match driver
         .handle_of(who, grant.as_ref())
         .speaking(ClientKind::Goim, Liveness::expected(silence_max, LAST_CALL))
@@ -165,16 +228,29 @@ fn admitted(
         (None, Some(key)) => (new(who(key, "", meta)).with_policy(KEY_POLICY), None),
         (None, None) => {
             let unnamed = user_of_key(&uuid()).expect("a UUID is a short text");
-            (new(who(unnamed, "", meta)).with_policy(Policy::multi(1)), None)
+            (
+                new(who(unnamed, "", meta)).with_policy(Policy::multi(1)),
+                None,
+            )
         }
     };
     let room = Some(Arc::<str>::from(room)).filter(|room| !room.is_empty());
     let mut topics: Vec<Arc<str>> = room.iter().cloned().collect();
     topics.push(CLIENTS_TOPIC.into());
-    topics.extend(grant.iter().flat_map(|grant| grant.rights.topics.iter().cloned()));
+    topics.extend(
+        grant
+            .iter()
+            .flat_map(|grant| grant.rights.topics.iter().cloned()),
+    );
     topics.sort_unstable();
     topics.dedup();
-    Ok(AdmittedClient { handle, key, room, topics, accepts })
+    Ok(AdmittedClient {
+        handle,
+        key,
+        room,
+        topics,
+        accepts,
+    })
 }
 
 /// Random UUID, version 4.
@@ -192,7 +268,9 @@ mod tests {
     use super::*;
 
     fn read(answer: Value) -> Result<GoimGrant, String> {
-        let Value::Object(claims) = answer else { panic!("{answer}") };
+        let Value::Object(claims) = answer else {
+            panic!("{answer}")
+        };
         read_grant(claims).map(|granted| granted.unwrap())
     }
 
@@ -203,18 +281,34 @@ mod tests {
         }));
         let granted = granted.unwrap();
         assert_eq!((&*granted.grant.user, granted.is_anonymous), ("123", false));
-        assert_eq!((granted.identity.key.as_str(), granted.identity.room.as_str()), ("device-1", "live://1000"));
+        assert_eq!(
+            (
+                granted.identity.key.as_str(),
+                granted.identity.room.as_str()
+            ),
+            ("device-1", "live://1000")
+        );
         assert_eq!(granted.silence_max, Some(Duration::from_millis(1500)));
-        assert!(granted.grant.rights.may_subscribe("live://7"), "goim restricts no room");
+        assert!(
+            granted.grant.rights.may_subscribe("live://7"),
+            "goim restricts no room"
+        );
         for (answer, user, is_anonymous) in [
             (json!({ "mid": "7", "room_id": "a" }), "7", false),
             (json!({ "sub": "alice" }), "alice", false),
-            (json!({ "mid": null, "user": "bob", "subscribe": ["b*"] }), "bob", false),
+            (
+                json!({ "mid": null, "user": "bob", "subscribe": ["b*"] }),
+                "bob",
+                false,
+            ),
             (json!({ "mid": 0 }), "goim", true),
             (json!({}), "goim", true),
         ] {
             let granted = read(answer).unwrap();
-            assert_eq!((&*granted.grant.user, granted.is_anonymous), (user, is_anonymous));
+            assert_eq!(
+                (&*granted.grant.user, granted.is_anonymous),
+                (user, is_anonymous)
+            );
             assert_eq!(granted.grant.rights.may_subscribe("a"), user != "bob");
         }
         for (answer, why) in [
@@ -232,7 +326,13 @@ mod tests {
     fn a_uuid_has_its_version_and_variant() {
         let uuid = uuid();
         let parts: Vec<&str> = uuid.split('-').collect();
-        assert_eq!(parts.iter().map(|part| part.len()).collect::<Vec<_>>(), [8, 4, 4, 4, 12]);
-        assert!(parts[2].starts_with('4') && "89ab".contains(&parts[3][..1]), "{uuid}");
+        assert_eq!(
+            parts.iter().map(|part| part.len()).collect::<Vec<_>>(),
+            [8, 4, 4, 4, 12]
+        );
+        assert!(
+            parts[2].starts_with('4') && "89ab".contains(&parts[3][..1]),
+            "{uuid}"
+        );
     }
 }

@@ -43,7 +43,10 @@ struct GoimClient<'a> {
 }
 
 /// Serves one client until its connection ends.
-#[expect(clippy::manual_async_fn, reason = "the arguments of an `async fn` take up memory twice")]
+#[expect(
+    clippy::manual_async_fn,
+    reason = "the arguments of an `async fn` take up memory twice"
+)]
 pub(super) fn serve(
     goim: Arc<Goim>,
     mut socket: impl Transport,
@@ -76,14 +79,22 @@ fn frame_in(message: ClientMessage) -> Step<Frame> {
         ClientMessage::Binary(bytes) => bytes,
         ClientMessage::Text(text) => text.into(),
         ClientMessage::Invalid(error) => {
-            return Err(closed(CloseCode::BadProtocol, format!("invalid WebSocket data: {error:?}")));
+            return Err(closed(
+                CloseCode::BadProtocol,
+                format!("invalid WebSocket data: {error:?}"),
+            ));
         }
     };
     Frame::in_message(bytes).map_err(|error| closed(CloseCode::BadProtocol, error.to_string()))
 }
 
 /// Writes the answer to a request.
-async fn reply<T: Transport>(connection: &mut Connection<'_, T>, request: &Frame, operation: i32, body: &[u8]) -> Step {
+async fn reply<T: Transport>(
+    connection: &mut Connection<'_, T>,
+    request: &Frame,
+    operation: i32,
+    body: &[u8],
+) -> Step {
     let mut frames = T::frames();
     frames.binary(&[&request.reply(operation, body.len()), body]);
     connection.write(frames).await
@@ -108,12 +119,29 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
                     _ => {}
                 }
             };
-            let admitted = admission::admit(self.goim, &auth.body, &attributes, newcomer.remote.as_ref()).await;
-            Ok((auth, admitted.map_err(|why| closed(CloseCode::Unauthorized, why))?))
+            let admitted =
+                admission::admit(self.goim, &auth.body, &attributes, newcomer.remote.as_ref())
+                    .await;
+            Ok((
+                auth,
+                admitted.map_err(|why| closed(CloseCode::Unauthorized, why))?,
+            ))
         };
-        let (auth, AdmittedClient { handle, key, room, topics, accepts }) = admitted.await.inspect_err(|end| {
+        let (
+            auth,
+            AdmittedClient {
+                handle,
+                key,
+                room,
+                topics,
+                accepts,
+            },
+        ) = admitted.await.inspect_err(|end| {
             if let DisconnectCause::Closed(why) = end {
-                tracing::debug!(reason = why.message().unwrap_or(why.reason()), "a client of goim is refused");
+                tracing::debug!(
+                    reason = why.message().unwrap_or(why.reason()),
+                    "a client of goim is refused"
+                );
             }
         })?;
         (self.greeting, self.room, self.accepts) = (Some(Box::new((auth, key))), room, accepts);
@@ -121,7 +149,11 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
     }
 
     async fn register_aliases(&mut self, connection: &mut Connection<'_, T>) -> Step {
-        if let Some(key) = self.greeting.as_mut().and_then(|greeting| greeting.1.take()) {
+        if let Some(key) = self
+            .greeting
+            .as_mut()
+            .and_then(|greeting| greeting.1.take())
+        {
             connection.add_alias(key, KEY_POLICY).await?;
         }
         Ok(())
@@ -135,7 +167,9 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
     }
 
     fn add_push(&mut self, _: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool {
-        let frame = push.publication.and_then(|publication| pushes::frame_for(publication, &self.accepts));
+        let frame = push
+            .publication
+            .and_then(|publication| pushes::frame_for(publication, &self.accepts));
         frame.map(|frame| frames.raw(&[frame])).is_some()
     }
 
@@ -148,7 +182,9 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
         match burst.frames.as_bytes() {
             [] => {}
             // A message has one frame, whose body can be several others.
-            pushes if T::KEEPS_MESSAGES => frames.binary(&[&push_header(operation::RAW, pushes.len()), pushes]),
+            pushes if T::KEEPS_MESSAGES => {
+                frames.binary(&[&push_header(operation::RAW, pushes.len()), pushes])
+            }
             _ => frames.append(burst.frames.take()),
         }
         Ok(())
@@ -163,16 +199,27 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
     }
 
     fn poll_work(&mut self, _: &Arc<Handle>, context: &mut Context<'_>) -> Poll<Step<Frame>> {
-        let Some((_, committed)) = self.room_changes.front_mut() else { return Poll::Pending };
+        let Some((_, committed)) = self.room_changes.front_mut() else {
+            return Poll::Pending;
+        };
         let result = ready!(committed.poll_unpin(context));
-        let (request, _) = self.room_changes.pop_front().expect("the first one was polled");
+        let (request, _) = self
+            .room_changes
+            .pop_front()
+            .expect("the first one was polled");
         self.room_changes.shrink_to_fit();
         Poll::Ready(result.map(|_| request).map_err(without_room))
     }
 
     async fn complete(&mut self, connection: &mut Connection<'_, T>, request: Step<Frame>) -> Step {
         let request = request?;
-        reply(connection, &request, operation::CHANGE_ROOM_REPLY, &request.body).await
+        reply(
+            connection,
+            &request,
+            operation::CHANGE_ROOM_REPLY,
+            &request.body,
+        )
+        .await
     }
 
     /// goim sends no close frames.
@@ -182,7 +229,11 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
 }
 
 impl GoimClient<'_> {
-    async fn answer(&mut self, connection: &mut Connection<'_, impl Transport>, frame: &Frame) -> Step {
+    async fn answer(
+        &mut self,
+        connection: &mut Connection<'_, impl Transport>,
+        frame: &Frame,
+    ) -> Step {
         let (operation, body) = match frame.operation {
             operation::HEARTBEAT | operation::HEARTBEAT_REPLY => {
                 if frame.operation == operation::HEARTBEAT {
@@ -192,7 +243,13 @@ impl GoimClient<'_> {
                     Some(room) => self.goim.rooms.count(room).await,
                     None => 0,
                 };
-                return reply(connection, frame, operation::HEARTBEAT_REPLY, &online.to_be_bytes()).await;
+                return reply(
+                    connection,
+                    frame,
+                    operation::HEARTBEAT_REPLY,
+                    &online.to_be_bytes(),
+                )
+                .await;
             }
             operation::CHANGE_ROOM => match self.change_room(&connection.handle, frame)? {
                 true => (operation::CHANGE_ROOM_REPLY, &*frame.body),
@@ -220,7 +277,8 @@ impl GoimClient<'_> {
     /// Otherwise the answer follows when the directory has confirmed the change.
     fn change_room(&mut self, handle: &Arc<Handle>, frame: &Frame) -> Step<bool> {
         let name = std::str::from_utf8(&frame.body);
-        let name = name.map_err(|_| closed(CloseCode::BadProtocol, "the name of a room is UTF-8"))?;
+        let name =
+            name.map_err(|_| closed(CloseCode::BadProtocol, "the name of a room is UTF-8"))?;
         if self.room.as_deref().unwrap_or_default() == name {
             return Ok(true);
         }
@@ -234,19 +292,32 @@ impl GoimClient<'_> {
                 ));
             }
             if !handle.permissions.may_subscribe(room) {
-                return Err(closed(CloseCode::Unauthorized, "the client may not enter this room"));
+                return Err(closed(
+                    CloseCode::Unauthorized,
+                    "the client may not enter this room",
+                ));
             }
-            let asked = UnconfirmedSubscription::asked(&peers.table, Arc::clone(handle), vec![Arc::clone(room)]);
+            let asked = UnconfirmedSubscription::asked(
+                &peers.table,
+                Arc::clone(handle),
+                vec![Arc::clone(room)],
+            );
             let (subscription, committed) =
                 asked.map_err(|error| closed(CloseCode::RateLimited, error.into_parts().1))?;
             submit(&peers.table, &peers.commands, subscription);
             let room = [Arc::clone(room)];
             let confirmed = async move { confirmed(&*peers.replica, committed, &room).await };
-            self.room_changes.push_back((frame.clone(), confirmed.boxed()));
+            self.room_changes
+                .push_back((frame.clone(), confirmed.boxed()));
         }
         let is_done = room.is_none();
-        if let Some(left) = std::mem::replace(&mut self.room, room).filter(|left| **left != *CLIENTS_TOPIC) {
-            peers.table.subscriptions().unsubscribe(handle.serial(), &[left]);
+        if let Some(left) =
+            std::mem::replace(&mut self.room, room).filter(|left| **left != *CLIENTS_TOPIC)
+        {
+            peers
+                .table
+                .subscriptions()
+                .unsubscribe(handle.serial(), &[left]);
         }
         Ok(is_done)
     }
@@ -255,11 +326,18 @@ impl GoimClient<'_> {
     fn forward(&self, handle: &Arc<Handle>, frame: &Frame) {
         let data = match std::str::from_utf8(&frame.body) {
             Ok(text) => RawValue::from_string(text.to_owned()).or_else(|_| to_raw_value(text)),
-            Err(_) => to_raw_value(&serde_json::json!({ "data_b64": STANDARD.encode(&frame.body) })),
+            Err(_) => {
+                to_raw_value(&serde_json::json!({ "data_b64": STANDARD.encode(&frame.body) }))
+            }
         };
         let data = data.expect("text has a JSON form");
         let event = Some(frame.operation.to_string());
-        let message = SendRequest { id: None, event, data: Some(RawValueEq(data)), trace: None };
+        let message = SendRequest {
+            id: None,
+            event,
+            data: Some(RawValueEq(data)),
+            trace: None,
+        };
         // goim answers before its service does, so the client hears of no refusal.
         let _ = upstream::take(self.goim.driver.upstream.as_ref(), handle, message);
     }

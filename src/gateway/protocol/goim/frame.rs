@@ -71,7 +71,15 @@ impl Header {
         }
         // goim takes a packet that is shorter than its header for one without a body.
         let body_bytes = packet_bytes.saturating_sub(HEADER_BYTES);
-        Ok(Self { frame: Frame { version, operation, sequence, body: Bytes::new() }, body_bytes })
+        Ok(Self {
+            frame: Frame {
+                version,
+                operation,
+                sequence,
+                body: Bytes::new(),
+            },
+            body_bytes,
+        })
     }
 }
 
@@ -85,21 +93,26 @@ impl Frame {
         if message.len() < body_bytes {
             return Err(FrameError::Short);
         }
-        Ok(Self { body: message.split_to(body_bytes), ..frame })
+        Ok(Self {
+            body: message.split_to(body_bytes),
+            ..frame
+        })
     }
 
     /// Length of the first frame of a stream; `None` if the rest of it is missing. An invalid
     /// header counts as a frame, which [`Self::in_message`] refuses.
     pub(super) fn first_length(stream: &[u8]) -> Option<usize> {
-        let length =
-            HEADER_BYTES + Header::take(&mut stream.get(..HEADER_BYTES)?).map_or(0, |header| header.body_bytes);
+        let length = HEADER_BYTES
+            + Header::take(&mut stream.get(..HEADER_BYTES)?).map_or(0, |header| header.body_bytes);
         (stream.len() >= length).then_some(length)
     }
 
     /// Removes the first frame from the bytes of a stream, as a TCP socket and its client do.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn split_from(stream: &mut bytes::BytesMut) -> Result<Option<Self>, FrameError> {
-        Self::first_length(stream).map(|length| Self::in_message(stream.split_to(length).freeze())).transpose()
+        Self::first_length(stream)
+            .map(|length| Self::in_message(stream.split_to(length).freeze()))
+            .transpose()
     }
 
     /// Header of an answer, which repeats version and sequence.
@@ -114,7 +127,8 @@ pub(super) fn push_header(operation: i32, body_bytes: usize) -> [u8; HEADER_BYTE
 }
 
 fn header(body_bytes: usize, version: u16, operation: i32, sequence: u32) -> [u8; HEADER_BYTES] {
-    let packet_bytes = u32::try_from(HEADER_BYTES + body_bytes).expect("messages have a far lower limit");
+    let packet_bytes =
+        u32::try_from(HEADER_BYTES + body_bytes).expect("messages have a far lower limit");
     let mut header = [0; HEADER_BYTES];
     header[..4].copy_from_slice(&packet_bytes.to_be_bytes());
     header[4..6].copy_from_slice(&(HEADER_BYTES as u16).to_be_bytes());
@@ -134,27 +148,52 @@ mod tests {
 
     /// Authentication frame of a client whose body has this length.
     fn auth(packet_bytes: u32, header_bytes: u16, body: &[u8]) -> Vec<u8> {
-        let numbers = [&packet_bytes.to_be_bytes()[..], &header_bytes.to_be_bytes(), &[0, 1], &[0, 0, 0, 7]];
+        let numbers = [
+            &packet_bytes.to_be_bytes()[..],
+            &header_bytes.to_be_bytes(),
+            &[0, 1],
+            &[0, 0, 0, 7],
+        ];
         [&numbers.concat()[..], &[0, 0, 0, 1], body].concat()
     }
 
     #[test]
     fn a_frame_is_read_from_a_message_and_from_a_stream() {
         let bytes = auth(18, 16, b"{}");
-        let frame = Frame { version: 1, operation: 7, sequence: 1, body: Bytes::from_static(b"{}") };
+        let frame = Frame {
+            version: 1,
+            operation: 7,
+            sequence: 1,
+            body: Bytes::from_static(b"{}"),
+        };
         let with_rest = [&bytes[..], b"more"].concat();
-        assert_eq!(Frame::in_message(with_rest.clone().into()), Ok(frame.clone()));
+        assert_eq!(
+            Frame::in_message(with_rest.clone().into()),
+            Ok(frame.clone())
+        );
         let mut stream = BytesMut::from(&with_rest[..]);
         assert_eq!(Frame::split_from(&mut stream), Ok(Some(frame.clone())));
-        assert_eq!((&stream[..], Frame::split_from(&mut stream.clone())), (&b"more"[..], Ok(None)));
-        assert_eq!(frame.reply(operation::AUTH_REPLY, 0), *b"\0\0\0\x10\0\x10\0\x01\0\0\0\x08\0\0\0\x01");
-        assert_eq!(push_header(1000, 5), *b"\0\0\0\x15\0\x10\0\x01\0\0\x03\xe8\0\0\0\0");
+        assert_eq!(
+            (&stream[..], Frame::split_from(&mut stream.clone())),
+            (&b"more"[..], Ok(None))
+        );
+        assert_eq!(
+            frame.reply(operation::AUTH_REPLY, 0),
+            *b"\0\0\0\x10\0\x10\0\x01\0\0\0\x08\0\0\0\x01"
+        );
+        assert_eq!(
+            push_header(1000, 5),
+            *b"\0\0\0\x15\0\x10\0\x01\0\0\x03\xe8\0\0\0\0"
+        );
     }
 
     #[test]
     fn a_frame_outside_the_limits_is_refused() {
         let largest = auth(4112, 16, &[b' '; 4096]);
-        assert_eq!(Frame::in_message(largest.into()).map(|frame| frame.body.len()), Ok(4096));
+        assert_eq!(
+            Frame::in_message(largest.into()).map(|frame| frame.body.len()),
+            Ok(4096)
+        );
         for (bytes, why) in [
             (auth(4113, 16, &[b' '; 4097]), FrameError::TooLarge),
             (auth(u32::MAX, 16, b""), FrameError::TooLarge),
@@ -164,9 +203,18 @@ mod tests {
             assert_eq!(Frame::split_from(&mut BytesMut::from(&bytes[..])), Err(why));
             assert_eq!(Frame::in_message(bytes.into()), Err(why));
         }
-        assert_eq!(Frame::in_message(auth(18, 16, b"{").into()), Err(FrameError::Short));
-        assert_eq!(Frame::in_message(Bytes::from_static(&[0; 15])), Err(FrameError::Short));
-        assert_eq!(Frame::in_message(auth(0, 16, b"{}").into()).map(|frame| frame.body), Ok(Bytes::new()));
+        assert_eq!(
+            Frame::in_message(auth(18, 16, b"{").into()),
+            Err(FrameError::Short)
+        );
+        assert_eq!(
+            Frame::in_message(Bytes::from_static(&[0; 15])),
+            Err(FrameError::Short)
+        );
+        assert_eq!(
+            Frame::in_message(auth(0, 16, b"{}").into()).map(|frame| frame.body),
+            Ok(Bytes::new())
+        );
     }
 
     proptest! {

@@ -15,7 +15,10 @@ pub fn frames(data: &[u8]) {
     if let (Ok(one), Ok(Some(other))) = (&in_message, &first) {
         assert_eq!(one, other);
     }
-    assert!(in_message.is_ok() == matches!(first, Ok(Some(_))), "{in_message:?} {first:?}");
+    assert!(
+        in_message.is_ok() == matches!(first, Ok(Some(_))),
+        "{in_message:?} {first:?}"
+    );
     let mut bytes = 0;
     while let Ok(Some(frame)) = Frame::split_from(&mut stream) {
         bytes += 16 + frame.body.len();

@@ -23,14 +23,14 @@ impl Identity {
     /// Reads an authentication message. The error is a sentence for the log.
     pub(super) fn read(body: &[u8]) -> Result<Self, String> {
         let text = String::from_utf8_lossy(body);
-        let fields: Option<Fields<'_>> =
-            serde_json::from_str(&text).map_err(|error| format!("the authentication is no JSON object: {error}"))?;
+        let fields: Option<Fields<'_>> = serde_json::from_str(&text)
+            .map_err(|error| format!("the authentication is no JSON object: {error}"))?;
         let mut identity = Self::default();
         for (name, value) in fields.map(|fields| fields.0).unwrap_or_default() {
             if value != "null" {
-                identity
-                    .set(&name, value)
-                    .map_err(|kind| format!("the field {name:?} of the authentication is {kind}"))?;
+                identity.set(&name, value).map_err(|kind| {
+                    format!("the field {name:?} of the authentication is {kind}")
+                })?;
             }
         }
         Ok(identity)
@@ -54,7 +54,16 @@ impl Identity {
 
 fn operations(value: &str) -> Option<Vec<i32>> {
     let items: Vec<&RawValue> = serde_json::from_str(value).ok()?;
-    items.iter().map(|item| if item.get() == "null" { Some(0) } else { item.get().parse().ok() }).collect()
+    items
+        .iter()
+        .map(|item| {
+            if item.get() == "null" {
+                Some(0)
+            } else {
+                item.get().parse().ok()
+            }
+        })
+        .collect()
 }
 
 /// Fields of a JSON object with the texts of their values, in their order.
@@ -100,7 +109,11 @@ mod tests {
         assert_eq!(Identity::read(full), Ok(meant));
         for (body, mid, key) in [
             (&br#" {"MID":-7,"Key":"a","more":{"x":[1]}} "#[..], -7, "a"),
-            (br#"{"mid":1,"Mid":2,"mid":null,"key":null,"accepts":null}"#, 2, ""),
+            (
+                br#"{"mid":1,"Mid":2,"mid":null,"key":null,"accepts":null}"#,
+                2,
+                "",
+            ),
             (b"{\"key\":\"\xff\"}", 0, "\u{fffd}"),
             (b"null", 0, ""),
             (b"{}", 0, ""),
@@ -117,7 +130,10 @@ mod tests {
             ("hello", "no JSON object"),
             ("[]", "no JSON object"),
             ("{} {}", "no JSON object"),
-            (r#"{"mid":"123"}"#, "\"mid\" of the authentication is an integer"),
+            (
+                r#"{"mid":"123"}"#,
+                "\"mid\" of the authentication is an integer",
+            ),
             (r#"{"mid":5.0}"#, "an integer"),
             (r#"{"mid":9223372036854775808}"#, "an integer"),
             (r#"{"key":1}"#, "a text"),

@@ -26,13 +26,18 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
     let settings = &goim.driver.peers.settings;
     let handshakes_max = settings.clients.handshakes_max;
     let handshakes = Arc::new(Semaphore::new(handshakes_max));
-    let by_address = Arc::new(AddressLimit::new(u32::try_from(handshakes_max / 2).unwrap_or(u32::MAX)));
+    let by_address = Arc::new(AddressLimit::new(
+        u32::try_from(handshakes_max / 2).unwrap_or(u32::MAX),
+    ));
     while let Some((stream, from)) = stop.run_until_cancelled(listener.accept()).await {
         let place = by_address.take(from.ip());
         let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
         let file = settings.clients.files.as_ref().map(FileShare::take);
         // Trusted proxies forward the connections of all clients.
-        if permit.is_none() || matches!(file, Some(None)) || (place.is_none() && !settings.proxies.trusts(from.ip())) {
+        if permit.is_none()
+            || matches!(file, Some(None))
+            || (place.is_none() && !settings.proxies.trusts(from.ip()))
+        {
             goim.driver.metrics().limit_exceeded("handshakes_max");
             continue;
         }
@@ -52,11 +57,19 @@ async fn enter(
     goim: &Goim,
     stream: Stream,
     from: SocketAddr,
-) -> Option<(TcpTransport<ReadThrottle<Stream>>, Box<Arrival<RequestAttributes>>)> {
+) -> Option<(
+    TcpTransport<ReadThrottle<Stream>>,
+    Box<Arrival<RequestAttributes>>,
+)> {
     let driver = &goim.driver;
     let limits = driver.limits();
     let deadline = Deadline::after(limits.connect_timeout);
-    let opened = open(stream, from, &driver.peers.settings.proxies, driver.peers.settings.api.listener.tls.as_deref());
+    let opened = open(
+        stream,
+        from,
+        &driver.peers.settings.proxies,
+        driver.peers.settings.api.listener.tls.as_deref(),
+    );
     let (stream, first, client) = match deadline.limit(opened).await {
         Ok(Ok(opened)) => opened,
         // Load balancers open and close connections without data as a health check.
@@ -76,16 +89,34 @@ async fn enter(
         return None;
     }
     let address = client.ip().to_canonical();
-    let permit = driver.entrance.connection_limit.take(address).map_err(|full| {
-        driver.metrics().turned_away(match full {
-            ExceededLimit::Gateway => "gateway_full",
-            ExceededLimit::Address => "address_full",
+    let permit = driver
+        .entrance
+        .connection_limit
+        .take(address)
+        .map_err(|full| {
+            driver.metrics().turned_away(match full {
+                ExceededLimit::Gateway => "gateway_full",
+                ExceededLimit::Address => "address_full",
+            });
         });
-    });
     let remote: Option<Arc<str>> = Some(address.to_string().into());
     let request = RequestAttributes::from(remote.clone());
-    let arrival = Arrival { permit: permit.ok()?, remote, deadline, trace: None, request };
-    Some((TcpTransport::new(ReadThrottle::new(stream, limits), first, Frame::first_length, limits), Box::new(arrival)))
+    let arrival = Arrival {
+        permit: permit.ok()?,
+        remote,
+        deadline,
+        trace: None,
+        request,
+    };
+    Some((
+        TcpTransport::new(
+            ReadThrottle::new(stream, limits),
+            first,
+            Frame::first_length,
+            limits,
+        ),
+        Box::new(arrival),
+    ))
 }
 
 /// Reads the PROXY protocol header and makes the TLS handshake, as far as the connection has them.
@@ -97,11 +128,16 @@ async fn open(
     tls: Option<&ListenerTls>,
 ) -> io::Result<(Stream, Option<u8>, SocketAddr)> {
     let client = proxies.connection(&mut stream, from).await?;
-    let Some(tls) = tls else { return Ok((stream, None, client)) };
+    let Some(tls) = tls else {
+        return Ok((stream, None, client));
+    };
     let first = stream.read_u8().await?;
     match tls.classify(first) {
         OpeningByte::Tls => Ok((tls.accept(stream, first).await?, None, client)),
         OpeningByte::Plain => Ok((stream, Some(first), client)),
-        OpeningByte::Refused => Err(io::Error::new(io::ErrorKind::InvalidData, "it does not begin with TLS")),
+        OpeningByte::Refused => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "it does not begin with TLS",
+        )),
     }
 }

@@ -45,7 +45,10 @@ pub(crate) struct Goim {
 
 impl Goim {
     /// Creates the state, if the gateway serves clients of goim.
-    pub(crate) fn new(driver: &Arc<Driver>, authenticator: &Arc<Authenticator>) -> Option<Arc<Self>> {
+    pub(crate) fn new(
+        driver: &Arc<Driver>,
+        authenticator: &Arc<Authenticator>,
+    ) -> Option<Arc<Self>> {
         Some(Arc::new(Self {
             settings: driver.peers.settings.goim.clone()?,
             rooms: RoomCounts::new(Arc::clone(&driver.peers)),

@@ -16,9 +16,11 @@ use crate::connection::publication::{Publication, topic_of};
 pub(super) fn frame_for<'a>(publication: &'a Publication, accepts: &Accepts) -> Option<&'a [u8]> {
     let message = &publication.message;
     let is_for_room = topic_of(message).is_some_and(|topic| topic != CLIENTS_TOPIC);
-    let is_wanted = is_for_room || operation_of(message).is_none_or(|operation| accepts.contains(operation));
+    let is_wanted =
+        is_for_room || operation_of(message).is_none_or(|operation| accepts.contains(operation));
     // A frame has no place for a sender, so a published message would pass for that of a service.
-    (is_wanted && message.sender_connection.is_none()).then(|| publication.encoded(ClientKind::Goim, encode))?
+    (is_wanted && message.sender_connection.is_none())
+        .then(|| publication.encoded(ClientKind::Goim, encode))?
 }
 
 fn operation_of(message: &Message) -> Option<i32> {
@@ -31,12 +33,22 @@ fn encode(message: &Message) -> Option<Vec<u8>> {
         Payload::Base64(encoded) => STANDARD.decode(encoded).ok()?,
         Payload::Json(text) => body_of(&String::from_utf8_lossy(text)),
     };
-    Some([&push_header(operation_of(message).unwrap_or(DEFAULT_OPERATION), body.len())[..], &body].concat())
+    Some(
+        [
+            &push_header(
+                operation_of(message).unwrap_or(DEFAULT_OPERATION),
+                body.len(),
+            )[..],
+            &body,
+        ]
+        .concat(),
+    )
 }
 
 /// Body for JSON data: the bytes of a string, and any other value as its text.
 fn body_of(data: &str) -> Vec<u8> {
-    serde_json::from_str::<String>(data).map_or_else(|_| data.as_bytes().to_vec(), String::into_bytes)
+    serde_json::from_str::<String>(data)
+        .map_or_else(|_| data.as_bytes().to_vec(), String::into_bytes)
 }
 
 #[cfg(test)]
@@ -48,8 +60,19 @@ mod tests {
             "data" => Payload::Json(text.to_owned().into()),
             _ => Payload::Base64(text.trim_matches('"').to_owned().into()),
         };
-        let (topic, event, ack) = (topic.map(Into::into), event.map(Into::into), switchboard_wire::peer::Ack::None);
-        Publication::new(&Message { id: "m-1".into(), topic, event, data, ack, ..Message::default() })
+        let (topic, event, ack) = (
+            topic.map(Into::into),
+            event.map(Into::into),
+            switchboard_wire::peer::Ack::None,
+        );
+        Publication::new(&Message {
+            id: "m-1".into(),
+            topic,
+            event,
+            data,
+            ack,
+            ..Message::default()
+        })
     }
 
     /// Bytes that a client gets who accepts operation 1000.
@@ -62,7 +85,10 @@ mod tests {
     #[test]
     fn a_message_is_encoded_once_for_all_clients() {
         let (publication, accepts) = (tail(None, None, ("data", "1")), Accepts::default());
-        assert!(std::ptr::eq(frame_for(&publication, &accepts).unwrap(), frame_for(&publication, &accepts).unwrap()));
+        assert!(std::ptr::eq(
+            frame_for(&publication, &accepts).unwrap(),
+            frame_for(&publication, &accepts).unwrap()
+        ));
     }
 
     #[test]
@@ -74,9 +100,18 @@ mod tests {
             (None, ("data", "\"h\\u0065llo\"")),
             (Some("greeting"), ("data", "\"hello\"")),
         ] {
-            assert_eq!(sent(&tail(None, event, data)).as_ref(), Some(&hello), "{event:?} {data:?}");
+            assert_eq!(
+                sent(&tail(None, event, data)).as_ref(),
+                Some(&hello),
+                "{event:?} {data:?}"
+            );
         }
-        for (data, body) in [("{\"a\":1}", "{\"a\":1}"), ("5", "5"), ("null", "null"), ("\"\"", "")] {
+        for (data, body) in [
+            ("{\"a\":1}", "{\"a\":1}"),
+            ("5", "5"),
+            ("null", "null"),
+            ("\"\"", ""),
+        ] {
             let frame = sent(&tail(None, None, ("data", data))).unwrap();
             assert_eq!(&frame[16..], body.as_bytes());
         }
@@ -91,7 +126,11 @@ mod tests {
             (Some("live://1"), Some("1001"), true),
             (None, Some("chat"), true),
         ] {
-            assert_eq!(sent(&tail(topic, event, ("data", "1"))).is_some(), is_sent, "{topic:?} {event:?}");
+            assert_eq!(
+                sent(&tail(topic, event, ("data", "1"))).is_some(),
+                is_sent,
+                "{topic:?} {event:?}"
+            );
         }
     }
 }

@@ -48,15 +48,24 @@ struct RemoteCount {
 
 impl RoomCounts {
     pub(super) fn new(peers: Arc<PeerContext>) -> Self {
-        Self { peers, elsewhere: Lock::default() }
+        Self {
+            peers,
+            elsewhere: Lock::default(),
+        }
     }
 
     /// Number of clients in a room in the cluster.
     pub(super) async fn count(&self, room: &Arc<str>) -> i32 {
         let own = self.peers.lease.epoch();
-        let mut gateways = TopicSessions::find(&*self.peers.replica, room).await.sessions;
+        let mut gateways = TopicSessions::find(&*self.peers.replica, room)
+            .await
+            .sessions;
         gateways.retain(|(epoch, _)| Some(*epoch) != own);
-        let elsewhere = if gateways.is_empty() { 0 } else { self.elsewhere(room, gateways).await };
+        let elsewhere = if gateways.is_empty() {
+            0
+        } else {
+            self.elsewhere(room, gateways).await
+        };
         let here = self.peers.table.subscriptions().count(room) as u64;
         i32::try_from(here + elsewhere).unwrap_or(i32::MAX)
     }
@@ -68,12 +77,19 @@ impl RoomCounts {
         if remote.asked_at.is_none_or(|at| at.elapsed() >= FRESH_FOR) {
             let ask = |(epoch, session): (Epoch, Arc<Session>)| async move {
                 let ask = GatewayAsk::Counts(vec![Arc::clone(room)]);
-                (epoch, queries::ask(&self.peers, epoch, &session, ask, QUERY_TIMEOUT).await)
+                (
+                    epoch,
+                    queries::ask(&self.peers, epoch, &session, ask, QUERY_TIMEOUT).await,
+                )
             };
-            remote.by_gateway.retain(|known, _| gateways.iter().any(|(epoch, _)| epoch == known));
+            remote
+                .by_gateway
+                .retain(|known, _| gateways.iter().any(|(epoch, _)| epoch == known));
             for (epoch, answer) in join_all(gateways.into_iter().map(ask)).await {
                 if let Some(GatewayAnswer::Counts(counts)) = answer {
-                    remote.by_gateway.insert(epoch, counts.first().copied().unwrap_or_default());
+                    remote
+                        .by_gateway
+                        .insert(epoch, counts.first().copied().unwrap_or_default());
                 }
             }
             remote.asked_at = Some(Instant::now());
@@ -84,7 +100,11 @@ impl RoomCounts {
     fn remembered(&self, room: &Arc<str>) -> Arc<Mutex<RemoteCount>> {
         let now = Instant::now();
         let mut rooms = self.elsewhere.lock();
-        while rooms.pop_expired(now).or_else(|| rooms.pop_if_full(ROOMS_MAX)).is_some() {}
+        while rooms
+            .pop_expired(now)
+            .or_else(|| rooms.pop_if_full(ROOMS_MAX))
+            .is_some()
+        {}
         if let Some(known) = rooms.get(room) {
             return Arc::clone(known);
         }

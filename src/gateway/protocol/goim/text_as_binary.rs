@@ -37,7 +37,11 @@ enum Position {
 impl Position {
     /// Position after the length of a frame.
     fn payload(bytes: u64) -> Self {
-        if bytes == 0 { Self::FirstByte } else { Self::Payload(bytes) }
+        if bytes == 0 {
+            Self::FirstByte
+        } else {
+            Self::Payload(bytes)
+        }
     }
 
     /// Passes over the next bytes of a stream, and changes the opcodes among them.
@@ -54,17 +58,35 @@ impl Position {
                 Self::Length => {
                     let mask_bytes = if *byte & 0x80 == 0 { 0 } else { 4 };
                     match *byte & 0x7f {
-                        126 => Self::LongLength { missing: 2, length: 0, mask_bytes },
-                        127 => Self::LongLength { missing: 8, length: 0, mask_bytes },
+                        126 => Self::LongLength {
+                            missing: 2,
+                            length: 0,
+                            mask_bytes,
+                        },
+                        127 => Self::LongLength {
+                            missing: 8,
+                            length: 0,
+                            mask_bytes,
+                        },
                         short => Self::payload(u64::from(short) + mask_bytes),
                     }
                 }
-                Self::LongLength { missing, length, mask_bytes } => match ((length << 8) | u64::from(*byte), missing) {
+                Self::LongLength {
+                    missing,
+                    length,
+                    mask_bytes,
+                } => match ((length << 8) | u64::from(*byte), missing) {
                     (length, 1) => Self::payload(length.saturating_add(mask_bytes)),
-                    (length, _) => Self::LongLength { missing: missing - 1, length, mask_bytes },
+                    (length, _) => Self::LongLength {
+                        missing: missing - 1,
+                        length,
+                        mask_bytes,
+                    },
                 },
                 Self::Payload(missing) => {
-                    passed = usize::try_from(missing - 1).unwrap_or(usize::MAX).min(rest.len());
+                    passed = usize::try_from(missing - 1)
+                        .unwrap_or(usize::MAX)
+                        .min(rest.len());
                     Self::payload(missing - 1 - passed as u64)
                 }
             };
@@ -76,12 +98,19 @@ impl Position {
 
 impl<S> TextAsBinary<S> {
     pub(super) fn new(inner: S) -> Self {
-        Self { inner, position: Position::FirstByte }
+        Self {
+            inner,
+            position: Position::FirstByte,
+        }
     }
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for TextAsBinary<S> {
-    fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.inner).poll_read(context, buf))?;
         self.position = self.position.pass(&mut buf.filled_mut()[before..]);
@@ -90,7 +119,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for TextAsBinary<S> {
 }
 
 impl<S: AsyncWrite + Unpin> AsyncWrite for TextAsBinary<S> {
-    fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.inner).poll_write(context, bytes)
     }
 
@@ -123,7 +156,13 @@ mod tests {
         let payloads = [0, 1, 125, 126, 400, 70_000].map(|length| vec![0x81; length]);
         let stream = |text: u8| -> Vec<u8> {
             let frames = payloads.iter().flat_map(|payload| {
-                [frame(0x80 | text, payload), frame(text, payload), frame(0x80, payload), frame(0x89, b"ping")].concat()
+                [
+                    frame(0x80 | text, payload),
+                    frame(text, payload),
+                    frame(0x80, payload),
+                    frame(0x89, b"ping"),
+                ]
+                .concat()
             });
             frames.collect()
         };

@@ -21,7 +21,9 @@ use crate::upstream::RequestAttributes;
 
 /// Builds the route for goim's clients.
 pub(crate) fn router(goim: Arc<Goim>) -> Router {
-    Router::new().route(GOIM_PATH, get(upgrade)).with_state(goim)
+    Router::new()
+        .route(GOIM_PATH, get(upgrade))
+        .with_state(goim)
 }
 
 async fn upgrade(State(goim): State<Arc<Goim>>, mut request: Request) -> Response<Body> {
@@ -51,7 +53,10 @@ async fn upgrade(State(goim): State<Arc<Goim>>, mut request: Request) -> Respons
 
 /// Makes all checks before the upgrade. The response selects no subprotocol, whatever the client
 /// offers.
-fn admit(driver: &Driver, request: &Request) -> Result<(Box<Arrival<RequestAttributes>>, Response<Body>), Refusal> {
+fn admit(
+    driver: &Driver,
+    request: &Request,
+) -> Result<(Box<Arrival<RequestAttributes>>, Response<Body>), Refusal> {
     let headers = request.headers();
     let key = handshake_key(headers)?;
     driver.entrance.check_origin(headers)?;
@@ -60,5 +65,14 @@ fn admit(driver: &Driver, request: &Request) -> Result<(Box<Arrival<RequestAttri
     let trace = driver.trace_of(headers);
     let attributes = RequestAttributes::of(headers, remote.clone(), trace.clone());
     let deadline = Deadline::after(driver.limits().connect_timeout);
-    Ok((Box::new(Arrival { permit, remote, deadline, trace, request: attributes }), switching(&key, None)))
+    Ok((
+        Box::new(Arrival {
+            permit,
+            remote,
+            deadline,
+            trace,
+            request: attributes,
+        }),
+        switching(&key, None),
+    ))
 }

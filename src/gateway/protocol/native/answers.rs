@@ -36,15 +36,24 @@ pub(super) struct AnswerFrame<'a> {
 /// Limits of the socket of a known client that takes calls. One large answer then ends only its
 /// own call.
 pub(super) fn socket_limits(limits: &ClientLimits) -> ClientLimits {
-    let frame_bytes_max = limits.frame_bytes_max.saturating_mul(OVERSIZE_FACTOR).min(OVERSIZE_BYTES_MAX);
-    ClientLimits { frame_bytes_max, ..limits.clone() }
+    let frame_bytes_max = limits
+        .frame_bytes_max
+        .saturating_mul(OVERSIZE_FACTOR)
+        .min(OVERSIZE_BYTES_MAX);
+    ClientLimits {
+        frame_bytes_max,
+        ..limits.clone()
+    }
 }
 
 impl<'a> AnswerFrame<'a> {
     /// Parses a frame; `None` if it is no answer.
     pub(super) fn read(text: &'a str) -> Option<Self> {
         let may_be_one = text.contains("answer") && text.trim_ascii_start().starts_with('{');
-        may_be_one.then(|| serde_json::from_str::<Self>(text))?.ok().filter(|frame| frame.kind == "answer")
+        may_be_one
+            .then(|| serde_json::from_str::<Self>(text))?
+            .ok()
+            .filter(|frame| frame.kind == "answer")
     }
 
     pub(super) fn answer(&self) -> CallAnswer {
@@ -60,10 +69,15 @@ impl<'a> AnswerFrame<'a> {
     ) -> Option<ServerFrame> {
         let re = self.re.filter(|re| re.get().len() <= ID_BYTES_MAX);
         let Some(id) = re.and_then(|re| serde_json::from_str::<String>(re.get()).ok()) else {
-            return Some(json_frames::error(None, "bad_request", "an answer has the \"id\" of its call as \"re\""));
+            return Some(json_frames::error(
+                None,
+                "bad_request",
+                "an answer has the \"id\" of its call as \"re\"",
+            ));
         };
         let bytes_max = limits.frame_bytes_max;
-        let excess = (bytes > bytes_max).then(|| format!("the answer has {bytes} bytes; at most {bytes_max}"));
+        let excess = (bytes > bytes_max)
+            .then(|| format!("the answer has {bytes} bytes; at most {bytes_max}"));
         let answer = match &excess {
             Some(why) => CallAnswer::error("too_large", why, None),
             None => self.answer(),

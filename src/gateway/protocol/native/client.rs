@@ -60,7 +60,10 @@ struct NativeClient<'a> {
 }
 
 /// Serves one client until its socket is closed.
-#[expect(clippy::manual_async_fn, reason = "the arguments of an `async fn` take up memory twice")]
+#[expect(
+    clippy::manual_async_fn,
+    reason = "the arguments of an `async fn` take up memory twice"
+)]
 pub(super) fn serve(
     native: Arc<Native>,
     mut socket: impl Transport,
@@ -91,25 +94,44 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         newcomer: &mut Newcomer<'_, T>,
         request: OpeningRequest,
     ) -> Step<(Handle, Vec<Arc<str>>)> {
-        let (Native { driver, authenticator, .. }, OpeningRequest { attributes, connect }) = (self.native, request);
+        let (
+            Native {
+                driver,
+                authenticator,
+                ..
+            },
+            OpeningRequest {
+                attributes,
+                connect,
+            },
+        ) = (self.native, request);
         let connect = match connect.is_identified() {
             true => connect,
-            false => introduce(&driver.peers.settings, newcomer).await?.with(connect),
+            false => introduce(&driver.peers.settings, newcomer)
+                .await?
+                .with(connect),
         };
-        let authenticated = credentials::authenticate(authenticator, connect, attributes.as_deref()).await;
-        let mut connect = authenticated
-            .map_err(|denied| DisconnectCause::Closed(credentials::rejection(driver.metrics(), &denied)))?;
+        let authenticated =
+            credentials::authenticate(authenticator, connect, attributes.as_deref()).await;
+        let mut connect = authenticated.map_err(|denied| {
+            DisconnectCause::Closed(credentials::rejection(driver.metrics(), &denied))
+        })?;
         let who = identify(&connect, newcomer.remote.take()).map_err(DisconnectCause::Closed)?;
-        let mut handle = driver.handle_of(who, connect.grant.as_deref()).with_heartbeat(connect.options.heartbeat_ms);
+        let mut handle = driver
+            .handle_of(who, connect.grant.as_deref())
+            .with_heartbeat(connect.options.heartbeat_ms);
         let liveness = match newcomer.socket.return_path() {
             ReturnPath::Socket => Liveness::Pinged,
             ReturnPath::Posts => Liveness::Posting,
-            ReturnPath::Absent => Liveness::one_way(random::jittered(driver.limits().one_way_lifetime, 0.1)),
+            ReturnPath::Absent => {
+                Liveness::one_way(random::jittered(driver.limits().one_way_lifetime, 0.1))
+            }
         };
         handle = handle.speaking(ClientKind::Native, liveness);
         self.is_one_way = handle.is_one_way();
         handle = handle.taking_calls(connect.options.calls && !self.is_one_way);
-        (self.is_returning, self.wants_topic_events) = (connect.resume.is_some(), connect.options.topic_events);
+        (self.is_returning, self.wants_topic_events) =
+            (connect.resume.is_some(), connect.options.topic_events);
         if let Some(from) = &connect.resume {
             let policy = handle.policy(driver.peers.settings.policy);
             match resume::look(&driver.peers, from, &handle.client.user, policy).await {
@@ -121,7 +143,9 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         }
         let past = match &mut self.resumed {
             Some(earlier) => Past::of(earlier),
-            None if self.is_returning || connect.options.recovery.returning == Some(true) => Past::Unknown,
+            None if self.is_returning || connect.options.recovery.returning == Some(true) => {
+                Past::Unknown
+            }
             None => Past::Nothing,
         };
         for (topic, decision) in self.resumed.iter().flat_map(|earlier| &earlier.decisions) {
@@ -132,27 +156,53 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             handle.await_resumption();
             topics = subscribe::restore_topics(&handle, topics, earlier);
         }
-        connect.options.recovery.drop_refused(&connect.topics, &topics);
+        connect
+            .options
+            .recovery
+            .drop_refused(&connect.topics, &topics);
         if past.exceeds(&topics) {
             handle.record_unknown_topics();
         }
         if let Some(id) = newcomer.socket.event_id() {
-            event_source::restore_positions(id, driver.replica(), (&handle, &topics), &mut connect.options.recovery);
+            event_source::restore_positions(
+                id,
+                driver.replica(),
+                (&handle, &topics),
+                &mut connect.options.recovery,
+            );
         }
         if connect.options.recovery.is_on() {
             self.has_streams = true;
             let (request, id) = (&connect.options.recovery, newcomer.socket.event_id());
-            recovery::begin(&driver.peers.streams, &handle, request, (&topics, &past), id).await;
+            recovery::begin(
+                &driver.peers.streams,
+                &handle,
+                request,
+                (&topics, &past),
+                id,
+            )
+            .await;
         }
         Ok((handle, topics))
     }
 
     /// For a client that resumes, also fetches the messages that it missed; they are sent next.
-    async fn announce(&mut self, handle: &Arc<Handle>, notice: GrantNotice, frames: &mut Frames) -> Step {
-        let (peers, seq) = (&self.native.driver.peers, self.resumed.as_ref().map(|earlier| earlier.seq));
+    async fn announce(
+        &mut self,
+        handle: &Arc<Handle>,
+        notice: GrantNotice,
+        frames: &mut Frames,
+    ) -> Step {
+        let (peers, seq) = (
+            &self.native.driver.peers,
+            self.resumed.as_ref().map(|earlier| earlier.seq),
+        );
         let continuity = match self.resumed.take() {
             Some(earlier) => resume_here(peers, handle, *earlier, notice.grant).await,
-            None => Continuity { resumed: false, missed: self.is_returning },
+            None => Continuity {
+                resumed: false,
+                missed: self.is_returning,
+            },
         };
         if seq.is_some() && !continuity.resumed {
             handle.record_unknown_topics();
@@ -161,11 +211,18 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         self.publisher.take_if(|_| notice.is_welcome());
         frames.text(&json_frames::announce(peers, handle, notice, continuity));
         if T::READS_LABELS && notice.is_welcome() {
-            frames.label(FrameLabel::Token(resume::token_for(peers, handle).unwrap_or_default().into()));
-            frames.label(FrameLabel::Seq(seq.filter(|_| continuity.resumed).unwrap_or(0)));
+            frames.label(FrameLabel::Token(
+                resume::token_for(peers, handle).unwrap_or_default().into(),
+            ));
+            frames.label(FrameLabel::Seq(
+                seq.filter(|_| continuity.resumed).unwrap_or(0),
+            ));
         }
         if self.wants_topic_events && self.is_returning && notice.is_welcome() {
-            for changes in subscribe::standing_decisions(peers, handle).iter().filter(|of| !of.topics.is_empty()) {
+            for changes in subscribe::standing_decisions(peers, handle)
+                .iter()
+                .filter(|of| !of.topics.is_empty())
+            {
                 frames.text(&json_frames::topic_changes(changes));
             }
         }
@@ -177,14 +234,20 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         if T::READS_LABELS && !push.is_call {
             frames.label(FrameLabel::Seq(push.seq));
             if let Some((topic, link)) = push.tail.stored() {
-                frames.label(FrameLabel::Position(StreamKey::of(topic), Some(link.position)));
+                frames.label(FrameLabel::Position(
+                    StreamKey::of(topic),
+                    Some(link.position),
+                ));
             }
         }
         is_wanted
     }
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
-        burst.replies.drain(..).for_each(|reply| add_reply::<T>(frames, reply, self.wants_topic_events));
+        burst
+            .replies
+            .drain(..)
+            .for_each(|reply| add_reply::<T>(frames, reply, self.wants_topic_events));
         frames.append(burst.frames.take());
         if burst.pings.frame {
             self.are_rules_due = true;
@@ -206,16 +269,19 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         connection: &mut Connection<'_, T>,
         message: ClientMessage,
     ) -> impl Future<Output = Step> + Send {
-        let request =
-            text_of(message, self.native.driver.limits()).and_then(|text| read(self.native, connection, &text));
+        let request = text_of(message, self.native.driver.limits())
+            .and_then(|text| read(self.native, connection, &text));
         match request.transpose() {
             None => {}
             Some(Ok(ClientRequest::Pong)) => connection.handle.ponged(),
             Some(Ok(ClientRequest::Ack(ack))) => connection.handle.acked(&ack),
             // The other frames are rarer.
             Some(request) => {
-                self.has_streams |= matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start);
-                return Either::Left(Box::pin(async move { self.answer(connection, request?).await }));
+                self.has_streams |=
+                    matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start);
+                return Either::Left(Box::pin(
+                    async move { self.answer(connection, request?).await },
+                ));
             }
         }
         Either::Right(ready(Ok(())))
@@ -238,7 +304,9 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             return Ok(());
         }
         let mut frames = T::frames();
-        notices.iter().for_each(|notice| add_stream_notice::<T>(&mut frames, notice));
+        notices
+            .iter()
+            .for_each(|notice| add_stream_notice::<T>(&mut frames, notice));
         connection.write(frames).await
     }
 
@@ -249,7 +317,10 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             DisconnectCause::Closed(close_reason) => {
                 if !close_reason.is_goodbye_sent() {
                     frames.text(&json_frames::goodbye(close_reason).to_json());
-                    frames.label(FrameLabel::Goodbye(close_reason.number(), close_reason.after));
+                    frames.label(FrameLabel::Goodbye(
+                        close_reason.number(),
+                        close_reason.after,
+                    ));
                 }
                 if !self.is_one_way {
                     frames.close(close_reason.number(), close_reason.close_text());
@@ -257,12 +328,24 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             }
             DisconnectCause::Broken(violation) => {
                 let (word, why) = match violation {
-                    ProtocolViolation::Protocol => ("protocol_error", "the client violated the WebSocket protocol"),
-                    ProtocolViolation::Utf8 => ("invalid_utf8", "a text message is not valid UTF-8"),
+                    ProtocolViolation::Protocol => (
+                        "protocol_error",
+                        "the client violated the WebSocket protocol",
+                    ),
+                    ProtocolViolation::Utf8 => {
+                        ("invalid_utf8", "a text message is not valid UTF-8")
+                    }
                 };
-                let (code, reason, message) = (*violation as u16, word.to_owned(), Some(why.to_owned()));
-                let goodbye =
-                    ServerFrame::Goodbye { code, reason, message, reconnect: false, after_ms: 0, redirect: None };
+                let (code, reason, message) =
+                    (*violation as u16, word.to_owned(), Some(why.to_owned()));
+                let goodbye = ServerFrame::Goodbye {
+                    code,
+                    reason,
+                    message,
+                    reconnect: false,
+                    after_ms: 0,
+                    redirect: None,
+                };
                 frames.text(&goodbye.to_json());
                 frames.close(code, word);
             }
@@ -272,7 +355,11 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 }
 
 /// Parses a frame. An answer to a call takes effect here, and is a request only if it is refused.
-fn read<T>(native: &Native, connection: &mut Connection<'_, T>, text: &str) -> Step<Option<ClientRequest>> {
+fn read<T>(
+    native: &Native,
+    connection: &mut Connection<'_, T>,
+    text: &str,
+) -> Step<Option<ClientRequest>> {
     let (limits, metrics) = (native.driver.limits(), native.driver.metrics());
     if let Some(answer) = AnswerFrame::read(text) {
         let refusal = answer.take(text.len(), connection, (limits, metrics));
@@ -288,7 +375,10 @@ fn read<T>(native: &Native, connection: &mut Connection<'_, T>, text: &str) -> S
 fn add_stream_notice<T: Transport>(frames: &mut Frames, notice: &StreamNotice) {
     frames.text(&recovery::frame(notice));
     if T::READS_LABELS {
-        frames.label(FrameLabel::Position(StreamKey::of(notice.topic.as_deref()), notice.position));
+        frames.label(FrameLabel::Position(
+            StreamKey::of(notice.topic.as_deref()),
+            notice.position,
+        ));
     }
 }
 
@@ -299,12 +389,21 @@ async fn resume_here(
     mut earlier: ResumableClient,
     grant: ConnectionGrant,
 ) -> Continuity {
-    let (seen, known) = (std::mem::take(&mut earlier.seen), std::mem::take(&mut earlier.decisions));
-    let to = ConnectionId { epoch: grant.epoch, serial: handle.serial() };
+    let (seen, known) = (
+        std::mem::take(&mut earlier.seen),
+        std::mem::take(&mut earlier.decisions),
+    );
+    let to = ConnectionId {
+        epoch: grant.epoch,
+        serial: handle.serial(),
+    };
     if !earlier.topics.is_empty() {
-        peers.table.change_profile(to.serial, |profile| profile.replaces = Some(earlier.connection()));
+        peers.table.change_profile(to.serial, |profile| {
+            profile.replaces = Some(earlier.connection())
+        });
     }
-    let (start, missed, state) = resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
+    let (start, missed, state) =
+        resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
     let resumed = missed.complete;
     match start {
         Ok(_) => peers.common.metrics.resumed(),
@@ -320,12 +419,19 @@ async fn resume_here(
             None => handle.reply(Reply::Refusal(None, SubscriptionError::too_much_presence())),
         }
     }
-    Continuity { resumed, missed: state.has_missed || lacks_pushes }
+    Continuity {
+        resumed,
+        missed: state.has_missed || lacks_pushes,
+    }
 }
 
 impl NativeClient<'_> {
     /// Handles a request, and writes its answer unless that follows later.
-    async fn answer<T: Transport>(&mut self, connection: &mut Connection<'_, T>, request: ClientRequest) -> Step {
+    async fn answer<T: Transport>(
+        &mut self,
+        connection: &mut Connection<'_, T>,
+        request: ClientRequest,
+    ) -> Step {
         let (native, driver, handle) = (self.native, &self.native.driver, &connection.handle);
         let mut frames = T::frames();
         let answer = match request {
@@ -335,26 +441,41 @@ impl NativeClient<'_> {
                 let ended = (T::READS_LABELS && !request.begins).then(|| request.topics.clone());
                 let answer = subscribe::take(native, handle, request).await;
                 if !matches!(answer, Some(ServerFrame::Error { .. })) {
-                    ended.iter().flatten().for_each(|topic| forget_position(&mut frames, topic));
+                    ended
+                        .iter()
+                        .flatten()
+                        .for_each(|topic| forget_position(&mut frames, topic));
                 }
                 answer
             }
-            ClientRequest::Follow(request) => follow::take(&native.following, driver.replica(), handle, request),
+            ClientRequest::Follow(request) => {
+                follow::take(&native.following, driver.replica(), handle, request)
+            }
             ClientRequest::Send(sent) => upstream::take(driver.upstream.as_ref(), handle, *sent),
             ClientRequest::Publish(request) => {
-                let publisher = self.publisher.get_or_insert_with(|| Box::new(Publisher::new(native, handle)));
+                let publisher = self
+                    .publisher
+                    .get_or_insert_with(|| Box::new(Publisher::new(native, handle)));
                 publisher.take(native, handle, *request)
             }
             ClientRequest::Status(request) => presence_data::set_status(native, handle, request),
             ClientRequest::Refresh(refresh) => {
-                credentials::refresh(native, handle, *refresh).await.iter().for_each(|of| frames.text(&of.to_json()));
+                credentials::refresh(native, handle, *refresh)
+                    .await
+                    .iter()
+                    .for_each(|of| frames.text(&of.to_json()));
                 None
             }
             ClientRequest::Garbage(why) => {
-                return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
+                return Err(DisconnectCause::Closed(CloseReason::because(
+                    CloseCode::BadProtocol,
+                    why,
+                )));
             }
         };
-        answer.into_iter().for_each(|answer| frames.text(&answer.to_json()));
+        answer
+            .into_iter()
+            .for_each(|answer| frames.text(&answer.to_json()));
         connection.write(frames).await
     }
 }
@@ -369,7 +490,10 @@ fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events
         && T::READS_LABELS
         && !changes.begins
     {
-        changes.topics.iter().for_each(|topic| forget_position(frames, scope::bare(topic)));
+        changes
+            .topics
+            .iter()
+            .for_each(|topic| forget_position(frames, scope::bare(topic)));
     }
     let frame = match reply {
         Reply::Subscribed(re, revision, _) => answer_frame(re, Ok(revision)),
@@ -380,10 +504,20 @@ fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events
         Reply::Notice(Notice::Frame(text)) => return frames.text(&text),
         Reply::Notice(Notice::Presence(state)) => return frames.text(state.text()),
         Reply::Notice(Notice::Users(users)) => {
-            let UserChanges { online, offline, revision } = Arc::unwrap_or_clone(users);
-            Some(ServerFrame::Users { online, offline, revision })
+            let UserChanges {
+                online,
+                offline,
+                revision,
+            } = Arc::unwrap_or_clone(users);
+            Some(ServerFrame::Users {
+                online,
+                offline,
+                revision,
+            })
         }
         Reply::Notice(Notice::Channel(_) | Notice::Topics(_)) => None,
     };
-    frame.into_iter().for_each(|frame| frames.text(&frame.to_json()));
+    frame
+        .into_iter()
+        .for_each(|frame| frames.text(&frame.to_json()));
 }

@@ -28,17 +28,30 @@ const BEARER_SCHEME: &str = "bearer ";
 /// Returns the token in the headers of an upgrade request. It takes precedence over a token in the
 /// query.
 pub(super) fn bearer<'a>(headers: &'a HeaderMap, protocols: &[&'a str]) -> Option<&'a str> {
-    let values = headers.get_all(header::AUTHORIZATION).iter().filter_map(|value| value.to_str().ok());
+    let values = headers
+        .get_all(header::AUTHORIZATION)
+        .iter()
+        .filter_map(|value| value.to_str().ok());
     let of_header = values.filter_map(|value| {
         let (scheme, token) = value.split_at_checked(BEARER_SCHEME.len())?;
-        scheme.eq_ignore_ascii_case(BEARER_SCHEME).then_some(token.trim())
+        scheme
+            .eq_ignore_ascii_case(BEARER_SCHEME)
+            .then_some(token.trim())
     });
-    of_header.chain(protocols.iter().filter_map(|protocol| protocol.strip_prefix(BEARER_PROTOCOL))).next()
+    of_header
+        .chain(
+            protocols
+                .iter()
+                .filter_map(|protocol| protocol.strip_prefix(BEARER_PROTOCOL)),
+        )
+        .next()
 }
 
 /// Whether one of the subprotocols carries a token.
 pub(super) fn has_bearer(protocols: &[&str]) -> bool {
-    protocols.iter().any(|protocol| protocol.starts_with(BEARER_PROTOCOL))
+    protocols
+        .iter()
+        .any(|protocol| protocol.starts_with(BEARER_PROTOCOL))
 }
 
 /// Authenticates a client, unless that is done already, and adds the granted permissions to its
@@ -62,17 +75,30 @@ pub(super) async fn authenticate(
                 topics: &connect.topics,
                 ..ClientClaims::default()
             };
-            let grant = admission.ask(&claimed, attributes.unwrap_or(&RequestAttributes::default())).await?;
+            let grant = admission
+                .ask(
+                    &claimed,
+                    attributes.unwrap_or(&RequestAttributes::default()),
+                )
+                .await?;
             connect.app = authenticator.find_app(grant.app.as_deref()).await?;
             grant
         }
         (None, Some(tokens), Some(token)) => {
             let grant = tokens.verify(token).await?;
             connect.app = authenticator.find_app(grant.app.as_deref()).await?;
-            if is_revoked(&authenticator.replica, &connect.stored(&grant.user), grant.issued_ms) {
+            if is_revoked(
+                &authenticator.replica,
+                &connect.stored(&grant.user),
+                grant.issued_ms,
+            ) {
                 return Err(TokenError::Revoked.into());
             }
-            if connect.user.as_deref().is_some_and(|user| user != &*grant.user) {
+            if connect
+                .user
+                .as_deref()
+                .is_some_and(|user| user != &*grant.user)
+            {
                 return Err(TokenError::OtherUser.into());
             }
             grant
@@ -87,9 +113,15 @@ pub(super) async fn authenticate(
         }
     };
     connect.user = Some(grant.user.to_string());
-    connect.device = grant.device.as_deref().map(str::to_owned).or(connect.device);
+    connect.device = grant
+        .device
+        .as_deref()
+        .map(str::to_owned)
+        .or(connect.device);
     connect.meta = grant.meta.as_deref().map(str::to_owned).or(connect.meta);
-    connect.topics.extend(grant.rights.topics.iter().map(ToString::to_string));
+    connect
+        .topics
+        .extend(grant.rights.topics.iter().map(ToString::to_string));
     connect.grant = Some(Box::new(grant));
     Ok(connect)
 }
@@ -97,7 +129,11 @@ pub(super) async fn authenticate(
 /// Close reason for a client that was rejected after its upgrade.
 pub(super) fn rejection(metrics: &GatewayMetrics, denied: &AdmissionError) -> CloseReason {
     metrics.auth_failed(denied.reason);
-    let code = if denied.kind == AdmissionErrorKind::ForNow { CloseCode::Overloaded } else { CloseCode::Unauthorized };
+    let code = if denied.kind == AdmissionErrorKind::ForNow {
+        CloseCode::Overloaded
+    } else {
+        CloseCode::Unauthorized
+    };
     CloseReason::because(code, denied.to_string())
 }
 
@@ -110,7 +146,8 @@ pub(super) struct RefreshRequest {
 
 impl PartialEq for RefreshRequest {
     fn eq(&self, other: &Self) -> bool {
-        self.token == other.token && self.id.as_deref().map(RawValue::get) == other.id.as_deref().map(RawValue::get)
+        self.token == other.token
+            && self.id.as_deref().map(RawValue::get) == other.id.as_deref().map(RawValue::get)
     }
 }
 
@@ -124,7 +161,13 @@ async fn check(
 ) -> Result<Grant, AdmissionError> {
     let grant = match (&authenticator.admission, &authenticator.tokens, token) {
         (Some(admission), ..) => {
-            let id = |bound: ConnectionGrant| ConnectionId { epoch: bound.epoch, serial: handle.serial() }.to_string();
+            let id = |bound: ConnectionGrant| {
+                ConnectionId {
+                    epoch: bound.epoch,
+                    serial: handle.serial(),
+                }
+                .to_string()
+            };
             let who = &handle.client;
             let claimed = ClientClaims {
                 token,
@@ -135,7 +178,9 @@ async fn check(
                 connection: handle.grant().map(id),
                 foreign: None,
             };
-            admission.ask(&claimed, &RequestAttributes::of_connected(handle)).await?
+            admission
+                .ask(&claimed, &RequestAttributes::of_connected(handle))
+                .await?
         }
         (None, Some(tokens), Some(token)) => tokens.verify(token).await?,
         (None, Some(_), None) => return Err(TokenError::Missing.into()),
@@ -143,10 +188,16 @@ async fn check(
     };
     let app = authenticator.known_app(grant.app.as_deref())?;
     let user = scope::stored(app.as_ref().map(|app| &*app.id), &grant.user);
-    if authenticator.admission.is_none() && is_revoked(&authenticator.replica, &user, grant.issued_ms) {
+    if authenticator.admission.is_none()
+        && is_revoked(&authenticator.replica, &user, grant.issued_ms)
+    {
         return Err(TokenError::Revoked.into());
     }
-    if user == handle.client.user { Ok(grant) } else { Err(TokenError::OtherUser.into()) }
+    if user == handle.client.user {
+        Ok(grant)
+    } else {
+        Err(TokenError::OtherUser.into())
+    }
 }
 
 /// Like [`check`], and counts a refusal. `None` if the connection is closed meanwhile.
@@ -168,17 +219,34 @@ pub(super) async fn check_while_open(
 
 /// Error frame for credentials that were refused.
 pub(super) fn refusal(id: Option<&RawValue>, denied: &AdmissionError) -> ServerFrame {
-    let code = if denied.kind == AdmissionErrorKind::Forbidden { "forbidden" } else { "unauthorized" };
-    json_frames::refusal(id, code, denied.to_string(), denied.kind == AdmissionErrorKind::ForNow)
+    let code = if denied.kind == AdmissionErrorKind::Forbidden {
+        "forbidden"
+    } else {
+        "unauthorized"
+    };
+    json_frames::refusal(
+        id,
+        code,
+        denied.to_string(),
+        denied.kind == AdmissionErrorKind::ForNow,
+    )
 }
 
 /// Replaces the token of a client by a newer one of the same user. Returns no answer if the request
 /// succeeded and has no id, or if the connection is closed meanwhile. An error about the `meta` of
 /// the token may follow the answer.
-pub(super) async fn refresh(native: &Native, handle: &Handle, refresh: RefreshRequest) -> Vec<ServerFrame> {
+pub(super) async fn refresh(
+    native: &Native,
+    handle: &Handle,
+    refresh: RefreshRequest,
+) -> Vec<ServerFrame> {
     let (RefreshRequest { id, token }, authenticator) = (refresh, &native.authenticator);
     if token.is_none() && authenticator.admission.is_none() {
-        return vec![json_frames::error(id.as_deref(), "bad_request", "a refresh brings a token")];
+        return vec![json_frames::error(
+            id.as_deref(),
+            "bad_request",
+            "a refresh brings a token",
+        )];
     }
     let grant = match check_while_open(authenticator, handle, token.as_deref(), &[]).await {
         Some(Ok(grant)) => grant,
@@ -190,7 +258,10 @@ pub(super) async fn refresh(native: &Native, handle: &Handle, refresh: RefreshRe
         Some(meta) => presence_data::take_meta(native, handle, meta).await,
         None => None,
     };
-    let ok =
-        |id| ServerFrame::Ok { re: Box::new(RawValueEq(id)), revision: authenticator.replica.revision(), data: None };
+    let ok = |id| ServerFrame::Ok {
+        re: Box::new(RawValueEq(id)),
+        revision: authenticator.replica.revision(),
+        data: None,
+    };
     id.map(ok).into_iter().chain(failure).collect()
 }

@@ -49,13 +49,21 @@ struct StreamOptions {
 
 impl StreamOptions {
     fn read(request: &Request, last_id: Option<&str>) -> Self {
-        let pairs =
-            Query::<Vec<(String, String)>>::try_from_uri(request.uri()).map(|pairs| pairs.0).unwrap_or_default();
-        let value = |name| pairs.iter().rfind(|(key, value)| key == name && !value.is_empty()).map(|pair| &*pair.1);
+        let pairs = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
+            .map(|pairs| pairs.0)
+            .unwrap_or_default();
+        let value = |name| {
+            pairs
+                .iter()
+                .rfind(|(key, value)| key == name && !value.is_empty())
+                .map(|pair| &*pair.1)
+        };
         Self {
             posts: value("post").is_some_and(is_on),
             writes_ids: value("ids").is_none_or(is_on),
-            last_id: last_id.or_else(|| value("last_event_id")).map(EventId::read),
+            last_id: last_id
+                .or_else(|| value("last_event_id"))
+                .map(EventId::read),
         }
     }
 }
@@ -78,7 +86,10 @@ pub(super) async fn answer(native: &Arc<Native>, request: Request) -> Response<B
         Method::POST => posts::answer(&native.driver.peers, request.into_body()).await,
         Method::OPTIONS => preflight(request.headers()),
         _ => {
-            let (status, why) = (StatusCode::METHOD_NOT_ALLOWED, "GET opens an event stream, and POST sends frames");
+            let (status, why) = (
+                StatusCode::METHOD_NOT_ALLOWED,
+                "GET opens an event stream, and POST sends frames",
+            );
             let refusal = Refusal::new(status, ErrorCode::MethodNotAllowed, why, "bad_request");
             ([(header::ALLOW, METHODS)], refusal.response()).into_response()
         }
@@ -87,8 +98,14 @@ pub(super) async fn answer(native: &Arc<Native>, request: Request) -> Response<B
     headers.insert(header::VARY, HeaderValue::from_static("Origin"));
     if let Some(origin) = origin {
         headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
-        headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
-        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After"));
+        headers.insert(
+            header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
+            HeaderValue::from_static("true"),
+        );
+        headers.insert(
+            header::ACCESS_CONTROL_EXPOSE_HEADERS,
+            HeaderValue::from_static("Retry-After"),
+        );
     }
     response
 }
@@ -96,7 +113,10 @@ pub(super) async fn answer(native: &Arc<Native>, request: Request) -> Response<B
 fn preflight(request: &HeaderMap) -> Response<Body> {
     let mut headers = HeaderMap::new();
     headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
-    headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("7200"));
+    headers.insert(
+        header::ACCESS_CONTROL_MAX_AGE,
+        HeaderValue::from_static("7200"),
+    );
     if let Some(names) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
         headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
     }
@@ -106,23 +126,43 @@ fn preflight(request: &HeaderMap) -> Response<Body> {
 /// Answers `GET`. `EventSource` stops for good at any status but 200, so a temporary refusal is a
 /// stream with a `goodbye`, unless a proxy asks for the status with [`FAILOVER`].
 async fn open(native: &Arc<Native>, request: Request) -> Response<Body> {
-    let last_id = request.headers().get("last-event-id").filter(|id| !id.is_empty());
+    let last_id = request
+        .headers()
+        .get("last-event-id")
+        .filter(|id| !id.is_empty());
     let last_id = last_id.map(|id| String::from_utf8_lossy(id.as_bytes()));
-    if last_id.as_ref().is_some_and(|id| id.starts_with(FINAL_PREFIX)) {
+    if last_id
+        .as_ref()
+        .is_some_and(|id| id.starts_with(FINAL_PREFIX))
+    {
         // A cache would answer a new page with this status, too.
-        return (StatusCode::NO_CONTENT, [(header::CACHE_CONTROL, "no-store")]).into_response();
+        return (
+            StatusCode::NO_CONTENT,
+            [(header::CACHE_CONTROL, "no-store")],
+        )
+            .into_response();
     }
     let options = StreamOptions::read(&request, last_id.as_deref());
     let repeated_id = options.last_id.clone().filter(|_| options.writes_ids);
-    let fails_over = request.headers().get(FAILOVER).is_some_and(|value| value.to_str().is_ok_and(is_on));
+    let fails_over = request
+        .headers()
+        .get(FAILOVER)
+        .is_some_and(|value| value.to_str().is_ok_and(is_on));
     let refusal = match admit(native, request, options).await {
         Ok(response) => return (STREAM_HEADERS, response).into_response(),
         Err(refusal) => refusal,
     };
     native.driver.metrics().turned_away(refusal.result);
     let is_draining = native.driver.table().draining.is_draining();
-    let retry = if is_draining { sse::retry_elsewhere_delay() } else { sse::retry_delay() };
-    match refusal.goodbye(retry).filter(|_| !(fails_over && refusal.is_unavailable())) {
+    let retry = if is_draining {
+        sse::retry_elsewhere_delay()
+    } else {
+        sse::retry_delay()
+    };
+    match refusal
+        .goodbye(retry)
+        .filter(|_| !(fails_over && refusal.is_unavailable()))
+    {
         Some(goodbye) => {
             let stream = sse::opening(retry, repeated_id.as_ref(), Some(&goodbye.to_json()));
             (STREAM_HEADERS, [(header::CONNECTION, "close")], stream).into_response()
@@ -131,8 +171,19 @@ async fn open(native: &Arc<Native>, request: Request) -> Response<Body> {
     }
 }
 
-async fn admit(native: &Arc<Native>, request: Request, options: StreamOptions) -> Result<Response<Body>, Refusal> {
-    let (StreamOptions { posts, writes_ids, last_id }, driver) = (options, &native.driver);
+async fn admit(
+    native: &Arc<Native>,
+    request: Request,
+    options: StreamOptions,
+) -> Result<Response<Body>, Refusal> {
+    let (
+        StreamOptions {
+            posts,
+            writes_ids,
+            last_id,
+        },
+        driver,
+    ) = (options, &native.driver);
     driver.entrance.await_lease().await;
     let mut arrival = opening::admit(native, &request, UpgradeQuery::of(&request, &[])?)?;
     let connect = &mut arrival.request.connect;
@@ -142,19 +193,42 @@ async fn admit(native: &Arc<Native>, request: Request, options: StreamOptions) -
     if connect.is_identified() || !posts {
         opening::authenticate(native, &mut arrival.request).await?;
     }
-    let (mailbox, settings) = (posts.then(|| driver.peers.mailboxes.open()), &driver.peers.settings);
+    let (mailbox, settings) = (
+        posts.then(|| driver.peers.mailboxes.open()),
+        &driver.peers.settings,
+    );
     let opened = mailbox.as_ref().map(|mailbox| {
-        let (secret, bytes_max) = (mailbox.secret(&settings.id), mailbox::frame_bytes_max(&settings.clients));
+        let (secret, bytes_max) = (
+            mailbox.secret(&settings.id),
+            mailbox::frame_bytes_max(&settings.clients),
+        );
         format!(r#"{{"type":"opened","secret":"{secret}","frame_bytes_max":{bytes_max}}}"#)
     });
-    let start = sse::opening(sse::retry_delay(), last_id.as_ref().filter(|_| writes_ids), opened.as_deref());
-    let (native, coding, mut headers) = (Arc::clone(native), BodyCoding::of(request.version()), HeaderMap::new());
+    let start = sse::opening(
+        sse::retry_delay(),
+        last_id.as_ref().filter(|_| writes_ids),
+        opened.as_deref(),
+    );
+    let (native, coding, mut headers) = (
+        Arc::clone(native),
+        BodyCoding::of(request.version()),
+        HeaderMap::new(),
+    );
     let response = taking_over(coding.begin(&mut headers, &start), move |mut socket| {
         if !posts {
             socket.limit_unacknowledged(native.driver.limits().write_stall);
         }
-        let events = SseTransport::new(socket, coding, mailbox, last_id.unwrap_or_default(), writes_ids);
-        native.driver.tasks.run(client::serve(Arc::clone(&native), events, arrival));
+        let events = SseTransport::new(
+            socket,
+            coding,
+            mailbox,
+            last_id.unwrap_or_default(),
+            writes_ids,
+        );
+        native
+            .driver
+            .tasks
+            .run(client::serve(Arc::clone(&native), events, arrival));
     });
     Ok((headers, response).into_response())
 }
@@ -164,8 +238,12 @@ fn prefer(id: &EventId, connect: &mut ConnectRequest) {
     connect.resume = Some(id.resume_from());
     let recovery = &mut connect.options.recovery;
     recovery.returning = Some(true);
-    recovery.since.retain(|topic, _| topic.is_empty() || id.position(StreamKey::of(Some(topic))).is_none());
-    recovery.inbox_since.take_if(|_| id.position(StreamKey::INBOX).is_some());
+    recovery
+        .since
+        .retain(|topic, _| topic.is_empty() || id.position(StreamKey::of(Some(topic))).is_none());
+    recovery
+        .inbox_since
+        .take_if(|_| id.position(StreamKey::INBOX).is_some());
 }
 
 /// Starts the first streams of a client at the positions in its event id. The id keeps those of
@@ -177,14 +255,27 @@ pub(super) fn restore_positions(
     recovery: &mut RecoveryRequest,
 ) {
     let key_of = |topic: &str| StreamKey::of(Some(scope::bare(topic)));
-    let ended = handle.decisions().into_iter().filter(|(_, decision)| *decision == TopicDecision::Unsubscribed);
+    let ended = handle
+        .decisions()
+        .into_iter()
+        .filter(|(_, decision)| *decision == TopicDecision::Unsubscribed);
     ended.for_each(|(topic, _)| id.set_position(key_of(&topic), None));
     // A stream without a rule has had no position to lose.
-    let since = |key, kind, name| id.position(key).filter(|found| found.is_some() || view.stream(kind, name).is_some());
-    recovery.inbox_since = recovery.inbox_since.or(since(StreamKey::INBOX, StreamKind::Inbox, &*handle.client.user));
+    let since = |key, kind, name| {
+        id.position(key)
+            .filter(|found| found.is_some() || view.stream(kind, name).is_some())
+    };
+    recovery.inbox_since = recovery.inbox_since.or(since(
+        StreamKey::INBOX,
+        StreamKind::Inbox,
+        &*handle.client.user,
+    ));
     for topic in topics {
         if let Some(position) = since(key_of(topic), StreamKind::Topic, topic) {
-            recovery.since.entry(scope::bare(topic).to_owned()).or_insert(position);
+            recovery
+                .since
+                .entry(scope::bare(topic).to_owned())
+                .or_insert(position);
         }
     }
 }

@@ -28,21 +28,38 @@ pub(crate) fn take(
     request: FollowRequest,
 ) -> Option<ServerFrame> {
     let FollowRequest { id, users, begins } = request;
-    let refuse =
-        |code, why: String, temporary| Some(json_frames::refusal(id.as_ref().map(|id| &*id.0), code, why, temporary));
+    let refuse = |code, why: String, temporary| {
+        Some(json_frames::refusal(
+            id.as_ref().map(|id| &*id.0),
+            code,
+            why,
+            temporary,
+        ))
+    };
     if users.is_empty() {
-        return refuse("bad_request", String::from("the frame names no \"users\""), false);
+        return refuse(
+            "bad_request",
+            String::from("the frame names no \"users\""),
+            false,
+        );
     }
     if let Some(user) = users.iter().find(|user| !is_user(user)) {
         let user: String = user.chars().take(64).collect();
         return refuse(
             "bad_request",
-            format!("{user:?} is not a valid user: a user has 1 to 255 bytes without control characters"),
+            format!(
+                "{user:?} is not a valid user: a user has 1 to 255 bytes without control characters"
+            ),
             false,
         );
     }
-    if let Some(user) = users.iter().find(|user| begins && !handle.permissions.may_follow(user)) {
-        let why = format!("the token does not allow following {user:?}; its claim `follow` lists the allowed users");
+    if let Some(user) = users
+        .iter()
+        .find(|user| begins && !handle.permissions.may_follow(user))
+    {
+        let why = format!(
+            "the token does not allow following {user:?}; its claim `follow` lists the allowed users"
+        );
         return refuse("forbidden", why, false);
     }
     let app = scope::app_of(&handle.client.user);
@@ -50,7 +67,15 @@ pub(crate) fn take(
     if !begins {
         following.unfollow(handle.serial(), &users);
     } else if let Err(refused) = following.follow(handle.serial(), &users) {
-        return refuse("limit", refused.to_string(), refused == FollowError::Gateway);
+        return refuse(
+            "limit",
+            refused.to_string(),
+            refused == FollowError::Gateway,
+        );
     }
-    id.map(|re| ServerFrame::Ok { re: Box::new(re), revision: replica.revision(), data: None })
+    id.map(|re| ServerFrame::Ok {
+        re: Box::new(re),
+        revision: replica.revision(),
+        data: None,
+    })
 }

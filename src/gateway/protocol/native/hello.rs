@@ -21,7 +21,9 @@ pub(super) async fn introduce(
     settings: &Settings,
     newcomer: &mut Newcomer<'_, impl Transport>,
 ) -> Step<ConnectRequest> {
-    newcomer.send(&json_frames::hello(&settings.clients).to_json()).await?;
+    newcomer
+        .send(&json_frames::hello(&settings.clients).to_json())
+        .await?;
     loop {
         let text = text_of(newcomer.receive().await?, &settings.clients)?;
         let refusal = |id: Option<&RawValue>, why: &str| json_frames::error(id, "bad_request", why);
@@ -33,19 +35,31 @@ pub(super) async fn introduce(
             },
             None => match json_frames::read(&text) {
                 ClientRequest::Garbage(why) => {
-                    return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
+                    return Err(DisconnectCause::Closed(CloseReason::because(
+                        CloseCode::BadProtocol,
+                        why,
+                    )));
                 }
                 ClientRequest::Answer(answer) => *answer,
                 ClientRequest::Topics(request) => {
                     too_early(request.id, "send a connect frame first; it can name topics")
                 }
-                ClientRequest::Follow(request) => too_early(request.id, "send a connect frame before you follow users"),
-                ClientRequest::Send(sent) => too_early(sent.id, "send a connect frame before you send messages"),
-                ClientRequest::Publish(request) => too_early(request.id, "send a connect frame before you publish"),
-                ClientRequest::Status(request) => too_early(request.id, "send a connect frame before you set a status"),
-                ClientRequest::Refresh(refresh) => {
-                    refusal(refresh.id.as_deref(), "send a connect frame first; it can contain the token")
+                ClientRequest::Follow(request) => {
+                    too_early(request.id, "send a connect frame before you follow users")
                 }
+                ClientRequest::Send(sent) => {
+                    too_early(sent.id, "send a connect frame before you send messages")
+                }
+                ClientRequest::Publish(request) => {
+                    too_early(request.id, "send a connect frame before you publish")
+                }
+                ClientRequest::Status(request) => {
+                    too_early(request.id, "send a connect frame before you set a status")
+                }
+                ClientRequest::Refresh(refresh) => refusal(
+                    refresh.id.as_deref(),
+                    "send a connect frame first; it can contain the token",
+                ),
                 ClientRequest::Pong | ClientRequest::Ack(..) => continue,
             },
         };
@@ -57,7 +71,10 @@ pub(super) async fn introduce(
 fn describe_error(settings: &Settings, connect: &ConnectRequest, text: &str) -> Option<String> {
     let is_asked = settings.asks_who_clients_are();
     if connect.user.is_none() && connect.token.is_none() && !is_asked {
-        return Some(format!("the frame names no \"user\"{}", json_frames::meant(text, "user")));
+        return Some(format!(
+            "the frame names no \"user\"{}",
+            json_frames::meant(text, "user")
+        ));
     }
     wrong_field(connect).map(str::to_owned)
 }
@@ -67,7 +84,11 @@ fn wrong_field(connect: &ConnectRequest) -> Option<&'static str> {
     if connect.user.as_deref().is_some_and(|user| !is_user(user)) {
         return Some("\"user\" is 1 to 255 bytes of text without control characters");
     }
-    if connect.device.as_deref().is_some_and(|device| !is_optional_name(device)) {
+    if connect
+        .device
+        .as_deref()
+        .is_some_and(|device| !is_optional_name(device))
+    {
         return Some("\"device\" is at most 128 bytes of text without control characters");
     }
     let meta = connect.meta.as_deref().filter(|meta| *meta != "null");
@@ -76,9 +97,15 @@ fn wrong_field(connect: &ConnectRequest) -> Option<&'static str> {
 }
 
 /// Builds the identity under which a client is registered.
-pub(super) fn identify(connect: &ConnectRequest, remote: Option<Arc<str>>) -> Result<ClientInfo, CloseReason> {
+pub(super) fn identify(
+    connect: &ConnectRequest,
+    remote: Option<Arc<str>>,
+) -> Result<ClientInfo, CloseReason> {
     let refuse = |why: &str| CloseReason::because(CloseCode::BadProtocol, why.to_owned());
-    let user = connect.user.as_deref().ok_or_else(|| refuse("the client has not named its user"))?;
+    let user = connect
+        .user
+        .as_deref()
+        .ok_or_else(|| refuse("the client has not named its user"))?;
     if let Some(why) = wrong_field(connect) {
         return Err(refuse(why));
     }

@@ -8,7 +8,9 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_directory::{App, ConnectionId, scope};
 use switchboard_runtime::clock::millis;
-use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame, call_frame, push_frame};
+use switchboard_wire::client::{
+    ClientFrame, RawValueEq, ResumeFrom, ServerFrame, call_frame, push_frame,
+};
 use switchboard_wire::close;
 use switchboard_wire::peer::ReplyError;
 use switchboard_wire::trace::Trace;
@@ -34,7 +36,11 @@ use crate::upstream::SendRequest;
 /// Builds the frame that asks the client for a `connect` frame.
 pub(crate) fn hello(limits: &ClientLimits) -> ServerFrame {
     let (heartbeat_ms, timeout_ms) = (millis(limits.heartbeat), millis(limits.pong_timeout));
-    ServerFrame::Hello { heartbeat_ms, timeout_ms, frame_bytes_max: limits.frame_bytes_max as u64 }
+    ServerFrame::Hello {
+        heartbeat_ms,
+        timeout_ms,
+        frame_bytes_max: limits.frame_bytes_max as u64,
+    }
 }
 
 /// Relation of a connection to the earlier one of its client.
@@ -46,7 +52,12 @@ pub(crate) struct Continuity {
 }
 
 /// Encodes the `welcome` or `rebound` frame.
-pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNotice, continuity: Continuity) -> String {
+pub(crate) fn announce(
+    peers: &PeerContext,
+    handle: &Handle,
+    announce: GrantNotice,
+    continuity: Continuity,
+) -> String {
     /// The released [`ServerFrame`] has no place for further fields.
     #[derive(Serialize)]
     struct Welcome {
@@ -59,10 +70,22 @@ pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNoti
         #[serde(skip_serializing_if = "Option::is_none")]
         answer_bytes_max: Option<usize>,
     }
-    let GrantNotice { grant, revision, .. } = announce;
-    let connection = ConnectionId { epoch: grant.epoch, serial: handle.serial() }.to_string();
+    let GrantNotice {
+        grant, revision, ..
+    } = announce;
+    let connection = ConnectionId {
+        epoch: grant.epoch,
+        serial: handle.serial(),
+    }
+    .to_string();
     if !announce.is_welcome() {
-        return ServerFrame::Rebound { connection, epoch: grant.epoch, granted: grant.granted, revision }.to_json();
+        return ServerFrame::Rebound {
+            connection,
+            epoch: grant.epoch,
+            granted: grant.granted,
+            revision,
+        }
+        .to_json();
     }
     let frame = ServerFrame::Welcome {
         connection,
@@ -76,16 +99,31 @@ pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNoti
         heartbeat_ms: handle.heartbeat_ms(),
         timeout_ms: millis(peers.settings.clients.pong_timeout),
     };
-    let answer_bytes_max = handle.takes_calls().then_some(peers.settings.clients.frame_bytes_max);
+    let answer_bytes_max = handle
+        .takes_calls()
+        .then_some(peers.settings.clients.frame_bytes_max);
     let frames_per_s = peers.settings.clients.messages_per_second;
-    serde_json::to_string(&Welcome { frame, missed: continuity.missed, frames_per_s, answer_bytes_max })
-        .expect("every frame has a JSON form")
+    serde_json::to_string(&Welcome {
+        frame,
+        missed: continuity.missed,
+        frames_per_s,
+        answer_bytes_max,
+    })
+    .expect("every frame has a JSON form")
 }
 
 /// Encodes the frame about subscriptions that a service has begun or ended.
 pub(super) fn topic_changes(TopicChanges { begins, topics }: &TopicChanges) -> String {
     let topics: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
-    format!(r#"{{"type":"{}","topics":{}}}"#, if *begins { "subscribed" } else { "unsubscribed" }, json!(topics))
+    format!(
+        r#"{{"type":"{}","topics":{}}}"#,
+        if *begins {
+            "subscribed"
+        } else {
+            "unsubscribed"
+        },
+        json!(topics)
+    )
 }
 
 /// Adds a push or a call. A client wants every one.
@@ -116,9 +154,19 @@ pub(crate) fn error(re: Option<&RawValue>, code: &str, message: impl Into<String
 }
 
 /// Like [`error`]. `temporary`: a later attempt may succeed.
-pub(crate) fn refusal(re: Option<&RawValue>, code: &str, message: impl Into<String>, temporary: bool) -> ServerFrame {
+pub(crate) fn refusal(
+    re: Option<&RawValue>,
+    code: &str,
+    message: impl Into<String>,
+    temporary: bool,
+) -> ServerFrame {
     let re = re.map(|id| Box::new(RawValueEq(id.to_owned())));
-    ServerFrame::Error { re, code: code.to_owned(), message: message.into(), temporary }
+    ServerFrame::Error {
+        re,
+        code: code.to_owned(),
+        message: message.into(),
+        temporary,
+    }
 }
 
 /// Content of a text frame from a client that has been identified.
@@ -151,21 +199,33 @@ pub(crate) use diagnosis::meant;
 
 /// Parses a text frame of a client that has been identified.
 pub(super) fn read(text: &str) -> ClientRequest {
-    let Some(frame) = frame(text) else { return diagnosis::explain(text) };
+    let Some(frame) = frame(text) else {
+        return diagnosis::explain(text);
+    };
     let refuse = |code, why: String| ClientRequest::Answer(Box::new(error(frame.id, code, why)));
     match (frame.kind.as_ref(), frame.seq) {
         ("pong", _) => ClientRequest::Pong,
         ("ack", Some(seq)) => {
             let reply = frame.data.map(|data| data.get().into());
-            ClientRequest::Ack(Acknowledgement { seq, reply, errors: errors_of(text) })
+            ClientRequest::Ack(Acknowledgement {
+                seq,
+                reply,
+                errors: errors_of(text),
+            })
         }
         ("ack", None) => {
             let why = "an ack names the \"seq\" up to which everything was received";
             refuse("bad_request", format!("{why}{}", meant(text, "seq")))
         }
-        ("connect", _) => refuse("bad_request", String::from("the client has been identified already")),
+        ("connect", _) => refuse(
+            "bad_request",
+            String::from("the client has been identified already"),
+        ),
         ("subscribe" | "unsubscribe", _) if frame.topics.as_ref().is_none_or(Vec::is_empty) => {
-            refuse("bad_request", format!("the frame names no \"topics\"{}", meant(text, "topics")))
+            refuse(
+                "bad_request",
+                format!("the frame names no \"topics\"{}", meant(text, "topics")),
+            )
         }
         (kind @ ("subscribe" | "unsubscribe"), _) => ClientRequest::Topics(SubscriptionRequest {
             id: frame.id.map(|id| RawValueEq(id.to_owned())),
@@ -184,7 +244,11 @@ pub(super) fn read(text: &str) -> ClientRequest {
             id: frame.id.map(RawValue::to_owned),
             token: frame.token,
         })),
-        ("send", _) => match frame.event.map(|event| serde_json::from_str(event.get())).transpose() {
+        ("send", _) => match frame
+            .event
+            .map(|event| serde_json::from_str(event.get()))
+            .transpose()
+        {
             Ok(event) => {
                 let owned = |part: &RawValue| RawValueEq(part.to_owned());
                 ClientRequest::Send(Box::new(SendRequest {
@@ -194,7 +258,10 @@ pub(super) fn read(text: &str) -> ClientRequest {
                     trace: trace_of(text).map(Box::new),
                 }))
             }
-            Err(_) => refuse("bad_request", String::from("the \"event\" of a send frame is a text")),
+            Err(_) => refuse(
+                "bad_request",
+                String::from("the \"event\" of a send frame is a text"),
+            ),
         },
         ("publish", _) => match PublishRequest::read(text, &frame) {
             Ok(request) => ClientRequest::Publish(Box::new(request)),
@@ -206,7 +273,13 @@ pub(super) fn read(text: &str) -> ClientRequest {
         }),
         (kind, _) => {
             let kind: String = kind.chars().take(64).collect();
-            refuse("bad_request", format!("there is no frame of type {kind:?}{}", diagnosis::meant_kind(&kind)))
+            refuse(
+                "bad_request",
+                format!(
+                    "there is no frame of type {kind:?}{}",
+                    diagnosis::meant_kind(&kind)
+                ),
+            )
         }
     }
 }
@@ -222,10 +295,19 @@ fn trace_of(frame: &str) -> Option<Trace> {
         tracestate: Option<&'a RawValue>,
     }
     // Most frames have none, and are not parsed twice.
-    let Fields { traceparent, tracestate } =
-        frame.contains("traceparent").then(|| serde_json::from_str(frame))?.ok()?;
+    let Fields {
+        traceparent,
+        tracestate,
+    } = frame
+        .contains("traceparent")
+        .then(|| serde_json::from_str(frame))?
+        .ok()?;
     let text = |value: Option<&RawValue>| serde_json::from_str::<String>(value?.get()).ok();
-    Trace::read(None, text(traceparent).as_deref(), text(tracestate).as_deref())
+    Trace::read(
+        None,
+        text(traceparent).as_deref(),
+        text(tracestate).as_deref(),
+    )
 }
 
 /// Field `errors` of an `ack` frame, which is read as [`trace_of`] reads its fields.
@@ -234,14 +316,22 @@ fn errors_of(frame: &str) -> Option<BTreeMap<u64, ReplyError>> {
     struct Fields {
         errors: Option<BTreeMap<u64, ReplyError>>,
     }
-    frame.contains("errors").then(|| serde_json::from_str::<Fields>(frame))?.ok()?.errors
+    frame
+        .contains("errors")
+        .then(|| serde_json::from_str::<Fields>(frame))?
+        .ok()?
+        .errors
 }
 
 /// Parses a frame, which has to be an object. The deserializer alone would also accept an array of
 /// the fields.
 fn frame(text: &str) -> Option<ClientFrame<'_>> {
     let is_object = text.trim_ascii_start().starts_with('{');
-    if is_object && !diagnosis::has_oversized_field(text) { serde_json::from_str(text).ok() } else { None }
+    if is_object && !diagnosis::has_oversized_field(text) {
+        serde_json::from_str(text).ok()
+    } else {
+        None
+    }
 }
 
 /// Content of a `connect` frame, or the same information from an upgrade request.
@@ -300,11 +390,25 @@ impl ConnectOptions {
             #[serde(borrow)]
             calls: Option<&'a RawValue>,
         }
-        let (Fields { heartbeat_ms, topic_events, calls }, mut options) = (
+        let (
+            Fields {
+                heartbeat_ms,
+                topic_events,
+                calls,
+            },
+            mut options,
+        ) = (
             serde_json::from_str(text).unwrap_or_default(),
-            Self { recovery: RecoveryRequest::of_frame(text), ..Self::default() },
+            Self {
+                recovery: RecoveryRequest::of_frame(text),
+                ..Self::default()
+            },
         );
-        for (name, value) in [("heartbeat_ms", heartbeat_ms), ("topic_events", topic_events), ("calls", calls)] {
+        for (name, value) in [
+            ("heartbeat_ms", heartbeat_ms),
+            ("topic_events", topic_events),
+            ("calls", calls),
+        ] {
             options.take(name, value.map_or("", RawValue::get));
         }
         options
@@ -372,35 +476,82 @@ mod tests {
             (r#"{"type":"connect","user":"a"}"#, "bad_request"),
             (r#"{"type":"ack"}"#, "bad_request"),
         ] {
-            let ClientRequest::Answer(answer) = read(frame) else { panic!("{frame}") };
+            let ClientRequest::Answer(answer) = read(frame) else {
+                panic!("{frame}")
+            };
             let answer: serde_json::Value = serde_json::from_str(&answer.to_json()).unwrap();
             let asked: serde_json::Value = serde_json::from_str(frame).unwrap();
-            assert_eq!((&answer["code"], &answer["re"]), (&code.into(), &asked["id"]), "{frame}");
+            assert_eq!(
+                (&answer["code"], &answer["re"]),
+                (&code.into(), &asked["id"]),
+                "{frame}"
+            );
         }
         assert_eq!(read(r#"{"type":"pong"}"#), ClientRequest::Pong);
-        let ack = |reply, errors| ClientRequest::Ack(Acknowledgement { seq: 7, reply, errors });
+        let ack = |reply, errors| {
+            ClientRequest::Ack(Acknowledgement {
+                seq: 7,
+                reply,
+                errors,
+            })
+        };
         assert_eq!(read(r#"{"type":"ack","seq":7}"#), ack(None, None));
-        assert_eq!(read(r#"{"type":"ack","seq":7,"data":{"a": 1}}"#), ack(Some(r#"{"a": 1}"#.into()), None));
-        let ClientRequest::Refresh(refresh) = read(r#"{"type":"refresh","id":"x","token":"t"}"#) else {
+        assert_eq!(
+            read(r#"{"type":"ack","seq":7,"data":{"a": 1}}"#),
+            ack(Some(r#"{"a": 1}"#.into()), None)
+        );
+        let ClientRequest::Refresh(refresh) = read(r#"{"type":"refresh","id":"x","token":"t"}"#)
+        else {
             panic!("no refresh")
         };
-        assert_eq!((refresh.id.unwrap().get(), refresh.token.as_deref()), ("\"x\"", Some("t")));
-        let ClientRequest::Send(sent) = read(r#"{"type":"send","id":1,"event":"a","data":[1, 2]}"#) else {
+        assert_eq!(
+            (refresh.id.unwrap().get(), refresh.token.as_deref()),
+            ("\"x\"", Some("t"))
+        );
+        let ClientRequest::Send(sent) = read(r#"{"type":"send","id":1,"event":"a","data":[1, 2]}"#)
+        else {
             panic!("not sent")
         };
-        assert_eq!((sent.event.as_deref(), sent.data.unwrap().0.get()), (Some("a"), "[1, 2]"));
-        for garbage in ["", "x", "[]", "{", "[\"pong\"]", " [\"ack\",null,7]", r#"{"type":"ack","seq":1,"seq":2}"#] {
-            assert!(matches!(read(garbage), ClientRequest::Garbage(_)), "{garbage}");
+        assert_eq!(
+            (sent.event.as_deref(), sent.data.unwrap().0.get()),
+            (Some("a"), "[1, 2]")
+        );
+        for garbage in [
+            "",
+            "x",
+            "[]",
+            "{",
+            "[\"pong\"]",
+            " [\"ack\",null,7]",
+            r#"{"type":"ack","seq":1,"seq":2}"#,
+        ] {
+            assert!(
+                matches!(read(garbage), ClientRequest::Garbage(_)),
+                "{garbage}"
+            );
         }
     }
 
     #[test]
     fn a_connect_frame_is_read() {
-        let connect = read_connect(r#"{"type":"connect","user":"a","device":"web","meta":{"x":1},"id":5}"#).unwrap();
-        assert_eq!((connect.user.as_deref(), connect.meta.as_deref()), (Some("a"), Some(r#"{"x":1}"#)));
+        let connect =
+            read_connect(r#"{"type":"connect","user":"a","device":"web","meta":{"x":1},"id":5}"#)
+                .unwrap();
+        assert_eq!(
+            (connect.user.as_deref(), connect.meta.as_deref()),
+            (Some("a"), Some(r#"{"x":1}"#))
+        );
         assert_eq!(connect.resume, None);
-        let connect = read_connect(r#"{"type":"connect","user":"a","resume":{"token":"t","seq":1}}"#).unwrap();
-        assert_eq!(connect.resume, Some(ResumeFrom { token: "t".into(), seq: 1 }));
+        let connect =
+            read_connect(r#"{"type":"connect","user":"a","resume":{"token":"t","seq":1}}"#)
+                .unwrap();
+        assert_eq!(
+            connect.resume,
+            Some(ResumeFrom {
+                token: "t".into(),
+                seq: 1
+            })
+        );
         assert!(read_connect(r#"{"type":"pong"}"#).is_none());
         assert!(read_connect(r#"["connect",null,null,"web","a"]"#).is_none());
     }

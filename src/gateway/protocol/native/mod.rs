@@ -44,7 +44,16 @@ pub(crate) struct Native {
 }
 
 impl Native {
-    pub(crate) fn new(driver: &Arc<Driver>, authenticator: Arc<Authenticator>, backend: Arc<dyn Backend>) -> Arc<Self> {
-        Arc::new(Self { driver: Arc::clone(driver), authenticator, following: Arc::default(), backend })
+    pub(crate) fn new(
+        driver: &Arc<Driver>,
+        authenticator: Arc<Authenticator>,
+        backend: Arc<dyn Backend>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            driver: Arc::clone(driver),
+            authenticator,
+            following: Arc::default(),
+            backend,
+        })
     }
 }

@@ -3,7 +3,9 @@
 use axum::extract::{Query, Request};
 use axum::http::{StatusCode, Uri, header};
 use switchboard_deadline::Deadline;
-use switchboard_directory::limits::{CHANNEL_BYTES_MAX, NAME_BYTES_MAX, USER_BYTES_MAX, is_optional_name, is_user};
+use switchboard_directory::limits::{
+    CHANNEL_BYTES_MAX, NAME_BYTES_MAX, USER_BYTES_MAX, is_optional_name, is_user,
+};
 use switchboard_wire::client::ResumeFrom;
 use switchboard_wire::http::ErrorCode;
 
@@ -26,7 +28,14 @@ pub(super) fn admit(
     request: &Request,
     query: UpgradeQuery,
 ) -> Result<Box<Arrival<OpeningRequest>>, Refusal> {
-    let (Native { driver, authenticator, .. }, headers) = (native, request.headers());
+    let (
+        Native {
+            driver,
+            authenticator,
+            ..
+        },
+        headers,
+    ) = (native, request.headers());
     let (address, remote) = client_address(request);
     if !driver.peers.settings.asks_who_clients_are()
         && (query.token.is_some() || headers.contains_key(header::AUTHORIZATION))
@@ -37,36 +46,91 @@ pub(super) fn admit(
         return Err(unauthorized(driver.metrics(), TokenError::Missing));
     }
     if query.user.as_deref().is_some_and(|user| !is_user(user)) {
-        return Err(bad(&format!("a user is 1 to {USER_BYTES_MAX} bytes of text without control characters")));
+        return Err(bad(&format!(
+            "a user is 1 to {USER_BYTES_MAX} bytes of text without control characters"
+        )));
     }
-    if query.device.as_deref().is_some_and(|device| !is_optional_name(device)) {
-        return Err(bad("a device is at most 128 bytes of text without control characters"));
+    if query
+        .device
+        .as_deref()
+        .is_some_and(|device| !is_optional_name(device))
+    {
+        return Err(bad(
+            "a device is at most 128 bytes of text without control characters",
+        ));
     }
     // The app of the client is not known yet. Its subscription checks the exact limit.
-    let bytes_max =
-        || if driver.replica().directory().apps().current().is_empty() { NAME_BYTES_MAX } else { CHANNEL_BYTES_MAX };
-    if !query.topics.iter().all(|topic| is_user(topic) && topic.len() <= bytes_max()) {
+    let bytes_max = || {
+        if driver.replica().directory().apps().current().is_empty() {
+            NAME_BYTES_MAX
+        } else {
+            CHANNEL_BYTES_MAX
+        }
+    };
+    if !query
+        .topics
+        .iter()
+        .all(|topic| is_user(topic) && topic.len() <= bytes_max())
+    {
         return Err(bad(&bad_topic(bytes_max())));
     }
     let permit = driver.entrance.take_permit(headers, address)?;
     let trace = driver.trace_of(headers);
-    let attributes = || Box::new(RequestAttributes::of(headers, remote.clone(), trace.clone()));
+    let attributes = || {
+        Box::new(RequestAttributes::of(
+            headers,
+            remote.clone(),
+            trace.clone(),
+        ))
+    };
     let attributes = authenticator.admission.is_some().then(attributes);
-    let (deadline, request) =
-        (Deadline::after(driver.limits().connect_timeout), OpeningRequest { attributes, connect: query.connect() });
-    Ok(Box::new(Arrival { permit, remote, deadline, trace, request }))
+    let (deadline, request) = (
+        Deadline::after(driver.limits().connect_timeout),
+        OpeningRequest {
+            attributes,
+            connect: query.connect(),
+        },
+    );
+    Ok(Box::new(Arrival {
+        permit,
+        remote,
+        deadline,
+        trace,
+        request,
+    }))
 }
 
 /// Checks the credentials that came with the request.
-pub(super) async fn authenticate(native: &Native, request: &mut OpeningRequest) -> Result<(), Refusal> {
-    let OpeningRequest { attributes, connect } = request;
-    let checked = credentials::authenticate(&native.authenticator, std::mem::take(connect), attributes.as_deref());
-    *connect = checked.await.map_err(|denied| unauthorized(native.driver.metrics(), denied))?;
-    if connect.is_identified() { Ok(()) } else { Err(bad("the request names no user; add ?user=NAME")) }
+pub(super) async fn authenticate(
+    native: &Native,
+    request: &mut OpeningRequest,
+) -> Result<(), Refusal> {
+    let OpeningRequest {
+        attributes,
+        connect,
+    } = request;
+    let checked = credentials::authenticate(
+        &native.authenticator,
+        std::mem::take(connect),
+        attributes.as_deref(),
+    );
+    *connect = checked
+        .await
+        .map_err(|denied| unauthorized(native.driver.metrics(), denied))?;
+    if connect.is_identified() {
+        Ok(())
+    } else {
+        Err(bad("the request names no user; add ?user=NAME"))
+    }
 }
 
 fn bad(why: &str) -> Refusal {
-    Refusal::new(StatusCode::BAD_REQUEST, ErrorCode::BadRequest, why, "bad_request")
+    Refusal::new(
+        StatusCode::BAD_REQUEST,
+        ErrorCode::BadRequest,
+        why,
+        "bad_request",
+    )
 }
 
 /// Query parameters of the request that opens a socket.
@@ -86,7 +150,12 @@ impl UpgradeQuery {
     /// Reads the parameters of a request, and the token in its headers or offered subprotocols.
     pub(super) fn of(request: &Request, protocols: &[&str]) -> Result<Self, Refusal> {
         let query = Self::read(request.uri()).ok_or_else(|| bad("the query can't be read"))?;
-        Ok(Self { token: bearer(request.headers(), protocols).map(str::to_owned).or(query.token), ..query })
+        Ok(Self {
+            token: bearer(request.headers(), protocols)
+                .map(str::to_owned)
+                .or(query.token),
+            ..query
+        })
     }
 
     pub(crate) fn read(uri: &Uri) -> Option<Self> {
@@ -98,7 +167,12 @@ impl UpgradeQuery {
                 "user" => query.user = Some(value),
                 "device" => query.device = Some(value),
                 "token" => query.token = Some(value),
-                "topics" => query.topics.extend(value.split(',').filter(|topic| !topic.is_empty()).map(str::to_owned)),
+                "topics" => query.topics.extend(
+                    value
+                        .split(',')
+                        .filter(|topic| !topic.is_empty())
+                        .map(str::to_owned),
+                ),
                 "resume" => query.resume = Some(value),
                 "seq" => query.seq = value.parse().ok()?,
                 name => query.options.take(name, &value),
@@ -110,11 +184,32 @@ impl UpgradeQuery {
     /// Converts the parameters into a connect request. Without a user and a token the gateway waits
     /// for a `connect` frame.
     pub(crate) fn connect(self) -> ConnectRequest {
-        let Self { app: claimed_app, user, device, token, topics, resume, seq, mut options } = self;
+        let Self {
+            app: claimed_app,
+            user,
+            device,
+            token,
+            topics,
+            resume,
+            seq,
+            mut options,
+        } = self;
         // A client repeats the rest of its URL, so `last` there is no new wish.
-        options.recovery.returning = options.recovery.returning.or(resume.is_some().then_some(true));
+        options.recovery.returning = options
+            .recovery
+            .returning
+            .or(resume.is_some().then_some(true));
         let resume = resume.map(|token| ResumeFrom { token, seq });
-        ConnectRequest { user, device, claimed_app, token, topics, resume, options, ..ConnectRequest::default() }
+        ConnectRequest {
+            user,
+            device,
+            claimed_app,
+            token,
+            topics,
+            resume,
+            options,
+            ..ConnectRequest::default()
+        }
     }
 }
 
@@ -125,9 +220,17 @@ fn unauthorized(metrics: &GatewayMetrics, denied: impl Into<AdmissionError>) -> 
     let why = denied.to_string();
     match denied.kind {
         AdmissionErrorKind::ForNow => Refusal::unavailable(&why),
-        AdmissionErrorKind::Forbidden => Refusal::new(StatusCode::FORBIDDEN, ErrorCode::Forbidden, &why, "forbidden"),
-        AdmissionErrorKind::Unauthorized => {
-            Refusal::new(StatusCode::UNAUTHORIZED, ErrorCode::Unauthorized, &why, "unauthorized")
-        }
+        AdmissionErrorKind::Forbidden => Refusal::new(
+            StatusCode::FORBIDDEN,
+            ErrorCode::Forbidden,
+            &why,
+            "forbidden",
+        ),
+        AdmissionErrorKind::Unauthorized => Refusal::new(
+            StatusCode::UNAUTHORIZED,
+            ErrorCode::Unauthorized,
+            &why,
+            "unauthorized",
+        ),
     }
 }

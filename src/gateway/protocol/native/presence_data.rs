@@ -22,36 +22,74 @@ pub(super) struct StatusRequest {
 }
 
 /// Handles a request. Returns the answer, if the request gets one.
-pub(super) fn set_status(native: &Native, handle: &Handle, request: StatusRequest) -> Option<ServerFrame> {
+pub(super) fn set_status(
+    native: &Native,
+    handle: &Handle,
+    request: StatusRequest,
+) -> Option<ServerFrame> {
     let (StatusRequest { id, status }, driver) = (request, &native.driver);
-    if let Some(bytes) = status.as_deref().map(str::len).filter(|bytes| *bytes > PRESENCE_META_BYTES_MAX) {
-        let why = format!("\"data\" has {bytes} bytes; a status has at most {PRESENCE_META_BYTES_MAX}");
-        return Some(json_frames::error(id.as_ref().map(|id| &*id.0), "too_large", why));
+    if let Some(bytes) = status
+        .as_deref()
+        .map(str::len)
+        .filter(|bytes| *bytes > PRESENCE_META_BYTES_MAX)
+    {
+        let why =
+            format!("\"data\" has {bytes} bytes; a status has at most {PRESENCE_META_BYTES_MAX}");
+        return Some(json_frames::error(
+            id.as_ref().map(|id| &*id.0),
+            "too_large",
+            why,
+        ));
     }
     if handle.grant().is_none() {
         return answer_frame(id.map(|id| id.0), Err(SubscriptionError::too_early()));
     }
-    driver.table().change_profile(handle.serial(), |profile| profile.status = status.clone());
+    driver
+        .table()
+        .change_profile(handle.serial(), |profile| profile.status = status.clone());
     answer_frame(id.map(|id| id.0), Ok(driver.replica().revision()))
 }
 
 /// Writes the `meta` of a newer token to the directory, if it differs from that of the token
 /// before. So a routine refresh costs no log entry, and keeps the metadata that a service has set.
 /// Returns an error frame if the directory has not confirmed the change.
-pub(super) async fn take_meta(native: &Native, handle: &Handle, meta: Arc<str>) -> Option<ServerFrame> {
+pub(super) async fn take_meta(
+    native: &Native,
+    handle: &Handle,
+    meta: Arc<str>,
+) -> Option<ServerFrame> {
     let (table, serial) = (native.driver.table(), handle.serial());
-    if table.profile(serial).token_meta.as_ref().or(handle.client.meta.as_ref()) == Some(&meta) {
+    if table
+        .profile(serial)
+        .token_meta
+        .as_ref()
+        .or(handle.client.meta.as_ref())
+        == Some(&meta)
+    {
         return None;
     }
-    let ops = vec![Op::Meta { serial, meta: Arc::clone(&meta), if_version: None }];
-    let request = DirectoryRequest::Batch(Batch { epoch: handle.grant()?.epoch, seq: None, ops });
-    let answer = Deadline::after(native.driver.limits().commit_wait).limit(native.backend.ask(request)).await;
+    let ops = vec![Op::Meta {
+        serial,
+        meta: Arc::clone(&meta),
+        if_version: None,
+    }];
+    let request = DirectoryRequest::Batch(Batch {
+        epoch: handle.grant()?.epoch,
+        seq: None,
+        ops,
+    });
+    let answer = Deadline::after(native.driver.limits().commit_wait)
+        .limit(native.backend.ask(request))
+        .await;
     if let Ok(Ok(Answer::Batch(Ok(done)))) = answer
         && let Some(OpOutcome::MetaSet { .. }) = done.ops.first()
     {
-        table.change_profile(serial, |profile| profile.token_meta = Some(Arc::clone(&meta)));
+        table.change_profile(serial, |profile| {
+            profile.token_meta = Some(Arc::clone(&meta))
+        });
         return None;
     }
-    let why = "the directory has not confirmed the `meta` of the new token; the next refresh tries again";
+    let why =
+        "the directory has not confirmed the `meta` of the new token; the next refresh tries again";
     Some(json_frames::refusal(None, "unavailable", why, true))
 }

@@ -52,13 +52,21 @@ impl PublishRequest {
             #[serde(borrow)]
             volatile: Option<&'a RawValue>,
         }
-        fn parse<'a, T: Deserialize<'a>>(field: Option<&'a RawValue>, expected: &str) -> Result<Option<T>, String> {
-            field.map(|json| serde_json::from_str(json.get())).transpose().map_err(|_| expected.to_owned())
+        fn parse<'a, T: Deserialize<'a>>(
+            field: Option<&'a RawValue>,
+            expected: &str,
+        ) -> Result<Option<T>, String> {
+            field
+                .map(|json| serde_json::from_str(json.get()))
+                .transpose()
+                .map_err(|_| expected.to_owned())
         }
-        let Fields { topic, volatile } = serde_json::from_str(text).map_err(|_| "a frame has each field once")?;
+        let Fields { topic, volatile } =
+            serde_json::from_str(text).map_err(|_| "a frame has each field once")?;
         Ok(Self {
             id: frame.id.map(|id| RawValueEq(id.to_owned())),
-            topic: parse(topic, "\"topic\" is a text")?.ok_or("the frame names no \"topic\"; it takes exactly one")?,
+            topic: parse(topic, "\"topic\" is a text")?
+                .ok_or("the frame names no \"topic\"; it takes exactly one")?,
             event: parse(frame.event, "\"event\" is a text")?,
             data: frame.data.map_or("null", RawValue::get).to_owned(),
             is_volatile: parse(volatile, "\"volatile\" is true or false")?.unwrap_or_default(),
@@ -81,7 +89,10 @@ impl PublishRequest {
             is_volatile: self.is_volatile,
             ..Message::default()
         };
-        PushRequest { except: [connection].into(), ..PushRequest::new(Target::Topic(topic), message) }
+        PushRequest {
+            except: [connection].into(),
+            ..PushRequest::new(Target::Topic(topic), message)
+        }
     }
 }
 
@@ -100,30 +111,57 @@ impl Publisher {
     }
 
     /// Sends a message on its way; the answer follows later. Returns the refusal, if any.
-    pub(super) fn take(&mut self, native: &Native, handle: &Handle, request: PublishRequest) -> Option<ServerFrame> {
+    pub(super) fn take(
+        &mut self,
+        native: &Native,
+        handle: &Handle,
+        request: PublishRequest,
+    ) -> Option<ServerFrame> {
         let id = request.id.clone();
-        answer_frame(id.map(|id| id.0), Err(self.send(native, handle, request).err()?))
+        answer_frame(
+            id.map(|id| id.0),
+            Err(self.send(native, handle, request).err()?),
+        )
     }
 
-    fn send(&mut self, native: &Native, handle: &Handle, mut request: PublishRequest) -> Result<(), SubscriptionError> {
+    fn send(
+        &mut self,
+        native: &Native,
+        handle: &Handle,
+        mut request: PublishRequest,
+    ) -> Result<(), SubscriptionError> {
         let (driver, user) = (&native.driver, &handle.client.user);
         check(handle, &request)?;
         let bytes = request.data.len();
         if bytes > DATA_BYTES_MAX {
             driver.metrics().limit_exceeded("publish_bytes");
-            let why = format!("\"data\" has {bytes} bytes; a client publishes at most {DATA_BYTES_MAX}");
+            let why =
+                format!("\"data\" has {bytes} bytes; a client publishes at most {DATA_BYTES_MAX}");
             return Err(SubscriptionError::new("too_large", why));
         }
         if !self.rate.take(PER_SECOND, BURST, driver.now_ms()) {
             driver.metrics().limit_exceeded("publish_rate");
-            let why = format!("a client publishes at most {PER_SECOND} messages per second, and {BURST} at once");
+            let why = format!(
+                "a client publishes at most {PER_SECOND} messages per second, and {BURST} at once"
+            );
             return Err(SubscriptionError::for_now("rate_limited", &why));
         }
-        let epoch = handle.grant().ok_or_else(SubscriptionError::too_early)?.epoch;
+        let epoch = handle
+            .grant()
+            .ok_or_else(SubscriptionError::too_early)?
+            .epoch;
         let id = request.id.take();
-        let push = request.into_push(user, ConnectionId { epoch, serial: handle.serial() });
+        let push = request.into_push(
+            user,
+            ConnectionId {
+                epoch,
+                serial: handle.serial(),
+            },
+        );
         let on_result = move |handle: &Handle, result| {
-            answer(id, result).into_iter().for_each(|frame| handle.notice(Notice::Frame(frame.to_json().into())));
+            answer(id, result)
+                .into_iter()
+                .for_each(|frame| handle.notice(Notice::Frame(frame.to_json().into())));
         };
         if !self.events.add(&driver.tasks, push, Box::new(on_result)) {
             driver.metrics().limit_exceeded("open_publishes");
@@ -138,17 +176,27 @@ impl Publisher {
 }
 
 /// Checks the names, and the right of the client.
-fn check(handle: &Handle, PublishRequest { topic, event, .. }: &PublishRequest) -> Result<(), SubscriptionError> {
+fn check(
+    handle: &Handle,
+    PublishRequest { topic, event, .. }: &PublishRequest,
+) -> Result<(), SubscriptionError> {
     let app = scope::app_of(&handle.client.user);
     if !scope::is_topic(app, topic) {
-        return Err(SubscriptionError::new("bad_request", bad_topic(scope::topic_bytes_max(app))));
+        return Err(SubscriptionError::new(
+            "bad_request",
+            bad_topic(scope::topic_bytes_max(app)),
+        ));
     }
     if !event.as_deref().is_none_or(is_optional_name) {
-        let why = format!("\"event\" is at most {NAME_BYTES_MAX} bytes of text without control characters");
+        let why = format!(
+            "\"event\" is at most {NAME_BYTES_MAX} bytes of text without control characters"
+        );
         return Err(SubscriptionError::new("bad_request", why));
     }
     if !handle.permissions.may_publish(topic) {
-        let why = format!("publishing to {topic:?} needs a token whose claim `publish` has a pattern for this topic");
+        let why = format!(
+            "publishing to {topic:?} needs a token whose claim `publish` has a pattern for this topic"
+        );
         return Err(SubscriptionError::new("forbidden", why));
     }
     Ok(())
@@ -157,14 +205,25 @@ fn check(handle: &Handle, PublishRequest { topic, event, .. }: &PublishRequest) 
 /// Answer to a message that has left the queue. A topic without other subscribers is no error.
 fn answer(id: Option<RawValueEq>, result: Option<PushResult>) -> Option<ServerFrame> {
     let (revision, failed) = match result {
-        Some(Ok(report)) => (report.revision, report.totals.map_or(0, |totals| totals.failed)),
+        Some(Ok(report)) => (
+            report.revision,
+            report.totals.map_or(0, |totals| totals.failed),
+        ),
         Some(Err(PushRefused::Offline { as_of, .. })) => (as_of, 0),
         // Names of gateways and nodes are not for clients.
         Some(Err(_)) | None => {
             let why = "the gateways of this topic can't be found or reached now; some subscribers may have the message";
-            return answer_frame(id.map(|id| id.0), Err(SubscriptionError::for_now("unavailable", why)));
+            return answer_frame(
+                id.map(|id| id.0),
+                Err(SubscriptionError::for_now("unavailable", why)),
+            );
         }
     };
-    let data = (failed > 0).then(|| to_raw_value(&json!({ "failed": failed })).expect("a number has a JSON form"));
-    id.map(|id| ServerFrame::Ok { re: Box::new(id), revision, data: data.map(|data| Box::new(RawValueEq(data))) })
+    let data = (failed > 0)
+        .then(|| to_raw_value(&json!({ "failed": failed })).expect("a number has a JSON form"));
+    id.map(|id| ServerFrame::Ok {
+        re: Box::new(id),
+        revision,
+        data: data.map(|data| Box::new(RawValueEq(data))),
+    })
 }

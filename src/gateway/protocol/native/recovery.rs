@@ -15,7 +15,9 @@ use super::recovery_request::RecoveryRequest;
 use crate::connection::decisions::take_unknown_topics;
 use crate::connection::handle::Handle;
 use crate::peers::context::PeerContext;
-use crate::recovery::cursors::{Check, Finding, INBOX, NoticeKind, Opening, Place, Start, StreamNotice};
+use crate::recovery::cursors::{
+    Check, Finding, INBOX, NoticeKind, Opening, Place, Start, StreamNotice,
+};
 use crate::recovery::resume::ResumableClient;
 use crate::recovery::streams::Streams;
 use crate::transport::labels::StreamKey;
@@ -40,7 +42,10 @@ impl Checks {
         handle: &Arc<Handle>,
         cx: &mut Context<'_>,
     ) -> Poll<Answered> {
-        while self.0.as_ref().is_none_or(|running| running.len() < CHECKS_MAX)
+        while self
+            .0
+            .as_ref()
+            .is_none_or(|running| running.len() < CHECKS_MAX)
             && let Some(check) = handle.next_check()
         {
             let (streams, handle) = (Arc::clone(streams), Arc::clone(handle));
@@ -49,19 +54,34 @@ impl Checks {
                 Box::new((check, finding))
             }));
         }
-        let Some(running) = self.0.as_mut().filter(|_| !handle.is_catching_up()) else { return Poll::Pending };
-        let Poll::Ready(Some(answered)) = running.poll_next_unpin(cx) else { return Poll::Pending };
+        let Some(running) = self.0.as_mut().filter(|_| !handle.is_catching_up()) else {
+            return Poll::Pending;
+        };
+        let Poll::Ready(Some(answered)) = running.poll_next_unpin(cx) else {
+            return Poll::Pending;
+        };
         self.0.take_if(|running| running.is_empty());
         Poll::Ready(answered)
     }
 }
 
 /// Applies the answer to a check, and returns the notices for the client.
-pub(super) fn apply(peers: &PeerContext, handle: &Handle, (check, finding): (Check, Finding)) -> Vec<StreamNotice> {
+pub(super) fn apply(
+    peers: &PeerContext,
+    handle: &Handle,
+    (check, finding): (Check, Finding),
+) -> Vec<StreamNotice> {
     // A service may have unsubscribed the client during the read.
-    let finding = if peers.streams.is_subscribed(handle, &check.name) { finding } else { Finding::Left };
+    let finding = if peers.streams.is_subscribed(handle, &check.name) {
+        finding
+    } else {
+        Finding::Left
+    };
     if let Finding::Messages(messages, _) = &finding {
-        peers.common.metrics.recovered(messages.iter().filter(|(_, is_meant)| *is_meant).count());
+        peers
+            .common
+            .metrics
+            .recovered(messages.iter().filter(|(_, is_meant)| *is_meant).count());
     }
     let notices = handle.apply(&check, finding);
     for notice in &notices {
@@ -89,7 +109,12 @@ impl Past {
         if take_unknown_topics(&mut earlier.decisions) {
             return Self::Unknown;
         }
-        let decided = |wanted| earlier.decisions.iter().filter(move |(_, decision)| **decision == wanted);
+        let decided = |wanted| {
+            earlier
+                .decisions
+                .iter()
+                .filter(move |(_, decision)| **decision == wanted)
+        };
         let of_services = decided(TopicDecision::Subscribed).map(|(topic, _)| topic);
         let mut topics: BTreeSet<_> = earlier.topics.iter().chain(of_services).cloned().collect();
         for (topic, _) in decided(TopicDecision::Unsubscribed) {
@@ -126,19 +151,36 @@ pub(super) async fn begin(
     id: Option<&mut EventId>,
 ) {
     handle.follow_all_streams();
-    let start = |start, had_it| if had_it { request.on_return(start) } else { start };
+    let start = |start, had_it| {
+        if had_it {
+            request.on_return(start)
+        } else {
+            start
+        }
+    };
     let of_topics = topics.iter().map(|topic| {
         let name = scope::bare(topic);
-        (name.into(), start(request.start_of_topic(name), past.may_have(topic)))
+        (
+            name.into(),
+            start(request.start_of_topic(name), past.may_have(topic)),
+        )
     });
-    let of_inbox = (INBOX.into(), start(request.start_of_inbox(), !matches!(past, Past::Nothing)));
-    let openings = streams.openings(handle, of_topics.chain([of_inbox]).collect()).await;
+    let of_inbox = (
+        INBOX.into(),
+        start(request.start_of_inbox(), !matches!(past, Past::Nothing)),
+    );
+    let openings = streams
+        .openings(handle, of_topics.chain([of_inbox]).collect())
+        .await;
     keep_spare_positions(handle, request, topics, id.as_deref());
     // With these places in the id of its `welcome`, a client that leaves at once needs no gap.
     if let Some(id) = id {
         for Opening { name, place, .. } in &openings {
             if let Place::At(position) = place {
-                id.set_position(StreamKey::of(Some(&**name).filter(|name| *name != INBOX)), Some(*position));
+                id.set_position(
+                    StreamKey::of(Some(&**name).filter(|name| *name != INBOX)),
+                    Some(*position),
+                );
             }
         }
     }
@@ -146,14 +188,26 @@ pub(super) async fn begin(
 }
 
 /// Keeps the positions that a client has brought for other topics than its first ones.
-fn keep_spare_positions(handle: &Handle, request: &RecoveryRequest, topics: &[Arc<str>], id: Option<&EventId>) {
+fn keep_spare_positions(
+    handle: &Handle,
+    request: &RecoveryRequest,
+    topics: &[Arc<str>],
+    id: Option<&EventId>,
+) {
     let named = request.since.iter().filter(|(name, _)| !name.is_empty());
-    let named = named.filter_map(|(name, position)| Some((StreamKey::of(Some(name)), (*position)?)));
-    let mut spare: Vec<_> = named.chain(id.into_iter().flat_map(EventId::positions).copied()).collect();
+    let named =
+        named.filter_map(|(name, position)| Some((StreamKey::of(Some(name)), (*position)?)));
+    let mut spare: Vec<_> = named
+        .chain(id.into_iter().flat_map(EventId::positions).copied())
+        .collect();
     let decisions = handle.decisions();
-    let ended = decisions.iter().filter(|(_, decision)| **decision == TopicDecision::Unsubscribed);
-    let settled =
-        topics.iter().chain(ended.map(|(topic, _)| topic)).map(|topic| StreamKey::of(Some(scope::bare(topic))));
+    let ended = decisions
+        .iter()
+        .filter(|(_, decision)| **decision == TopicDecision::Unsubscribed);
+    let settled = topics
+        .iter()
+        .chain(ended.map(|(topic, _)| topic))
+        .map(|topic| StreamKey::of(Some(scope::bare(topic))));
     let settled: Vec<_> = settled.chain([StreamKey::INBOX]).collect();
     spare.retain(|(key, _)| !settled.contains(key));
     if !spare.is_empty() {
@@ -187,11 +241,19 @@ pub(super) async fn openings(
         };
         Some((name.into(), start))
     };
-    streams.openings(handle, topics.iter().filter_map(start).collect()).await
+    streams
+        .openings(handle, topics.iter().filter_map(start).collect())
+        .await
 }
 
 /// Encodes the frame `synced`, `gap` or `position`.
-pub(super) fn frame(StreamNotice { topic, position, kind }: &StreamNotice) -> String {
+pub(super) fn frame(
+    StreamNotice {
+        topic,
+        position,
+        kind,
+    }: &StreamNotice,
+) -> String {
     #[derive(Serialize)]
     struct Frame<'a> {
         r#type: &'static str,
@@ -209,6 +271,16 @@ pub(super) fn frame(StreamNotice { topic, position, kind }: &StreamNotice) -> St
         NoticeKind::Gap(reason) => ("gap", None, Some(reason.word())),
         NoticeKind::Moved => ("position", None, None),
     };
-    let (topic, position) = (topic.as_deref(), position.map(|position| position.to_string()));
-    serde_json::to_string(&Frame { r#type, topic, position, recovered, reason }).expect("every frame has a JSON form")
+    let (topic, position) = (
+        topic.as_deref(),
+        position.map(|position| position.to_string()),
+    );
+    serde_json::to_string(&Frame {
+        r#type,
+        topic,
+        position,
+        recovered,
+        reason,
+    })
+    .expect("every frame has a JSON form")
 }

@@ -52,12 +52,26 @@ impl RecoveryRequest {
     pub(crate) fn of_frame(text: &str) -> Self {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap_or_default();
         let mut request = Self::default();
-        for name in ["recover", "returning", "inbox_since", "inbox_last", "since", "last"] {
-            match fields.get(name).and_then(|value| serde_json::from_str(value.get()).ok()) {
+        for name in [
+            "recover",
+            "returning",
+            "inbox_since",
+            "inbox_last",
+            "since",
+            "last",
+        ] {
+            match fields
+                .get(name)
+                .and_then(|value| serde_json::from_str(value.get()).ok())
+            {
                 Some(Value::Object(positions)) if name == "since" => {
                     request.names_a_start = true;
-                    let named = positions.iter().filter(|(_, position)| !text_of(position).is_empty());
-                    request.since.extend(named.map(|(topic, at)| (topic.clone(), text_of(at).parse().ok())));
+                    let named = positions
+                        .iter()
+                        .filter(|(_, position)| !text_of(position).is_empty());
+                    request
+                        .since
+                        .extend(named.map(|(topic, at)| (topic.clone(), text_of(at).parse().ok())));
                 }
                 Some(value) => request.take(name, &text_of(&value)),
                 None => {}
@@ -82,15 +96,22 @@ impl RecoveryRequest {
 
     /// Whether the connection follows all of its streams.
     pub(crate) fn is_on(&self) -> bool {
-        let has_position = self.since.values().chain(&self.inbox_since).any(Option::is_some);
-        self.recover.unwrap_or(has_position || self.last.or(self.inbox_last).is_some())
+        let has_position = self
+            .since
+            .values()
+            .chain(&self.inbox_since)
+            .any(Option::is_some);
+        self.recover
+            .unwrap_or(has_position || self.last.or(self.inbox_last).is_some())
     }
 
     /// Drops the positions of topics that the client has asked for and does not get. `granted` has
     /// stored names.
     pub(crate) fn drop_refused(&mut self, asked: &[String], granted: &[Arc<str>]) {
         for name in asked {
-            if self.since.contains_key(name) && !granted.iter().any(|topic| scope::bare(topic) == name) {
+            if self.since.contains_key(name)
+                && !granted.iter().any(|topic| scope::bare(topic) == name)
+            {
                 self.since.remove(name);
             }
         }
@@ -99,7 +120,11 @@ impl RecoveryRequest {
     /// Start of a stream that the client may have had. A client that asks for `last` may be a new
     /// page, so only its own word makes that a return.
     pub(crate) fn on_return(&self, start: Start) -> Start {
-        if start == Start::Now || self.returning == Some(true) { start.on_return() } else { start }
+        if start == Start::Now || self.returning == Some(true) {
+            start.on_return()
+        } else {
+            start
+        }
     }
 
     pub(crate) fn start_of_inbox(&self) -> Start {
@@ -107,7 +132,13 @@ impl RecoveryRequest {
     }
 
     pub(crate) fn start_of_topic(&self, topic: &str) -> Start {
-        start(self.since.get(topic).or_else(|| self.since.get("")).copied(), self.last)
+        start(
+            self.since
+                .get(topic)
+                .or_else(|| self.since.get(""))
+                .copied(),
+            self.last,
+        )
     }
 }
 
@@ -125,7 +156,9 @@ fn is_true(text: &str) -> bool {
 }
 
 fn count(text: &str) -> Option<u32> {
-    text.parse::<u64>().ok().map(|count| u32::try_from(count).unwrap_or(u32::MAX))
+    text.parse::<u64>()
+        .ok()
+        .map(|count| u32::try_from(count).unwrap_or(u32::MAX))
 }
 
 fn text_of(value: &Value) -> String {
@@ -145,19 +178,33 @@ mod tests {
     #[test]
     fn a_url_and_a_frame_say_the_same() {
         let mut query = RecoveryRequest::default();
-        for (name, value) in [("since", "a-00000001:room:7"), ("last", " 5"), ("inbox_since", "A-00000001")] {
+        for (name, value) in [
+            ("since", "a-00000001:room:7"),
+            ("last", " 5"),
+            ("inbox_since", "A-00000001"),
+        ] {
             query.take(name, value);
         }
         let frame = r#"{"since":{"room:7":"a-00000001","b":null,"c":""},"last":"5","inbox_since":"a-00000001"}"#;
         assert_eq!(RecoveryRequest::of_frame(frame), query);
-        assert_eq!((query.start_of_topic("room:7"), query.start_of_topic("b")), (Start::Since(AT), Start::Last(5)));
-        assert_eq!((query.start_of_inbox(), query.is_on()), (Start::Since(AT), true));
+        assert_eq!(
+            (query.start_of_topic("room:7"), query.start_of_topic("b")),
+            (Start::Since(AT), Start::Last(5))
+        );
+        assert_eq!(
+            (query.start_of_inbox(), query.is_on()),
+            (Start::Since(AT), true)
+        );
     }
 
     #[test]
     fn values_with_another_meaning_ask_for_nothing() {
-        let request = RecoveryRequest::of_frame(r#"{"since":1700000000,"last":"name","recover":null}"#);
-        assert_eq!((request.is_on(), request.start_of_topic("a")), (false, Start::Invalid));
+        let request =
+            RecoveryRequest::of_frame(r#"{"since":1700000000,"last":"name","recover":null}"#);
+        assert_eq!(
+            (request.is_on(), request.start_of_topic("a")),
+            (false, Start::Invalid)
+        );
         assert!(!RecoveryRequest::of_frame(r#"{"last":3,"recover":false}"#).is_on());
     }
 }

@@ -43,39 +43,75 @@ pub(crate) struct SubscriptionRequest {
 }
 
 /// Handles a request of a client. Returns `None` if the answer follows later.
-pub(crate) async fn take(native: &Native, handle: &Arc<Handle>, request: SubscriptionRequest) -> Option<ServerFrame> {
-    let SubscriptionRequest { id, begins, topics, presence, token, recovery } = request;
+pub(crate) async fn take(
+    native: &Native,
+    handle: &Arc<Handle>,
+    request: SubscriptionRequest,
+) -> Option<ServerFrame> {
+    let SubscriptionRequest {
+        id,
+        begins,
+        topics,
+        presence,
+        token,
+        recovery,
+    } = request;
     let (context, id) = (&native.driver.peers, id.map(|id| id.0));
     let topics = match names(handle, topics) {
         Ok(topics) => topics,
         Err(why) => return answer_frame(id, Err(why)),
     };
     if !begins {
-        context.table.subscriptions().unsubscribe(handle.serial(), &topics);
+        context
+            .table
+            .subscriptions()
+            .unsubscribe(handle.serial(), &topics);
         handle.decide(&topics, None);
         handle.close_streams(&topics);
         handle.end_presence(&topics);
         return answer_frame(id, Ok(context.replica.revision()));
     }
-    let beyond: Vec<_> = topics.iter().filter(|topic| !handle.may_subscribe(topic)).cloned().collect();
-    if let Err(refusal) = authorize(&native.authenticator, handle, &beyond, token.as_deref(), id.as_deref()).await {
+    let beyond: Vec<_> = topics
+        .iter()
+        .filter(|topic| !handle.may_subscribe(topic))
+        .cloned()
+        .collect();
+    if let Err(refusal) = authorize(
+        &native.authenticator,
+        handle,
+        &beyond,
+        token.as_deref(),
+        id.as_deref(),
+    )
+    .await
+    {
         return refusal;
     }
     let shown = if presence { &topics[..] } else { &[] };
-    let Some(places) = shown.iter().map(|topic| context.presence.place_of(topic)).collect::<Option<Vec<_>>>() else {
+    let Some(places) = shown
+        .iter()
+        .map(|topic| context.presence.place_of(topic))
+        .collect::<Option<Vec<_>>>()
+    else {
         return answer_frame(id, Err(SubscriptionError::too_much_presence()));
     };
     let openings = recovery::openings(&context.streams, handle, &recovery, &topics).await;
-    let mut subscribe =
-        match UnconfirmedSubscription::enter(&context.table, Arc::clone(handle), topics, Requester::Client(id.clone()))
-        {
-            Ok(subscribe) if presence => subscribe.then(show(&context.presence, places)),
-            Ok(subscribe) => subscribe,
-            Err(why) => return answer_frame(id, Err(why)),
-        };
+    let mut subscribe = match UnconfirmedSubscription::enter(
+        &context.table,
+        Arc::clone(handle),
+        topics,
+        Requester::Client(id.clone()),
+    ) {
+        Ok(subscribe) if presence => subscribe.then(show(&context.presence, places)),
+        Ok(subscribe) => subscribe,
+        Err(why) => return answer_frame(id, Err(why)),
+    };
     // This task also writes the pushes, so none passes before its cursor exists.
     subscribe.streams = handle.open_streams(openings);
-    handle.decide(&decided(handle, &subscribe.added, TopicDecision::Unsubscribed), None);
+    handle.decide(
+        &decided(handle, &subscribe.added, TopicDecision::Unsubscribed),
+        None,
+    );
     handle.decide(&beyond, Some(TopicDecision::Authorized));
     submit(&context.table, &context.commands, subscribe);
     None
@@ -90,28 +126,46 @@ async fn authorize(
     token: Option<&str>,
     id: Option<&RawValue>,
 ) -> Result<(), Option<ServerFrame>> {
-    let mut refused: Vec<String> = topics.iter().map(|topic| scope::bare(topic).to_owned()).collect();
+    let mut refused: Vec<String> = topics
+        .iter()
+        .map(|topic| scope::bare(topic).to_owned())
+        .collect();
     let asks_service = authenticator.admission.is_some() && handle.permissions.asks_on_subscribe();
     if !refused.is_empty() && (token.is_some() || asks_service) {
-        match credentials::check_while_open(authenticator, handle, token, &refused).await.ok_or(None)? {
+        match credentials::check_while_open(authenticator, handle, token, &refused)
+            .await
+            .ok_or(None)?
+        {
             Ok(grant) => refused.retain(|topic| !grant.rights.may_subscribe(topic)),
             // The client has shown no credentials, so only the topic can be wrong.
             Err(denied) if token.is_none() && denied.kind != AdmissionErrorKind::ForNow => {}
             Err(denied) if token.is_none() => {
-                return Err(Some(json_frames::refusal(id, "forbidden", denied.to_string(), true)));
+                return Err(Some(json_frames::refusal(
+                    id,
+                    "forbidden",
+                    denied.to_string(),
+                    true,
+                )));
             }
             Err(denied) => return Err(Some(credentials::refusal(id, &denied))),
         }
     }
     match refused.first() {
-        Some(topic) => Err(answer_frame(id.map(RawValue::to_owned), Err(forbidden(topic)))),
+        Some(topic) => Err(answer_frame(
+            id.map(RawValue::to_owned),
+            Err(forbidden(topic)),
+        )),
         None => Ok(()),
     }
 }
 
 /// Those of the topics with this decision.
 fn decided(handle: &Handle, topics: &[Arc<str>], decision: TopicDecision) -> Vec<Arc<str>> {
-    topics.iter().filter(|topic| handle.decision(topic) == Some(decision)).cloned().collect()
+    topics
+        .iter()
+        .filter(|topic| handle.decision(topic) == Some(decision))
+        .cloned()
+        .collect()
 }
 
 /// Decisions of services that a client learns again when it resumes: a frame about them may have
@@ -121,11 +175,23 @@ pub(super) fn standing_decisions(context: &PeerContext, handle: &Handle) -> [Top
     let mut subscribed = decided(handle, &topics, TopicDecision::Subscribed);
     subscribed.retain(|topic| context.table.subscriptions().has(handle.serial(), topic));
     let unsubscribed = decided(handle, &topics, TopicDecision::Unsubscribed);
-    [TopicChanges { begins: true, topics: subscribed }, TopicChanges { begins: false, topics: unsubscribed }]
+    [
+        TopicChanges {
+            begins: true,
+            topics: subscribed,
+        },
+        TopicChanges {
+            begins: false,
+            topics: unsubscribed,
+        },
+    ]
 }
 
 /// Shows a client the other subscribers of the topics with these places.
-fn show(presence: &Arc<Presence>, places: Vec<Arc<TopicPlace>>) -> impl FnOnce(&Handle, &[Arc<str>]) + Send + 'static {
+fn show(
+    presence: &Arc<Presence>,
+    places: Vec<Arc<TopicPlace>>,
+) -> impl FnOnce(&Handle, &[Arc<str>]) + Send + 'static {
     let presence = Arc::clone(presence);
     move |handle, _| {
         for place in places {
@@ -137,7 +203,11 @@ fn show(presence: &Arc<Presence>, places: Vec<Arc<TopicPlace>>) -> impl FnOnce(&
 /// Returns the topics of a connect request. If one of them is invalid or forbidden, or there are
 /// too many, returns none, and the client receives an error after `welcome`. Topics from which a
 /// service has unsubscribed the client are left out.
-pub(super) fn initial_topics(handle: &Handle, id: Option<Box<RawValue>>, topics: Vec<String>) -> Vec<Arc<str>> {
+pub(super) fn initial_topics(
+    handle: &Handle,
+    id: Option<Box<RawValue>>,
+    topics: Vec<String>,
+) -> Vec<Arc<str>> {
     let max = handle.subscriptions_max();
     let fits = |topics: Vec<Arc<str>>| match topics.len() {
         count if count > max => Err(SubscriptionError::too_many(handle)),
@@ -150,18 +220,35 @@ pub(super) fn initial_topics(handle: &Handle, id: Option<Box<RawValue>>, topics:
         topics.retain(|topic| handle.decision(topic) != Some(TopicDecision::Unsubscribed));
         allowed(handle, topics)
     };
-    names(handle, topics).and_then(wanted).and_then(fits).unwrap_or_else(|why| {
-        handle.reply(Reply::Refusal(id, why));
-        Vec::new()
-    })
+    names(handle, topics)
+        .and_then(wanted)
+        .and_then(fits)
+        .unwrap_or_else(|why| {
+            handle.reply(Reply::Refusal(id, why));
+            Vec::new()
+        })
 }
 
 /// Adds the topics of the earlier connection, and those of services. The client receives an error
 /// for each topic that it may no longer have.
-pub(crate) fn restore_topics(handle: &Handle, mut topics: Vec<Arc<str>>, earlier: &ResumableClient) -> Vec<Arc<str>> {
-    let of_services = earlier.decisions.iter().filter(|(_, decision)| **decision == TopicDecision::Subscribed);
-    let mut before: BTreeSet<_> = earlier.topics.iter().chain(of_services.map(|(topic, _)| topic)).cloned().collect();
-    before.retain(|topic| !topics.contains(topic) && handle.decision(topic) != Some(TopicDecision::Unsubscribed));
+pub(crate) fn restore_topics(
+    handle: &Handle,
+    mut topics: Vec<Arc<str>>,
+    earlier: &ResumableClient,
+) -> Vec<Arc<str>> {
+    let of_services = earlier
+        .decisions
+        .iter()
+        .filter(|(_, decision)| **decision == TopicDecision::Subscribed);
+    let mut before: BTreeSet<_> = earlier
+        .topics
+        .iter()
+        .chain(of_services.map(|(topic, _)| topic))
+        .cloned()
+        .collect();
+    before.retain(|topic| {
+        !topics.contains(topic) && handle.decision(topic) != Some(TopicDecision::Unsubscribed)
+    });
     for topic in before {
         match allowed(handle, vec![topic]) {
             Ok(allowed) => topics.extend(allowed),
@@ -175,13 +262,22 @@ pub(crate) fn restore_topics(handle: &Handle, mut topics: Vec<Arc<str>>, earlier
 /// Checks topic names, and returns their stored forms without duplicates.
 fn names(handle: &Handle, topics: Vec<String>) -> Result<Vec<Arc<str>>, SubscriptionError> {
     if topics.is_empty() {
-        return Err(SubscriptionError::new("bad_request", "the frame names no topics"));
+        return Err(SubscriptionError::new(
+            "bad_request",
+            "the frame names no topics",
+        ));
     }
     let app = scope::app_of(&handle.client.user);
     if !topics.iter().all(|topic| scope::is_topic(app, topic)) {
-        return Err(SubscriptionError::new("bad_request", bad_topic(scope::topic_bytes_max(app))));
+        return Err(SubscriptionError::new(
+            "bad_request",
+            bad_topic(scope::topic_bytes_max(app)),
+        ));
     }
-    let mut names: Vec<Arc<str>> = topics.into_iter().map(|topic| scope::stored(app, &topic)).collect();
+    let mut names: Vec<Arc<str>> = topics
+        .into_iter()
+        .map(|topic| scope::stored(app, &topic))
+        .collect();
     names.sort_unstable();
     names.dedup();
     Ok(names)
@@ -200,5 +296,8 @@ fn allowed(handle: &Handle, topics: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, Subs
 }
 
 fn forbidden(topic: &str) -> SubscriptionError {
-    SubscriptionError::new("forbidden", format!("the token does not allow a subscription to {topic:?}"))
+    SubscriptionError::new(
+        "forbidden",
+        format!("the token does not allow a subscription to {topic:?}"),
+    )
 }

@@ -78,7 +78,10 @@ impl Bench {
     }
 
     async fn start_without_session(change: impl FnOnce(&mut Settings)) -> Self {
-        let mut settings = Settings { id: String::from("gw-1"), ..Settings::default() };
+        let mut settings = Settings {
+            id: String::from("gw-1"),
+            ..Settings::default()
+        };
         // The replica gets no updates here, so waiting for it would only take time.
         settings.clients.welcome_wait = Duration::ZERO;
         change(&mut settings);
@@ -89,20 +92,54 @@ impl Bench {
         let replica = Arc::new(Replica::alone(ReplicaMode::Full));
         let (commands, commands_out) = mpsc::channel(1000);
         let (session, session_out) = watch::channel(None);
-        let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced: watch::channel(0).0 };
-        let ours = Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), commands.clone()));
+        let channels = RegistrarChannels {
+            commands: commands_out,
+            session: session_out,
+            fenced: watch::channel(0).0,
+        };
+        let ours = Arc::new(DirectoryEventHandler::new(
+            Arc::clone(&table),
+            Arc::clone(&lease),
+            commands.clone(),
+        ));
         world.watched_by(Some(Arc::clone(&ours)));
         let queries = QueryLinks::for_questions("test", "a test", Routes::new("test", "a test"));
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
-        let peers = PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries, "".into());
+        let peers = PeerContext::new(
+            Arc::clone(&settings),
+            metrics.clone(),
+            parts,
+            commands,
+            queries,
+            "".into(),
+        );
         let driver = Arc::new(Driver::new(Arc::new(peers)));
-        let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), metrics.clone()));
-        let nobody = switchboard_peer::Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() };
+        let authenticator = Arc::new(Authenticator::new(
+            &settings,
+            Arc::clone(&replica),
+            metrics.clone(),
+        ));
+        let nobody = switchboard_peer::Settings {
+            cluster: "test".into(),
+            name: "a test".into(),
+            nodes: Vec::new(),
+        };
         let deliveries = deliveries(&driver.peers);
-        let backend = backend(&driver, &switchboard_peer::Directory::new(nobody), &deliveries, "a test", &"".into());
+        let backend = backend(
+            &driver,
+            &switchboard_peer::Directory::new(nobody),
+            &deliveries,
+            "a test",
+            &"".into(),
+        );
         let native = Native::new(&driver, authenticator, backend);
-        let registrar =
-            Registrar::new(world.clone(), Arc::clone(&table), settings.registrar.clone(), settings.policy, channels);
+        let registrar = Registrar::new(
+            world.clone(),
+            Arc::clone(&table),
+            settings.registrar.clone(),
+            settings.policy,
+            channels,
+        );
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.address();
         let mut tasks = JoinSet::new();
@@ -111,13 +148,34 @@ impl Bench {
         tasks.spawn(look_after(Arc::clone(&driver), never()));
         tasks.spawn(report_late_broadcasts(Arc::clone(&driver.peers), never()));
         tasks.spawn(Arc::clone(&native.authenticator).keep_keys(never()));
-        let limits = ServeLimits { proxies: settings.proxies.clone(), ..ServeLimits::default() };
-        tasks.spawn(serve(listener, router(Arc::clone(&native)), limits, never()));
-        Self { driver, native, ours, world, deliveries, address, session, epoch: 0, _tasks: tasks }
+        let limits = ServeLimits {
+            proxies: settings.proxies.clone(),
+            ..ServeLimits::default()
+        };
+        tasks.spawn(serve(
+            listener,
+            router(Arc::clone(&native)),
+            limits,
+            never(),
+        ));
+        Self {
+            driver,
+            native,
+            ours,
+            world,
+            deliveries,
+            address,
+            session,
+            epoch: 0,
+            _tasks: tasks,
+        }
     }
 
     fn lease(&self, epoch: u64) {
-        self.driver.peers.lease.hold(epoch, clock::boottime() + Duration::from_secs(3600));
+        self.driver
+            .peers
+            .lease
+            .hold(epoch, clock::boottime() + Duration::from_secs(3600));
         self.session.send_replace(Some(epoch));
     }
 
@@ -127,14 +185,27 @@ impl Bench {
 
     /// Delivers a message to its targets and returns their statuses.
     async fn deliver(&self, delivery: Delivery) -> Vec<TargetStatus> {
-        self.result(delivery).await.receipts.iter().map(|receipt| receipt.status).collect()
+        self.result(delivery)
+            .await
+            .receipts
+            .iter()
+            .map(|receipt| receipt.status)
+            .collect()
     }
 
     /// Connects a client and returns it with its serial.
     async fn welcomed(&self, user: &str) -> (RawClient, u64) {
-        let mut client = RawClient::open(self.address, &format!("/ws?user={user}&device=web")).await;
+        let mut client =
+            RawClient::open(self.address, &format!("/ws?user={user}&device=web")).await;
         let welcome = client.expect("welcome").await;
-        let serial = welcome["connection"].as_str().unwrap().rsplit('-').next().unwrap().parse().unwrap();
+        let serial = welcome["connection"]
+            .as_str()
+            .unwrap()
+            .rsplit('-')
+            .next()
+            .unwrap()
+            .parse()
+            .unwrap();
         (client, serial)
     }
 
@@ -145,20 +216,33 @@ impl Bench {
                 tokio::task::yield_now().await;
             }
         });
-        reached.await.expect("the directory has this number of connections");
+        reached
+            .await
+            .expect("the directory has this number of connections");
     }
 }
 
 #[tokio::test]
 async fn a_client_is_turned_away_before_the_upgrade_with_a_reason() {
-    let bench = Bench::start_without_session(|settings| settings.clients.lease_wait = Duration::from_millis(50)).await;
+    let bench = Bench::start_without_session(|settings| {
+        settings.clients.lease_wait = Duration::from_millis(50)
+    })
+    .await;
     let (_, head) = RawClient::ask(bench.address, "/ws?user=alice", "").await;
-    assert!(head.starts_with("HTTP/1.1 503 ") && head.to_ascii_lowercase().contains("\r\nretry-after: "), "{head}");
+    assert!(
+        head.starts_with("HTTP/1.1 503 ")
+            && head.to_ascii_lowercase().contains("\r\nretry-after: "),
+        "{head}"
+    );
     let bench = Bench::start(|_| {}).await;
     for (target, headers, status) in [
         ("/ws?user=alice&token=secret", "", 401),
         ("/ws?user=alice", "Authorization: Bearer secret\r\n", 401),
-        ("/ws?user=alice", "Sec-WebSocket-Protocol: switchboard.v1, bearer.secret\r\n", 401),
+        (
+            "/ws?user=alice",
+            "Sec-WebSocket-Protocol: switchboard.v1, bearer.secret\r\n",
+            401,
+        ),
         ("/ws?user=", "", 400),
         ("/ws?user=a%0Ab", "", 400),
         ("/ws?user=alice&device=%00", "", 400),
@@ -166,7 +250,10 @@ async fn a_client_is_turned_away_before_the_upgrade_with_a_reason() {
         ("/elsewhere", "", 404),
     ] {
         let (_, head) = RawClient::ask(bench.address, target, headers).await;
-        assert!(head.starts_with(&format!("HTTP/1.1 {status} ")), "{target}: {head}");
+        assert!(
+            head.starts_with(&format!("HTTP/1.1 {status} ")),
+            "{target}: {head}"
+        );
     }
     let bench = Bench::start(|settings| settings.clients.per_address_max = 0).await;
     let (_, head) = RawClient::ask(bench.address, "/ws?user=bob", "").await;
@@ -176,9 +263,17 @@ async fn a_client_is_turned_away_before_the_upgrade_with_a_reason() {
 #[tokio::test]
 async fn a_subprotocol_is_chosen_only_where_ours_was_offered() {
     let bench = Bench::start(|_| {}).await;
-    for (headers, chosen) in [("", false), ("Sec-WebSocket-Protocol: other, switchboard.v1\r\n", true)] {
+    for (headers, chosen) in [
+        ("", false),
+        ("Sec-WebSocket-Protocol: other, switchboard.v1\r\n", true),
+    ] {
         let (mut client, head) = RawClient::ask(bench.address, "/ws?user=alice", headers).await;
-        assert_eq!(head.to_ascii_lowercase().contains("sec-websocket-protocol: switchboard.v1"), chosen, "{head}");
+        assert_eq!(
+            head.to_ascii_lowercase()
+                .contains("sec-websocket-protocol: switchboard.v1"),
+            chosen,
+            "{head}"
+        );
         client.expect("welcome").await;
     }
 }
@@ -190,11 +285,20 @@ async fn a_client_is_welcomed_when_the_directory_has_it_and_forgotten_when_it_le
     let welcome = client.expect("welcome").await;
     let epoch = bench.epoch;
     assert_eq!(welcome["connection"], format!("c-{epoch}-1"));
-    assert_eq!((&welcome["user"], &welcome["gateway"]), (&"al ice".into(), &"gw-1".into()));
-    assert!(welcome["revision"].as_u64() >= welcome["granted"].as_u64(), "{welcome}");
+    assert_eq!(
+        (&welcome["user"], &welcome["gateway"]),
+        (&"al ice".into(), &"gw-1".into())
+    );
+    assert!(
+        welcome["revision"].as_u64() >= welcome["granted"].as_u64(),
+        "{welcome}"
+    );
     bench.held(1).await;
     client.send(CLOSE, &1000_u16.to_be_bytes()).await;
-    assert_eq!(client.frame().await, Some((CLOSE, 1000_u16.to_be_bytes().to_vec())));
+    assert_eq!(
+        client.frame().await,
+        Some((CLOSE, 1000_u16.to_be_bytes().to_vec()))
+    );
     assert_eq!(client.frame().await, None);
     bench.held(0).await;
     let (client, _) = bench.welcomed("bob").await;
@@ -208,30 +312,55 @@ async fn without_a_user_in_the_upgrade_the_first_frame_tells() {
     let mut client = RawClient::open(bench.address, "/ws").await;
     let hello = client.expect("hello").await;
     assert_eq!(hello["frame_bytes_max"], 65_536);
-    client.say(r#"{"type":"subscribe","id":1,"topics":["a"]}"#).await;
+    client
+        .say(r#"{"type":"subscribe","id":1,"topics":["a"]}"#)
+        .await;
     assert_eq!(client.expect("error").await["re"], 1);
     for (connect, field) in [
         (r#"{"type":"connect","id":2}"#, "user"),
         (r#"{"type":"connect","id":2,"usr":"alice"}"#, "usr"),
         (r#"{"type":"connect","id":2,"user":"a\u0000"}"#, "user"),
         (r#"{"type":"connect","id":2,"user":"a","meta":[]}"#, "meta"),
-        (r#"{"type":"connect","id":2,"user":"a","topics":"b"}"#, "topics"),
+        (
+            r#"{"type":"connect","id":2,"user":"a","topics":"b"}"#,
+            "topics",
+        ),
     ] {
         client.say(connect).await;
         let error = client.expect("error").await;
-        assert_eq!((&error["re"], &error["code"]), (&2.into(), &"bad_request".into()), "{error}");
-        assert!(error["message"].as_str().unwrap().contains(&format!("{field:?}")), "{error}");
+        assert_eq!(
+            (&error["re"], &error["code"]),
+            (&2.into(), &"bad_request".into()),
+            "{error}"
+        );
+        assert!(
+            error["message"]
+                .as_str()
+                .unwrap()
+                .contains(&format!("{field:?}")),
+            "{error}"
+        );
     }
-    client.say(r#"{"type":"connect","user":"alice","device":"ios","meta":{"v":1}}"#).await;
+    client
+        .say(r#"{"type":"connect","user":"alice","device":"ios","meta":{"v":1}}"#)
+        .await;
     assert_eq!(client.expect("welcome").await["user"], "alice");
-    let meta = bench.world.read(|d| d.connections_of("alice")[0].connection.meta.clone());
+    let meta = bench
+        .world
+        .read(|d| d.connections_of("alice")[0].connection.meta.clone());
     assert_eq!(meta.as_deref(), Some(r#"{"v":1}"#));
-    for (connect, code) in [(r#"{"type":"connect","user":"a","token":"t"}"#, 4001), ("{", 4000)] {
+    for (connect, code) in [
+        (r#"{"type":"connect","user":"a","token":"t"}"#, 4001),
+        ("{", 4000),
+    ] {
         let mut client = RawClient::open(bench.address, "/ws").await;
         client.expect("hello").await;
         client.say(connect).await;
         let goodbye = client.expect_end(code).await;
-        assert!(goodbye["reconnect"] == false && goodbye["message"].is_string(), "{goodbye}");
+        assert!(
+            goodbye["reconnect"] == false && goodbye["message"].is_string(),
+            "{goodbye}"
+        );
     }
 }
 
@@ -240,16 +369,27 @@ async fn query_parameters_count_even_if_the_connect_frame_names_the_user() {
     let bench = Bench::start(|_| {}).await;
     let mut client = RawClient::open(bench.address, "/ws?device=tv&topics=a,b").await;
     client.expect("hello").await;
-    client.say(r#"{"type":"connect","user":"alice","topics":["c"]}"#).await;
+    client
+        .say(r#"{"type":"connect","user":"alice","topics":["c"]}"#)
+        .await;
     client.expect("welcome").await;
-    assert_eq!(&*bench.world.read(|d| d.connections_of("alice")[0].connection.device.clone()), "tv");
+    assert_eq!(
+        &*bench
+            .world
+            .read(|d| d.connections_of("alice")[0].connection.device.clone()),
+        "tv"
+    );
     let topics = bench.driver.table().subscriptions().of_connection(1);
-    assert_eq!(topics.iter().map(|topic| &**topic).collect::<Vec<_>>(), ["a", "b", "c"]);
+    assert_eq!(
+        topics.iter().map(|topic| &**topic).collect::<Vec<_>>(),
+        ["a", "b", "c"]
+    );
 }
 
 #[tokio::test]
 async fn a_client_that_does_not_identify_itself_is_closed() {
-    let bench = Bench::start(|settings| settings.clients.connect_timeout = Duration::from_millis(50)).await;
+    let bench =
+        Bench::start(|settings| settings.clients.connect_timeout = Duration::from_millis(50)).await;
     let mut client = RawClient::open(bench.address, "/ws").await;
     client.expect("hello").await;
     client.expect_end(4008).await;
@@ -261,13 +401,19 @@ async fn requests_are_answered_pings_too_and_fragments_are_put_together() {
     let (mut client, _) = bench.welcomed("alice").await;
     client.say(r#"{"type":"send","id":"x","data":1}"#).await;
     let error = client.expect("error").await;
-    assert_eq!((&error["re"], &error["code"]), (&"x".into(), &"not_implemented".into()));
+    assert_eq!(
+        (&error["re"], &error["code"]),
+        (&"x".into(), &"not_implemented".into())
+    );
     client.write(&frame(TEXT, br#"{"type":"#)).await;
     client.send(PING, b"between").await;
     client.write(&frame(0x80, br#""what","id":7}"#)).await;
     assert_eq!(client.frame().await, Some((PONG, b"between".to_vec())));
     let error = client.expect("error").await;
-    assert_eq!((&error["re"], &error["code"]), (&7.into(), &"bad_request".into()));
+    assert_eq!(
+        (&error["re"], &error["code"]),
+        (&7.into(), &"bad_request".into())
+    );
 }
 
 #[tokio::test]
@@ -278,18 +424,34 @@ async fn every_protocol_error_ends_with_a_goodbye_and_a_close_frame() {
     for (what, bytes, code) in [
         ("not JSON", frame(0x81, b"what?"), 4000),
         ("a binary message", frame(0x80 | BINARY, b"{}"), 4000),
-        ("a frame above the limit", frame(0x81, &vec![b' '; 65_537]), 4009),
+        (
+            "a frame above the limit",
+            frame(0x81, &vec![b' '; 65_537]),
+            4009,
+        ),
         ("a frame far above the limit", ten_megabytes, 4009),
         ("a length that nobody has", claims_an_exabyte, 4009),
-        ("fragments above the limit", [frame(0x01, &[b' '; 65_000]), frame(0x80, &[b' '; 1000])].concat(), 4009),
+        (
+            "fragments above the limit",
+            [frame(0x01, &[b' '; 65_000]), frame(0x80, &[b' '; 1000])].concat(),
+            4009,
+        ),
         ("no UTF-8", frame(0x81, b"\"\xff\xfe\""), 1007),
         ("an unmasked frame", b"\x81\x02{}".to_vec(), 1002),
         ("a reserved bit", frame(0xc1, b"{}"), 1002),
         ("an opcode that does not exist", frame(0x83, b""), 1002),
-        ("a ping that is too long", frame(0x80 | PING, &[0; 126]), 1002),
+        (
+            "a ping that is too long",
+            frame(0x80 | PING, &[0; 126]),
+            1002,
+        ),
         ("a continuation of nothing", frame(0x80, b"x"), 1002),
         ("a fragmented ping", frame(PING, b""), 1002),
-        ("too many messages", frame(0x81, br#"{"type":"pong"}"#).repeat(300), 4129),
+        (
+            "too many messages",
+            frame(0x81, br#"{"type":"pong"}"#).repeat(300),
+            4129,
+        ),
     ] {
         let (mut client, _) = bench.welcomed("mallory").await;
         eprintln!("{what}");
@@ -319,7 +481,8 @@ async fn a_silent_client_is_pinged_and_then_closed_and_one_that_answers_stays() 
 
 #[tokio::test]
 async fn a_registration_that_is_not_committed_in_time_ends_with_4100_and_leaves_no_ghost() {
-    let bench = Bench::start(|settings| settings.registrar.register_wait = Duration::from_millis(80)).await;
+    let bench =
+        Bench::start(|settings| settings.registrar.register_wait = Duration::from_millis(80)).await;
     bench.world.set_trouble(100);
     bench.world.watched_by(None);
     let mut client = RawClient::open(bench.address, "/ws?user=alice").await;
@@ -334,9 +497,18 @@ async fn one_connection_too_many_of_a_user_is_told_so() {
     let (_first, _) = bench.welcomed("alice").await;
     let mut second = RawClient::open(bench.address, "/ws?user=alice").await;
     let goodbye = second.expect_end(4105).await;
-    assert_eq!((&goodbye["reason"], &goodbye["reconnect"]), (&"connection_limit".into(), &true.into()));
-    assert!(goodbye["after_ms"].as_u64() > Some(35_000), "dead connections are gone by then: {goodbye}");
-    assert!(goodbye["message"].as_str().unwrap().contains("limit of 1"), "{goodbye}");
+    assert_eq!(
+        (&goodbye["reason"], &goodbye["reconnect"]),
+        (&"connection_limit".into(), &true.into())
+    );
+    assert!(
+        goodbye["after_ms"].as_u64() > Some(35_000),
+        "dead connections are gone by then: {goodbye}"
+    );
+    assert!(
+        goodbye["message"].as_str().unwrap().contains("limit of 1"),
+        "{goodbye}"
+    );
 }
 
 #[tokio::test]
@@ -347,11 +519,22 @@ async fn a_drain_closes_all_clients_and_those_that_are_connecting() {
     arriving.expect("hello").await;
     bench.driver.entrance.close_all(CloseCode::Drain);
     let goodbye = client.expect_end(4200).await;
-    assert_eq!((&goodbye["reconnect"], goodbye["after_ms"].as_u64() < Some(5000)), (&true.into(), true));
+    assert_eq!(
+        (
+            &goodbye["reconnect"],
+            goodbye["after_ms"].as_u64() < Some(5000)
+        ),
+        (&true.into(), true)
+    );
     arriving.expect_end(4200).await;
     // The server closes its sockets when the clients have closed theirs.
     drop((client, arriving));
-    tokio::time::timeout(patience(), bench.driver.entrance.connection_limit.all_left()).await.unwrap();
+    tokio::time::timeout(
+        patience(),
+        bench.driver.entrance.connection_limit.all_left(),
+    )
+    .await
+    .unwrap();
     bench.held(0).await;
     let (_, head) = RawClient::ask(bench.address, "/ws?user=bob", "").await;
     assert!(head.starts_with("HTTP/1.1 503 "), "{head}");

@@ -56,14 +56,34 @@ pub(crate) fn router(native: Arc<Native>) -> Router {
         }
     }
     let of_sockets = paths.iter().filter(|path| *path != event_source::PATH);
-    let upgrades = of_sockets.fold(Router::new(), |routes, path| routes.route(path, get(upgrade)));
-    let state = UpgradeState { native, paths, unknown_protocol: LogThrottle::default() };
-    upgrades.route(event_source::PATH, any(events)).fallback(not_found).with_state(Arc::new(state)).merge(health)
+    let upgrades = of_sockets.fold(Router::new(), |routes, path| {
+        routes.route(path, get(upgrade))
+    });
+    let state = UpgradeState {
+        native,
+        paths,
+        unknown_protocol: LogThrottle::default(),
+    };
+    upgrades
+        .route(event_source::PATH, any(events))
+        .fallback(not_found)
+        .with_state(Arc::new(state))
+        .merge(health)
 }
 
 async fn not_found(State(state): State<Arc<UpgradeState>>) -> Response<Body> {
-    let why = format!("clients connect at {}, or at {} without WebSocket", state.paths.join(", "), event_source::PATH);
-    Refusal::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, &why, "not_found").response()
+    let why = format!(
+        "clients connect at {}, or at {} without WebSocket",
+        state.paths.join(", "),
+        event_source::PATH
+    );
+    Refusal::new(
+        StatusCode::NOT_FOUND,
+        ErrorCode::NotFound,
+        &why,
+        "not_found",
+    )
+    .response()
 }
 
 /// Serves event streams. `--client-path` may have made their path one of WebSockets, too.
@@ -80,7 +100,9 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
     driver.entrance.await_lease().await;
     let admitted = match admit(&state, &request) {
         Ok((mut arrival, accept)) if arrival.request.connect.is_identified() => {
-            opening::authenticate(&state.native, &mut arrival.request).await.map(|()| (arrival, accept))
+            opening::authenticate(&state.native, &mut arrival.request)
+                .await
+                .map(|()| (arrival, accept))
         }
         admitted => admitted,
     };
@@ -92,9 +114,12 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
                 let Ok(stream) = upgraded.await else { return };
                 let socket = {
                     let (limits, connect) = (native.driver.limits(), &arrival.request.connect);
-                    let wider =
-                        (connect.options.calls && connect.is_identified()).then(|| answers::socket_limits(limits));
-                    WebSocket::new(ReadThrottle::new(TokioIo::new(stream), limits), wider.as_ref().unwrap_or(limits))
+                    let wider = (connect.options.calls && connect.is_identified())
+                        .then(|| answers::socket_limits(limits));
+                    WebSocket::new(
+                        ReadThrottle::new(TokioIo::new(stream), limits),
+                        wider.as_ref().unwrap_or(limits),
+                    )
                 };
                 client::serve(native, socket, arrival).await;
             });
@@ -108,14 +133,20 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
 }
 
 /// Makes the checks before the upgrade, except that of the credentials.
-fn admit(state: &UpgradeState, request: &Request) -> Result<(Box<Arrival<OpeningRequest>>, Response<Body>), Refusal> {
+fn admit(
+    state: &UpgradeState,
+    request: &Request,
+) -> Result<(Box<Arrival<OpeningRequest>>, Response<Body>), Refusal> {
     let headers = request.headers();
     let key = handshake_key(headers)?;
     state.native.driver.entrance.check_origin(headers)?;
     let offered = protocols(headers);
     check_protocols(state, headers, &offered, client_address(request).0)?;
     let arrival = opening::admit(&state.native, request, UpgradeQuery::of(request, &offered)?)?;
-    Ok((arrival, switching(&key, offered.contains(&SUBPROTOCOL).then_some(SUBPROTOCOL))))
+    Ok((
+        arrival,
+        switching(&key, offered.contains(&SUBPROTOCOL).then_some(SUBPROTOCOL)),
+    ))
 }
 
 /// Refuses a client that offers only unsupported subprotocols. A browser would close the connection
@@ -134,6 +165,12 @@ fn check_protocols(
     if state.unknown_protocol.is_due() {
         tracing::warn!(%address, "a client was refused because it offers subprotocols without {SUBPROTOCOL}");
     }
-    let why = format!("this gateway supports only the subprotocol {SUBPROTOCOL}; offer that one or none");
-    Err(Refusal::new(StatusCode::BAD_REQUEST, ErrorCode::BadRequest, &why, "protocol"))
+    let why =
+        format!("this gateway supports only the subprotocol {SUBPROTOCOL}; offer that one or none");
+    Err(Refusal::new(
+        StatusCode::BAD_REQUEST,
+        ErrorCode::BadRequest,
+        &why,
+        "protocol",
+    ))
 }

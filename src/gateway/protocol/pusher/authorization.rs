@@ -38,15 +38,23 @@ impl User {
     fn new(id: &RawValue, info: Option<&RawValue>) -> Result<Self, String> {
         let info = info.map_or("{}", RawValue::get);
         if info.len() > TEXT_BYTES_MAX {
-            return Err(format!("user_info has {} bytes; it may have {TEXT_BYTES_MAX}", info.len()));
+            return Err(format!(
+                "user_info has {} bytes; it may have {TEXT_BYTES_MAX}",
+                info.len()
+            ));
         }
-        Ok(Self { id: user_id(id)?, info: info.to_owned() })
+        Ok(Self {
+            id: user_id(id)?,
+            info: info.to_owned(),
+        })
     }
 }
 
 /// Reads a user id. `10` and `"10"` are one user.
 fn user_id(json: &RawValue) -> Result<String, String> {
-    let is_text_or_number = json.get().starts_with(|first: char| matches!(first, '"' | '-' | '0'..='9'));
+    let is_text_or_number = json
+        .get()
+        .starts_with(|first: char| matches!(first, '"' | '-' | '0'..='9'));
     let id = Some(text_of(json.get()).into_owned()).filter(|id| is_text_or_number && is_user(id));
     id.ok_or_else(|| format!("Invalid user id: {}, or a number", Invalid::User))
 }
@@ -56,18 +64,36 @@ fn check(app: &App, text: &str, auth: &str) -> Result<(), String> {
     check_secret(app)?;
     match auth.split_once(':').filter(|(key, _)| **key == *app.key) {
         Some((_, signature)) if is_signed(app, text, signature) => Ok(()),
-        Some((_, got)) => {
-            Err(format!("Invalid signature: Expected HMAC SHA256 hex digest of {text:.1000}, but got {got:.100}"))
-        }
-        None => Err(format!("Invalid key in subscription auth data: '{auth:.200}'")),
+        Some((_, got)) => Err(format!(
+            "Invalid signature: Expected HMAC SHA256 hex digest of {text:.1000}, but got {got:.100}"
+        )),
+        None => Err(format!(
+            "Invalid key in subscription auth data: '{auth:.200}'"
+        )),
     }
 }
 
 /// Checks a sign-in. Returns the user and the watchlist.
-pub(super) fn sign_in(app: &App, socket_id: &str, request: &SignIn) -> Result<(User, Vec<String>), String> {
-    check(app, &format!("{socket_id}::user::{}", request.user_data), &request.auth)?;
-    let UserData { id, user_info, watchlist } = parse("user_data", &request.user_data)?;
-    let watchlist = watchlist.iter().flatten().map(|id| user_id(id)).collect::<Result<_, _>>()?;
+pub(super) fn sign_in(
+    app: &App,
+    socket_id: &str,
+    request: &SignIn,
+) -> Result<(User, Vec<String>), String> {
+    check(
+        app,
+        &format!("{socket_id}::user::{}", request.user_data),
+        &request.auth,
+    )?;
+    let UserData {
+        id,
+        user_info,
+        watchlist,
+    } = parse("user_data", &request.user_data)?;
+    let watchlist = watchlist
+        .iter()
+        .flatten()
+        .map(|id| user_id(id))
+        .collect::<Result<_, _>>()?;
     Ok((User::new(&id, user_info.as_deref())?, watchlist))
 }
 
@@ -78,20 +104,46 @@ pub(super) fn subscription(
     signed_in: Option<&User>,
     request: &Subscribe,
 ) -> Result<Option<Arc<str>>, String> {
-    let (channel, data) = (&*request.channel, request.channel_data.as_deref().filter(|data| !data.is_empty()));
+    let (channel, data) = (
+        &*request.channel,
+        request
+            .channel_data
+            .as_deref()
+            .filter(|data| !data.is_empty()),
+    );
     let kind = match ChannelKind::of(channel)? {
         ChannelKind::Public => return Ok(None),
         ChannelKind::User(id) if signed_in.is_some_and(|user| user.id == id) => return Ok(None),
-        ChannelKind::User(_) => return Err(format!("The connection is not signed in as the user of {channel}")),
+        ChannelKind::User(_) => {
+            return Err(format!(
+                "The connection is not signed in as the user of {channel}"
+            ));
+        }
         kind => kind,
     };
-    let text = data.map_or_else(|| format!("{socket_id}:{channel}"), |data| format!("{socket_id}:{channel}:{data}"));
+    let text = data.map_or_else(
+        || format!("{socket_id}:{channel}"),
+        |data| format!("{socket_id}:{channel}:{data}"),
+    );
     check(app, &text, request.auth.as_deref().unwrap_or_default())?;
     if kind != ChannelKind::Presence {
         return Ok(None);
     }
     let data: Option<ChannelData> = data.map(|data| parse("channel_data", data)).transpose()?;
-    let named = data.map(|data| User::new(&data.user_id, data.user_info.as_deref())).transpose()?;
-    let user = named.as_ref().or(signed_in).ok_or("A presence channel needs channel_data, or a signed-in user")?;
-    Ok(Some(Membership { app: &app.id, channel, user: &user.id, info: &user.info }.topic()))
+    let named = data
+        .map(|data| User::new(&data.user_id, data.user_info.as_deref()))
+        .transpose()?;
+    let user = named
+        .as_ref()
+        .or(signed_in)
+        .ok_or("A presence channel needs channel_data, or a signed-in user")?;
+    Ok(Some(
+        Membership {
+            app: &app.id,
+            channel,
+            user: &user.id,
+            info: &user.info,
+        }
+        .topic(),
+    ))
 }

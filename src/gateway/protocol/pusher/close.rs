@@ -52,7 +52,10 @@ impl Close {
     /// Adds the last frames. Some libraries act only on the code of an error, and never see that of
     /// the close frame.
     pub(super) fn add_to(self, mut frames: Frames) -> Frames {
-        frames.text(&super::frames::error(Some(self as u16).filter(|code| *code >= 4000), self.text()));
+        frames.text(&super::frames::error(
+            Some(self as u16).filter(|code| *code >= 4000),
+            self.text(),
+        ));
         frames.close(self as u16, self.text());
         frames
     }

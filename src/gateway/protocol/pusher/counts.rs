@@ -46,21 +46,41 @@ async fn count(pusher: &Pusher, before: &Counts, pins: &mut Vec<NameChanges>) ->
     let app_of = |topic: &str| {
         let (app, channel) = scope::split(topic);
         let is_counted = ChannelKind::of(channel).is_ok_and(|kind| kind != ChannelKind::Presence);
-        apps.get(app?).filter(|app| app.settings.subscription_count && is_counted)
+        apps.get(app?)
+            .filter(|app| app.settings.subscription_count && is_counted)
     };
     let mut topics = table.subscriptions().topics();
     topics.retain(|topic| app_of(topic).is_some());
     let replica = pusher.driver.replica();
-    *pins = topics.iter().filter(|_| !replica.holds_all_topics()).map(|topic| replica.pin_topic(topic)).collect();
-    for (topic, count) in topics.iter().zip(subscribers(&*pusher.backend, &topics, EVERY).await) {
+    *pins = topics
+        .iter()
+        .filter(|_| !replica.holds_all_topics())
+        .map(|topic| replica.pin_topic(topic))
+        .collect();
+    for (topic, count) in topics
+        .iter()
+        .zip(subscribers(&*pusher.backend, &topics, EVERY).await)
+    {
         let known = before.get(topic).copied();
         // The count is 0 while the first subscription is on its way.
-        let now = count.filter(|count| *count > 0).map(|count| (count, table.subscriptions().version(topic)));
+        let now = count
+            .filter(|count| *count > 0)
+            .map(|count| (count, table.subscriptions().version(topic)));
         counts.extend(now.or(known).map(|count| (Arc::clone(topic), count)));
-        let (Some((count, _)), Some(app)) = (now.filter(|_| now != known), app_of(topic)) else { continue };
+        let (Some((count, _)), Some(app)) = (now.filter(|_| now != known), app_of(topic)) else {
+            continue;
+        };
         let frames = vec![frames::subscription_count(scope::bare(topic), count).into()];
-        let notice = Notice::Channel(Arc::new(ChannelFrames { channel: scope::bare(topic).into(), frames }));
-        for handle in table.subscriptions().of(topic).from(0).filter_map(|serial| table.get(serial)) {
+        let notice = Notice::Channel(Arc::new(ChannelFrames {
+            channel: scope::bare(topic).into(),
+            frames,
+        }));
+        for handle in table
+            .subscriptions()
+            .of(topic)
+            .from(0)
+            .filter_map(|serial| table.get(serial))
+        {
             if handle.kind == ClientKind::Pusher {
                 handle.notice(notice.clone());
             }
@@ -75,8 +95,13 @@ async fn count(pusher: &Pusher, before: &Counts, pins: &mut Vec<NameChanges>) ->
 /// Posts a count, if this is the gateway with the oldest session among those of the channel.
 fn post(pusher: &Pusher, app: &App, topic: &Arc<str>, count: u64) {
     let gateways = TopicSessions::now(pusher.driver.replica(), topic).sessions;
-    if gateways.first().is_some_and(|(epoch, _)| pusher.driver.peers.lease.epoch() == Some(*epoch)) {
+    if gateways
+        .first()
+        .is_some_and(|(epoch, _)| pusher.driver.peers.lease.epoch() == Some(*epoch))
+    {
         let fields = json!({ "subscription_count": count });
-        pusher.webhooks.post(app, AppEvent::SubscriptionCount, scope::bare(topic), fields);
+        pusher
+            .webhooks
+            .post(app, AppEvent::SubscriptionCount, scope::bare(topic), fields);
     }
 }

@@ -35,7 +35,13 @@ struct Envelope<'a, D> {
 }
 
 fn frame(event: &str, channel: Option<&str>, data: impl Serialize) -> String {
-    serde_json::to_string(&Envelope { event, channel, data, user_id: None }).expect("a frame has a JSON form")
+    serde_json::to_string(&Envelope {
+        event,
+        channel,
+        data,
+        user_id: None,
+    })
+    .expect("a frame has a JSON form")
 }
 
 pub(super) fn established(socket_id: &str, activity_timeout_s: u64) -> String {
@@ -48,11 +54,19 @@ pub(super) fn pong() -> String {
 }
 
 pub(super) fn error(code: Option<u16>, message: &str) -> String {
-    frame("pusher:error", None, json!({ "code": code, "message": message }))
+    frame(
+        "pusher:error",
+        None,
+        json!({ "code": code, "message": message }),
+    )
 }
 
 /// Error that pusher-js and Echo hand to the callbacks of a channel.
-pub(super) fn subscription_error(channel: &str, (kind, status): (&str, u16), message: &str) -> String {
+pub(super) fn subscription_error(
+    channel: &str,
+    (kind, status): (&str, u16),
+    message: &str,
+) -> String {
     let data = json!({ "type": kind, "error": message, "status": status });
     // A longer name is invalid, and is not worth its memory.
     let channel = &channel[..channel.floor_char_boundary(ECHOED_BYTES_MAX)];
@@ -60,18 +74,32 @@ pub(super) fn subscription_error(channel: &str, (kind, status): (&str, u16), mes
 }
 
 pub(super) fn signed_in(user_data: &str) -> String {
-    frame("pusher:signin_success", None, json!({ "user_data": user_data }))
+    frame(
+        "pusher:signin_success",
+        None,
+        json!({ "user_data": user_data }),
+    )
 }
 
 /// Confirmation of a subscription, with the members of a presence channel.
 pub(super) fn subscribed(channel: &str, members: Option<&[Membership<'_>]>) -> String {
     let data = members.map(|members| {
         let ids: Value = members.iter().map(|member| member.user).collect();
-        let hash: Vec<String> =
-            members.iter().map(|member| format!("{}:{}", json!(member.user), member.info)).collect();
-        format!(r#"{{"presence":{{"ids":{ids},"hash":{{{}}},"count":{}}}}}"#, hash.join(","), members.len())
+        let hash: Vec<String> = members
+            .iter()
+            .map(|member| format!("{}:{}", json!(member.user), member.info))
+            .collect();
+        format!(
+            r#"{{"presence":{{"ids":{ids},"hash":{{{}}},"count":{}}}}}"#,
+            hash.join(","),
+            members.len()
+        )
     });
-    frame("pusher_internal:subscription_succeeded", Some(channel), data.as_deref().unwrap_or("{}"))
+    frame(
+        "pusher_internal:subscription_succeeded",
+        Some(channel),
+        data.as_deref().unwrap_or("{}"),
+    )
 }
 
 pub(super) fn member(member: &Membership<'_>, is_added: bool) -> String {
@@ -82,12 +110,20 @@ pub(super) fn member(member: &Membership<'_>, is_added: bool) -> String {
             channel,
             format!(r#"{{"user_id":{user},"user_info":{}}}"#, member.info),
         ),
-        false => frame("pusher_internal:member_removed", channel, format!(r#"{{"user_id":{user}}}"#)),
+        false => frame(
+            "pusher_internal:member_removed",
+            channel,
+            format!(r#"{{"user_id":{user}}}"#),
+        ),
     }
 }
 
 pub(super) fn subscription_count(channel: &str, count: u64) -> String {
-    frame("pusher_internal:subscription_count", Some(channel), format!(r#"{{"subscription_count":{count}}}"#))
+    frame(
+        "pusher_internal:subscription_count",
+        Some(channel),
+        format!(r#"{{"subscription_count":{count}}}"#),
+    )
 }
 
 pub(super) fn cache_miss(channel: &str) -> String {
@@ -95,10 +131,22 @@ pub(super) fn cache_miss(channel: &str) -> String {
 }
 
 /// Changes of followed users.
-pub(super) fn watchlist(UserChanges { online, offline, .. }: &UserChanges) -> String {
-    let changes = [("online", online), ("offline", offline)].into_iter().filter(|(_, users)| !users.is_empty());
-    let events: Value = changes.map(|(name, users)| json!({ "name": name, "user_ids": users })).collect();
-    frame("pusher_internal:watchlist_events", None, json!({ "events": events }).to_string())
+pub(super) fn watchlist(
+    UserChanges {
+        online, offline, ..
+    }: &UserChanges,
+) -> String {
+    let changes = [("online", online), ("offline", offline)]
+        .into_iter()
+        .filter(|(_, users)| !users.is_empty());
+    let events: Value = changes
+        .map(|(name, users)| json!({ "name": name, "user_ids": users }))
+        .collect();
+    frame(
+        "pusher_internal:watchlist_events",
+        None,
+        json!({ "events": events }).to_string(),
+    )
 }
 
 /// Event for a message, which is for this signed-in user, if any. `None` if its name is reserved
@@ -111,14 +159,28 @@ pub(super) fn event(message: &Message, user: Option<&str>) -> Option<Vec<u8>> {
     let event = Some(prefixed.as_deref().unwrap_or(name)).filter(|event| !is_reserved(event))?;
     let (Payload::Json(text) | Payload::Base64(text)) = &message.data;
     let text = String::from_utf8_lossy(text);
-    let data = if matches!(message.data, Payload::Json(_)) { text_of(&text) } else { (&*text).into() };
+    let data = if matches!(message.data, Payload::Json(_)) {
+        text_of(&text)
+    } else {
+        (&*text).into()
+    };
     let of_user = user.map(|user| format!("{USER_CHANNEL}{user}"));
     let channel = topic_of(message).or(of_user.as_deref());
-    serde_json::to_vec(&Envelope { event, channel, data, user_id: user_id(message) }).ok()
+    serde_json::to_vec(&Envelope {
+        event,
+        channel,
+        data,
+        user_id: user_id(message),
+    })
+    .ok()
 }
 
 /// Sender that Pusher clients see. Among themselves they see only members of presence channels.
 fn user_id(message: &Message) -> Option<&str> {
-    let is_of_member = || topic_of(message).is_some_and(|name| ChannelKind::of(name) == Ok(ChannelKind::Presence));
-    message.sender.as_deref().filter(|_| message.pusher_origin != Some(PusherOrigin::Client) || is_of_member())
+    let is_of_member =
+        || topic_of(message).is_some_and(|name| ChannelKind::of(name) == Ok(ChannelKind::Presence));
+    message
+        .sender
+        .as_deref()
+        .filter(|_| message.pusher_origin != Some(PusherOrigin::Client) || is_of_member())
 }

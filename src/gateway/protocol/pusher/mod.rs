@@ -43,7 +43,11 @@ pub(crate) struct Pusher {
 }
 
 impl Pusher {
-    pub(crate) fn new(driver: &Arc<Driver>, following: &Arc<UserFollowers>, backend: Arc<dyn Backend>) -> Arc<Self> {
+    pub(crate) fn new(
+        driver: &Arc<Driver>,
+        following: &Arc<UserFollowers>,
+        backend: Arc<dyn Backend>,
+    ) -> Arc<Self> {
         let http = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations));
         let apps = Arc::downgrade(&backend);
         driver.peers.common.set_request_bytes(Box::new(move |user| {

@@ -38,20 +38,37 @@ type Change<'a> = (Membership<'a>, bool);
 impl PresenceChannels {
     /// Sends a member the changes of its channel from now on. Returns the confirmation with the
     /// list, which the client has to get before these changes.
-    pub(super) fn enter(&self, topic: &Arc<str>, own: Membership<'_>, handle: &Arc<Handle>) -> String {
+    pub(super) fn enter(
+        &self,
+        topic: &Arc<str>,
+        own: Membership<'_>,
+        handle: &Arc<Handle>,
+    ) -> String {
         let members = {
             let mut state = self.0.lock();
-            let viewer = Viewer { handle: Arc::clone(handle), user: own.user.into() };
-            state.viewers.entry(Arc::clone(topic)).or_default().insert(handle.serial(), viewer);
+            let viewer = Viewer {
+                handle: Arc::clone(handle),
+                user: own.user.into(),
+            };
+            state
+                .viewers
+                .entry(Arc::clone(topic))
+                .or_default()
+                .insert(handle.serial(), viewer);
             state.members.clone()
         };
-        let others = members.of_channel(own.app, own.channel).filter(|member| member.user != own.user);
+        let others = members
+            .of_channel(own.app, own.channel)
+            .filter(|member| member.user != own.user);
         frames::subscribed(own.channel, Some(&others.chain([own]).collect::<Vec<_>>()))
     }
 
     pub(super) fn leave(&self, topic: &str, serial: Serial) {
         let viewers = &mut self.0.lock().viewers;
-        if viewers.get_mut(topic).is_some_and(|of_topic| of_topic.remove(&serial).is_some() && of_topic.is_empty()) {
+        if viewers
+            .get_mut(topic)
+            .is_some_and(|of_topic| of_topic.remove(&serial).is_some() && of_topic.is_empty())
+        {
             viewers.remove(topic);
         }
     }
@@ -69,8 +86,13 @@ impl PresenceChannels {
         };
         let mut by_topic: BTreeMap<Arc<str>, Vec<Change<'_>>> = BTreeMap::new();
         for change in changes {
-            let Some(member) = Membership::of(&change.topic) else { continue };
-            by_topic.entry(scope::scoped(member.app, member.channel)).or_default().push((member, change.is_added));
+            let Some(member) = Membership::of(&change.topic) else {
+                continue;
+            };
+            by_topic
+                .entry(scope::scoped(member.app, member.channel))
+                .or_default()
+                .push((member, change.is_added));
         }
         for (topic, changes) in by_topic {
             if let Some(viewers) = state.viewers.get(&topic) {
@@ -84,25 +106,46 @@ fn differences<'a>(topic: &str, before: &'a Members, now: &'a Members) -> Vec<Ch
     let (app, channel) = scope::split(topic);
     let only_in = |one: &'a Members, other: &'a Members, is_added| {
         let members = one.of_channel(app.unwrap_or_default(), channel);
-        members.filter(|member| !other.contains(member)).map(move |member| (member, is_added))
+        members
+            .filter(|member| !other.contains(member))
+            .map(move |member| (member, is_added))
     };
-    only_in(before, now, false).chain(only_in(now, before, true)).collect()
+    only_in(before, now, false)
+        .chain(only_in(now, before, true))
+        .collect()
 }
 
 /// Queues the changes of a channel as one notice. A viewer hears nothing of its own user, who is
 /// absent for the others while this gateway is cut off.
 fn tell(viewers: &BTreeMap<Serial, Viewer>, changes: &[Change<'_>]) {
-    let Some((Membership { channel, .. }, _)) = changes.first() else { return };
-    let of_users: Vec<(_, Arc<str>)> =
-        changes.iter().map(|(member, is_added)| (member.user, frames::member(member, *is_added).into())).collect();
-    let without = |own: Option<&str>| {
-        let frames =
-            of_users.iter().filter(|(user, _)| Some(*user) != own).map(|(_, frame)| Arc::clone(frame)).collect();
-        Notice::Channel(Arc::new(ChannelFrames { channel: (*channel).into(), frames }))
+    let Some((Membership { channel, .. }, _)) = changes.first() else {
+        return;
     };
-    let (all, users): (_, BTreeSet<&str>) = (without(None), of_users.iter().map(|(user, _)| *user).collect());
+    let of_users: Vec<(_, Arc<str>)> = changes
+        .iter()
+        .map(|(member, is_added)| (member.user, frames::member(member, *is_added).into()))
+        .collect();
+    let without = |own: Option<&str>| {
+        let frames = of_users
+            .iter()
+            .filter(|(user, _)| Some(*user) != own)
+            .map(|(_, frame)| Arc::clone(frame))
+            .collect();
+        Notice::Channel(Arc::new(ChannelFrames {
+            channel: (*channel).into(),
+            frames,
+        }))
+    };
+    let (all, users): (_, BTreeSet<&str>) = (
+        without(None),
+        of_users.iter().map(|(user, _)| *user).collect(),
+    );
     for Viewer { handle, user } in viewers.values() {
-        handle.notice(if users.contains(&**user) { without(Some(user)) } else { all.clone() });
+        handle.notice(if users.contains(&**user) {
+            without(Some(user))
+        } else {
+            all.clone()
+        });
     }
 }
 
@@ -115,14 +158,26 @@ mod tests {
         let members = |list: &[(&str, &str, u64)]| {
             let mut members = Members::default();
             for (app, user, epoch) in list {
-                members.insert(&Membership { app, channel: "room", user, info: &epoch.to_string() }.topic(), *epoch);
+                members.insert(
+                    &Membership {
+                        app,
+                        channel: "room",
+                        user,
+                        info: &epoch.to_string(),
+                    }
+                    .topic(),
+                    *epoch,
+                );
             }
             members
         };
         let before = members(&[("a", "ann", 1), ("a", "bob", 1), ("a", "bob", 2)]);
         let now = members(&[("a", "ann", 3), ("a", "cy", 3), ("b", "bob", 3)]);
         let changes = differences(&scope::scoped("a", "room"), &before, &now);
-        let changes: Vec<_> = changes.iter().map(|(member, is_added)| (member.user, *is_added)).collect();
+        let changes: Vec<_> = changes
+            .iter()
+            .map(|(member, is_added)| (member.user, *is_added))
+            .collect();
         assert_eq!(changes, [("bob", false), ("cy", true)]);
     }
 }

@@ -48,8 +48,11 @@ struct Envelope<'a> {
 impl Request {
     /// Reads a frame. The error is a sentence for the client.
     pub(super) fn read(text: &str) -> Result<Self, String> {
-        let Envelope { event, channel, data } =
-            from_json(text).map_err(|error| format!("The frame can't be read: {error}"))?;
+        let Envelope {
+            event,
+            channel,
+            data,
+        } = from_json(text).map_err(|error| format!("The frame can't be read: {error}"))?;
         let data = text_of(data.map_or("{}", RawValue::get));
         Ok(match event.as_str() {
             "pusher:ping" => Self::Ping,
@@ -60,9 +63,17 @@ impl Request {
             name if name.starts_with("client-") => {
                 check_event(name)?;
                 let channel = channel.ok_or("A client event needs a channel")?;
-                Self::Event(ClientEvent { name: event, channel, data: data.into_owned() })
+                Self::Event(ClientEvent {
+                    name: event,
+                    channel,
+                    data: data.into_owned(),
+                })
             }
-            _ => return Err(String::from("Unsupported event; the names of client events begin with client-")),
+            _ => {
+                return Err(String::from(
+                    "Unsupported event; the names of client events begin with client-",
+                ));
+            }
         })
     }
 }

@@ -32,8 +32,13 @@ struct UpgradeState {
 
 /// Builds the route for clients.
 pub(crate) fn router(pusher: Arc<Pusher>) -> Router {
-    let state = UpgradeState { pusher, refusals: Semaphore::new(REFUSALS_MAX) };
-    Router::new().route("/app/{key}", get(upgrade)).with_state(Arc::new(state))
+    let state = UpgradeState {
+        pusher,
+        refusals: Semaphore::new(REFUSALS_MAX),
+    };
+    Router::new()
+        .route("/app/{key}", get(upgrade))
+        .with_state(Arc::new(state))
 }
 
 async fn upgrade(
@@ -46,17 +51,39 @@ async fn upgrade(
         Ok(key) => switching(&key, None),
         Err(refusal) => return refusal.response(),
     };
-    let ((address, remote), upgraded) = (client_address(&request), hyper::upgrade::on(&mut request));
+    let ((address, remote), upgraded) =
+        (client_address(&request), hyper::upgrade::on(&mut request));
     let (parts, _) = request.into_parts();
-    match admit(&state, &key, parts.uri.query().unwrap_or_default(), &parts.headers, address).await {
+    match admit(
+        &state,
+        &key,
+        parts.uri.query().unwrap_or_default(),
+        &parts.headers,
+        address,
+    )
+    .await
+    {
         Ok((app, permit)) => {
             let deadline = Deadline::after(driver.limits().connect_timeout);
-            let arrival = Arrival { permit, remote, deadline, trace: driver.trace_of(&parts.headers), request: () };
-            driver.tasks.run(client::serve(Arc::clone(&state.pusher), upgraded, app, Box::new(arrival)));
+            let arrival = Arrival {
+                permit,
+                remote,
+                deadline,
+                trace: driver.trace_of(&parts.headers),
+                request: (),
+            };
+            driver.tasks.run(client::serve(
+                Arc::clone(&state.pusher),
+                upgraded,
+                app,
+                Box::new(arrival),
+            ));
         }
         Err((close, result)) => {
             driver.metrics().turned_away(result);
-            driver.tasks.run(refuse(Arc::clone(&state), upgraded, close));
+            driver
+                .tasks
+                .run(refuse(Arc::clone(&state), upgraded, close));
         }
     }
     accept
@@ -71,12 +98,19 @@ async fn admit(
     address: std::net::IpAddr,
 ) -> Result<(Arc<App>, ConnectionPermit), (Close, &'static str)> {
     let driver = &state.pusher.driver;
-    match query.split('&').find_map(|pair| pair.strip_prefix("protocol=")).map(str::parse::<u32>) {
+    match query
+        .split('&')
+        .find_map(|pair| pair.strip_prefix("protocol="))
+        .map(str::parse::<u32>)
+    {
         None | Some(Ok(4..=7)) => {}
         Some(Ok(_)) => return Err((Close::UnsupportedVersion, "protocol")),
         Some(Err(_)) => return Err((Close::InvalidVersion, "protocol")),
     }
-    driver.entrance.check_origin(headers).map_err(|refusal| (Close::Unauthorized, refusal.result))?;
+    driver
+        .entrance
+        .check_origin(headers)
+        .map_err(|refusal| (Close::Unauthorized, refusal.result))?;
     driver.entrance.await_lease().await;
     let permit = driver.entrance.take_permit(headers, address);
     let permit = permit.map_err(|refusal| (Close::Capacity, refusal.result))?;
@@ -92,7 +126,9 @@ async fn admit(
 }
 
 async fn refuse(state: Arc<UpgradeState>, upgraded: OnUpgrade, close: Close) {
-    let (Ok(_place), Ok(stream)) = (state.refusals.try_acquire(), upgraded.await) else { return };
+    let (Ok(_place), Ok(stream)) = (state.refusals.try_acquire(), upgraded.await) else {
+        return;
+    };
     let limits = state.pusher.driver.limits();
     transport::finish(
         &mut client::socket_on(stream, limits),

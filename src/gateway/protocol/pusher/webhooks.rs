@@ -53,17 +53,29 @@ pub(super) struct WebhookSender {
 
 impl WebhookSender {
     pub(super) fn new(poster: Arc<WebhookPoster>) -> Self {
-        Self { poster, queues: Arc::default(), tasks: TaskSet::new("webhooks of apps") }
+        Self {
+            poster,
+            queues: Arc::default(),
+            tasks: TaskSet::new("webhooks of apps"),
+        }
     }
 
     /// Queues an event for the receivers that want it. `fields` is an object with its other fields.
     pub(super) fn post(&self, app: &App, event: AppEvent, channel: &str, fields: Value) {
-        let mut wanting = app.webhooks.iter().filter(|webhook| webhook.wants(event, channel)).peekable();
-        let Some(json) = wanting.peek().map(|_| event_json(event, channel, fields)) else { return };
+        let mut wanting = app
+            .webhooks
+            .iter()
+            .filter(|webhook| webhook.wants(event, channel))
+            .peekable();
+        let Some(json) = wanting.peek().map(|_| event_json(event, channel, fields)) else {
+            return;
+        };
         for webhook in wanting {
             let (key, mut queues) = (receiver_key(webhook), self.queues.lock());
             let start = || self.start(AppReceiver::new(&self.poster, app, webhook), key);
-            let queue = queues.entry((Arc::clone(&app.id), key)).or_insert_with(start);
+            let queue = queues
+                .entry((Arc::clone(&app.id), key))
+                .or_insert_with(start);
             // The app of a client can be older or newer than that of the queue.
             if !app.continues(&queue.app) && !queue.app.continues(app) {
                 *queue = start();
@@ -71,7 +83,8 @@ impl WebhookSender {
 
             let Queue { events, counts, .. } = queue;
             if counts.unread_bytes.load(Ordering::Relaxed) >= UNREAD_BYTES_MAX {
-                self.poster.lose(&app.id, 1, "too many events wait for the receiver");
+                self.poster
+                    .lose(&app.id, 1, "too many events wait for the receiver");
                 continue;
             }
             counts.unread_bytes.fetch_add(json.len(), Ordering::Relaxed);
@@ -83,22 +96,39 @@ impl WebhookSender {
 
     fn start(&self, receiver: AppReceiver, key: u64) -> Queue {
         let ((sender, events), counts) = (mpsc::unbounded_channel(), Arc::<Counts>::default());
-        let (queues, poster, own) = (Arc::clone(&self.queues), Arc::clone(&self.poster), Arc::clone(&counts));
+        let (queues, poster, own) = (
+            Arc::clone(&self.queues),
+            Arc::clone(&self.poster),
+            Arc::clone(&counts),
+        );
         let app = Arc::clone(&receiver.app);
         let name = (Arc::clone(&app.id), key);
         let policy = receiver.policy(GIVE_UP_AFTER);
-        let route =
-            |read| MemoryRoute { receiver, poster: Arc::clone(&poster), events, counts: Arc::clone(&counts), read };
+        let route = |read| MemoryRoute {
+            receiver,
+            poster: Arc::clone(&poster),
+            events,
+            counts: Arc::clone(&counts),
+            read,
+        };
         let courier = Courier::new(policy, REPORT_EVERY, WebhookReport::default(), route);
         let owner = Arc::clone(&app);
         let unneeded = async move {
             loop {
                 tokio::time::sleep(LOOK_EVERY).await;
-                let present = poster.backend.apps().get(&name.0).filter(|present| present.continues(&owner)).cloned();
-                let exists = present.is_some_and(|app| app.webhooks.iter().any(|it| receiver_key(it) == key));
+                let present = poster
+                    .backend
+                    .apps()
+                    .get(&name.0)
+                    .filter(|present| present.continues(&owner))
+                    .cloned();
+                let exists = present
+                    .is_some_and(|app| app.webhooks.iter().any(|it| receiver_key(it) == key));
 
                 let mut queues = queues.lock();
-                let is_replaced = queues.get(&name).is_none_or(|queue| !Arc::ptr_eq(&queue.counts, &own));
+                let is_replaced = queues
+                    .get(&name)
+                    .is_none_or(|queue| !Arc::ptr_eq(&queue.counts, &own));
                 if is_replaced {
                     return None;
                 }
@@ -113,7 +143,11 @@ impl WebhookSender {
                 _ = unneeded => {}
             }
         });
-        Queue { app, events: sender, counts }
+        Queue {
+            app,
+            events: sender,
+            counts,
+        }
     }
 }
 
@@ -131,8 +165,12 @@ impl Route for MemoryRoute {
     const PASSED_OVER_MAX: Revision = 1;
 
     async fn next(&mut self) -> SourceItem {
-        let Some((channel, json)) = self.events.recv().await else { return std::future::pending().await };
-        self.counts.unread_bytes.fetch_sub(json.len(), Ordering::Relaxed);
+        let Some((channel, json)) = self.events.recv().await else {
+            return std::future::pending().await;
+        };
+        self.counts
+            .unread_bytes
+            .fetch_sub(json.len(), Ordering::Relaxed);
         let place = self.read;
         self.read.revision += 1;
         SourceItem::Event(Some(channel), place, json)
@@ -158,13 +196,18 @@ impl Route for MemoryRoute {
             _ => 0,
         };
         self.counts.open.fetch_sub(completed, Ordering::Relaxed);
-        self.receiver.note(news, "the receiver refused them for 5 minutes");
+        self.receiver
+            .note(news, "the receiver refused them for 5 minutes");
     }
 }
 
 impl Drop for MemoryRoute {
     fn drop(&mut self) {
         let why = "the webhook was removed, or the gateway stops";
-        self.poster.lose(&self.receiver.app.id, self.counts.open.load(Ordering::Relaxed), why);
+        self.poster.lose(
+            &self.receiver.app.id,
+            self.counts.open.load(Ordering::Relaxed),
+            why,
+        );
     }
 }

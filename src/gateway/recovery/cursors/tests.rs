@@ -23,57 +23,113 @@ struct Bench {
 }
 
 fn tail(link: Link) -> Arc<PushTail> {
-    Arc::new(PushTail::new(&link.message_id("m-1"), Some("t"), None, ("data", "1"), false))
+    Arc::new(PushTail::new(
+        &link.message_id("m-1"),
+        Some("t"),
+        None,
+        ("data", "1"),
+        false,
+    ))
 }
 
 impl Bench {
     fn new() -> Self {
-        let (head, mut cursors) = (Position { offset: 100, tag: 0 }, Cursors::default());
-        cursors.open(Opening { name: "t".into(), start: Start::Since(head), place: Place::At(head) }, Request::CONNECT);
+        let (head, mut cursors) = (
+            Position {
+                offset: 100,
+                tag: 0,
+            },
+            Cursors::default(),
+        );
+        cursors.open(
+            Opening {
+                name: "t".into(),
+                start: Start::Since(head),
+                place: Place::At(head),
+            },
+            Request::CONNECT,
+        );
         cursors.confirm(Request::CONNECT);
         cursors.join_confirmed();
-        Self { head, retained: VecDeque::new(), cursors, queue: VecDeque::new(), seen: Vec::new() }
+        Self {
+            head,
+            retained: VecDeque::new(),
+            cursors,
+            queue: VecDeque::new(),
+            seen: Vec::new(),
+        }
     }
 
     fn append(&mut self) -> Link {
-        let position = Position { offset: self.head.offset + 1, tag: random::number() as u32 };
-        let link = Link { position, previous_tag: std::mem::replace(&mut self.head, position).tag };
+        let position = Position {
+            offset: self.head.offset + 1,
+            tag: random::number() as u32,
+        };
+        let link = Link {
+            position,
+            previous_tag: std::mem::replace(&mut self.head, position).tag,
+        };
         self.retained.push_back(link);
         link
     }
 
     fn route(&mut self, link: Link) {
-        self.queue.push_back(Push { origin: Origin::Live, ..Push::stored(tail(link), true) });
+        self.queue.push_back(Push {
+            origin: Origin::Live,
+            ..Push::stored(tail(link), true)
+        });
     }
 
     fn write(&mut self) {
         while let Some(push) = self.queue.pop_front() {
             let Passage { due, successor } = self.cursors.pass(push, false);
-            self.seen.extend(due.and_then(|push| Some(Seen::Message(push.tail.stored()?.1))));
-            successor.into_iter().for_each(|next| self.queue.push_front(next));
+            self.seen
+                .extend(due.and_then(|push| Some(Seen::Message(push.tail.stored()?.1))));
+            successor
+                .into_iter()
+                .for_each(|next| self.queue.push_front(next));
         }
     }
 
     /// Answers as the store would, in pages of three.
     fn answer(&self, check: &Check) -> Finding {
-        let (Place::At(mut at), Need::Routine | Need::Fresh | Need::NextPage) = (check.place, check.need) else {
+        let (Place::At(mut at), Need::Routine | Need::Fresh | Need::NextPage) =
+            (check.place, check.need)
+        else {
             return Finding::Skipped;
         };
-        let rest: Vec<_> = self.retained.iter().filter(|link| link.position.offset > at.offset).take(3).collect();
+        let rest: Vec<_> = self
+            .retained
+            .iter()
+            .filter(|link| link.position.offset > at.offset)
+            .take(3)
+            .collect();
         match rest.first().map_or(self.head, |link| link.previous()) {
             next if next != at => Finding::Gap(next),
             _ if rest.is_empty() => Finding::Current,
             _ => {
-                let chain = rest.iter().take_while(|link| link.previous() == std::mem::replace(&mut at, link.position));
-                Finding::Messages(chain.map(|link| (tail(**link), true)).collect(), self.head.offset)
+                let chain = rest.iter().take_while(|link| {
+                    link.previous() == std::mem::replace(&mut at, link.position)
+                });
+                Finding::Messages(
+                    chain.map(|link| (tail(**link), true)).collect(),
+                    self.head.offset,
+                )
             }
         }
     }
 
     fn apply(&mut self, check: &Check, finding: Finding) {
         let (notices, pushes) = self.cursors.apply(check, finding);
-        self.seen.extend(notices.iter().map(|notice| Seen::Notice(notice.kind, notice.position)));
-        pushes.into_iter().rev().for_each(|push| self.queue.push_front(push));
+        self.seen.extend(
+            notices
+                .iter()
+                .map(|notice| Seen::Notice(notice.kind, notice.position)),
+        );
+        pushes
+            .into_iter()
+            .rev()
+            .for_each(|push| self.queue.push_front(push));
     }
 
     /// Works until nothing is due, and returns the number of questions to the store.
@@ -81,7 +137,9 @@ impl Bench {
         let mut reads = 0;
         for _ in 0..10_000 {
             self.write();
-            let Some(check) = self.cursors.next_check() else { return reads };
+            let Some(check) = self.cursors.next_check() else {
+                return reads;
+            };
             let finding = self.answer(&check);
             reads += usize::from(!matches!(finding, Finding::Skipped));
             self.apply(&check, finding);
@@ -96,11 +154,17 @@ fn racing_messages_are_sorted_without_a_read() {
     bench.settle();
     assert_eq!(
         std::mem::take(&mut bench.seen),
-        [Seen::Notice(NoticeKind::Synced { recovered: true }, Some(bench.head))]
+        [Seen::Notice(
+            NoticeKind::Synced { recovered: true },
+            Some(bench.head)
+        )]
     );
     let links = [bench.append(), bench.append(), bench.append()];
     [2, 1, 0].into_iter().for_each(|at| bench.route(links[at]));
-    assert_eq!((bench.settle(), bench.seen), (0, links.map(Seen::Message).to_vec()));
+    assert_eq!(
+        (bench.settle(), bench.seen),
+        (0, links.map(Seen::Message).to_vec())
+    );
 }
 
 #[test]
@@ -113,13 +177,23 @@ fn a_rollback_that_has_reached_the_same_offset_is_a_gap() {
     let (other, next) = (bench.append(), bench.append());
     bench.route(next);
     bench.settle();
-    assert_eq!(bench.seen, [Seen::Notice(NoticeKind::Gap(GapReason::Lost), Some(other.position)), Seen::Message(next)]);
+    assert_eq!(
+        bench.seen,
+        [
+            Seen::Notice(NoticeKind::Gap(GapReason::Lost), Some(other.position)),
+            Seen::Message(next)
+        ]
+    );
 }
 
 #[test]
 fn a_new_start_rests_until_the_answer_to_its_own_request() {
     let mut bench = Bench::new();
-    let opening = Opening { name: "t".into(), start: Start::Since(bench.head), place: Place::At(bench.head) };
+    let opening = Opening {
+        name: "t".into(),
+        start: Start::Since(bench.head),
+        place: Place::At(bench.head),
+    };
     let requests = [(); 2].map(|()| bench.cursors.open_all(vec![opening.clone()]));
     let link = bench.append();
     bench.route(link);
@@ -137,11 +211,17 @@ fn a_rejected_message_does_not_come_back_from_the_store() {
     let mut bench = Bench::new();
     let (rejected, next) = (bench.append(), bench.append());
     let notice = Arc::new(tail(rejected).dropped(1009).unwrap());
-    bench.queue.push_back(Push { origin: Origin::Live, ..Push::stored(notice, true) });
+    bench.queue.push_back(Push {
+        origin: Origin::Live,
+        ..Push::stored(notice, true)
+    });
     bench.settle();
     assert_eq!(
         bench.seen,
-        [Seen::Message(next), Seen::Notice(NoticeKind::Synced { recovered: true }, Some(bench.head))]
+        [
+            Seen::Message(next),
+            Seen::Notice(NoticeKind::Synced { recovered: true }, Some(bench.head))
+        ]
     );
 }
 
@@ -161,28 +241,43 @@ fn a_client_sees_an_unbroken_chain_up_to_the_head_whatever_happens() {
                     in_flight.retain(|_| random::below(3) > 0);
                 }
                 6 | 7 => bench.write(),
-                8 if asked.is_none() => asked = bench.cursors.next_check().map(|check| (bench.answer(&check), check)),
+                8 if asked.is_none() => {
+                    asked = bench
+                        .cursors
+                        .next_check()
+                        .map(|check| (bench.answer(&check), check))
+                }
                 9 if !bench.cursors.is_feeding() => match asked.take() {
-                    Some((_, check)) if random::below(5) == 0 => bench.apply(&check, Finding::Failed),
+                    Some((_, check)) if random::below(5) == 0 => {
+                        bench.apply(&check, Finding::Failed)
+                    }
                     Some((finding, check)) => bench.apply(&check, finding),
                     None => {}
                 },
                 10 if loses => drop(bench.retained.pop_front()),
                 11 if loses && random::below(9) == 0 => {
                     bench.retained.pop_back();
-                    bench.head = Position { offset: bench.head.offset + 50, tag: 1 };
+                    bench.head = Position {
+                        offset: bench.head.offset + 50,
+                        tag: 1,
+                    };
                 }
                 _ => {}
             }
         }
         bench.write();
-        asked.into_iter().for_each(|(finding, check)| bench.apply(&check, finding));
+        asked
+            .into_iter()
+            .for_each(|(finding, check)| bench.apply(&check, finding));
         bench.settle();
         bench.cursors.check_all(Need::Routine);
         bench.settle();
         for seen in &bench.seen {
             match *seen {
-                Seen::Message(link) => assert_eq!(link.previous(), std::mem::replace(&mut position, link.position)),
+                Seen::Message(link) => assert_eq!(
+                    link.previous(),
+                    std::mem::replace(&mut position, link.position)
+                ),
                 Seen::Notice(NoticeKind::Gap(_), Some(next)) => {
                     assert!(loses && next.offset > position.offset, "seed {seed}");
                     position = next;
@@ -190,7 +285,14 @@ fn a_client_sees_an_unbroken_chain_up_to_the_head_whatever_happens() {
                 Seen::Notice(_, at) => assert_eq!(at, Some(position), "seed {seed}"),
             }
         }
-        let synced = bench.seen.iter().filter(|seen| matches!(seen, Seen::Notice(NoticeKind::Synced { .. }, _)));
-        assert_eq!((position, synced.count(), bench.cursors.early_bytes), (bench.head, 1, 0), "seed {seed}");
+        let synced = bench
+            .seen
+            .iter()
+            .filter(|seen| matches!(seen, Seen::Notice(NoticeKind::Synced { .. }, _)));
+        assert_eq!(
+            (position, synced.count(), bench.cursors.early_bytes),
+            (bench.head, 1, 0),
+            "seed {seed}"
+        );
     }
 }

@@ -88,20 +88,34 @@ pub(crate) struct ResumableClient {
 impl ResumableClient {
     /// Id of the old connection.
     pub(crate) fn connection(&self) -> ConnectionId {
-        ConnectionId { epoch: self.gateway.epoch, serial: self.token.serial }
+        ConnectionId {
+            epoch: self.gateway.epoch,
+            serial: self.token.serial,
+        }
     }
 }
 
 /// Resume token for a client, unless resumption is disabled.
 pub(crate) fn token_for(context: &PeerContext, handle: &Handle) -> Option<String> {
     let is_enabled = context.common.resume_window_ms() > 0;
-    is_enabled.then(|| context.resume_key.issue(&context.settings.id, handle.serial()))
+    is_enabled.then(|| {
+        context
+            .resume_key
+            .issue(&context.settings.id, handle.serial())
+    })
 }
 
 /// Connection that a token belongs to, if it is one of this gateway and this user. The client may
 /// be connected or detached.
-fn connection_of(context: &PeerContext, (serial, proof): (Serial, &Proof), user: &str) -> Option<Arc<Handle>> {
-    let handle = context.table.get(serial).or_else(|| context.table.detached().get(serial));
+fn connection_of(
+    context: &PeerContext,
+    (serial, proof): (Serial, &Proof),
+    user: &str,
+) -> Option<Arc<Handle>> {
+    let handle = context
+        .table
+        .get(serial)
+        .or_else(|| context.table.detached().get(serial));
     handle.filter(|handle| *handle.client.user == *user && context.resume_key.proves(serial, proof))
 }
 
@@ -116,21 +130,41 @@ pub(crate) async fn look(
     let gateway = OldGateway::named(context, &token.gateway).ok_or(ResumeFailure::GatewayGone)?;
     let (serial, proof) = (token.serial, token.proof);
     let stops = !has_room_beside(&context.replica, user, policy).await;
-    let ask = GatewayAsk::Resumable { serial, proof, user: Arc::clone(user), stops };
-    let GatewayAnswer::Offer(Some(offer)) = gateway.ask(context, &ask, gateway.deadline(context)).await? else {
+    let ask = GatewayAsk::Resumable {
+        serial,
+        proof,
+        user: Arc::clone(user),
+        stops,
+    };
+    let GatewayAnswer::Offer(Some(offer)) = gateway
+        .ask(context, &ask, gateway.deadline(context))
+        .await?
+    else {
         return Err(ResumeFailure::Refused);
     };
-    let ResumeOffer { topics, with_presence: seen, decisions } = offer;
-    Ok(ResumableClient { token, seq: from.seq, gateway, topics, seen, decisions })
+    let ResumeOffer {
+        topics,
+        with_presence: seen,
+        decisions,
+    } = offer;
+    Ok(ResumableClient {
+        token,
+        seq: from.seq,
+        gateway,
+        topics,
+        seen,
+        decisions,
+    })
 }
 
 /// Whether the policy admits a connection beside the old one, which is still registered if the
 /// network of its client is gone and nobody has noticed.
 async fn has_room_beside(replica: &Replica, user: &str, policy: Policy) -> bool {
     match policy {
-        Policy::Multi { max, .. } => {
-            replica.user(user).await.is_ok_and(|found| found.value.len() < usize::try_from(max).unwrap_or(usize::MAX))
-        }
+        Policy::Multi { max, .. } => replica
+            .user(user)
+            .await
+            .is_ok_and(|found| found.value.len() < usize::try_from(max).unwrap_or(usize::MAX)),
         Policy::NewestWins { .. } => true,
         Policy::OldestWins { .. } => false,
     }
@@ -146,34 +180,78 @@ pub(crate) async fn fetch(
     connection: ConnectionId,
     granted: Revision,
 ) -> (Result<ResumePosition, ResumeFailure>, Missed, ClientState) {
-    let ResumableClient { token: ResumeToken { gateway: _, serial, proof }, seq, gateway: old, .. } = back;
+    let ResumableClient {
+        token:
+            ResumeToken {
+                gateway: _,
+                serial,
+                proof,
+            },
+        seq,
+        gateway: old,
+        ..
+    } = back;
     let deadline = old.deadline(context);
     // A broadcast whose sender knew of the grant was sent after the client came. So the client
     // can't have it already, however old this replica is.
     let known_at = if is_here(&context.lease, old.epoch) {
         Some(0)
     } else {
-        known_at(&context.table, &context.replica, connection, deadline).await.map(|at| at.max(granted))
+        known_at(&context.table, &context.replica, connection, deadline)
+            .await
+            .map(|at| at.max(granted))
     };
     let gateway = context.settings.id.as_str().into();
-    let onward = ResumeTarget { connection, gateway, known_at: known_at.unwrap_or_default() };
-    let ask = GatewayAsk::Resume { serial, proof, user: Arc::clone(user), seq, onward };
-    let unknown = ClientState { has_missed: true, ..ClientState::default() };
+    let onward = ResumeTarget {
+        connection,
+        gateway,
+        known_at: known_at.unwrap_or_default(),
+    };
+    let ask = GatewayAsk::Resume {
+        serial,
+        proof,
+        user: Arc::clone(user),
+        seq,
+        onward,
+    };
+    let unknown = ClientState {
+        has_missed: true,
+        ..ClientState::default()
+    };
     let (mut missed, state, failure) = match old.ask(context, &ask, deadline).await {
         Ok(GatewayAnswer::HandOver(missed, state)) => (missed, state, ResumeFailure::Incomplete),
         Ok(_) => (Missed::default(), unknown, ResumeFailure::Refused),
         Err(failure) => (Missed::default(), unknown, failure),
     };
-    match if missed.complete { known_at.ok_or(ResumeFailure::NoDirectory) } else { Err(failure) } {
+    match if missed.complete {
+        known_at.ok_or(ResumeFailure::NoDirectory)
+    } else {
+        Err(failure)
+    } {
         Ok(known_at) => {
             // A move between connections of the same gateway does not change this revision.
             let known_at = known_at.max(missed.known_at);
-            (Ok(ResumePosition { seq, since: missed.since, known_at }), missed, state)
+            (
+                Ok(ResumePosition {
+                    seq,
+                    since: missed.since,
+                    known_at,
+                }),
+                missed,
+                state,
+            )
         }
         Err(failure) => {
             missed.complete = false;
             missed.tails.retain(|tail| !tail.is_shared());
-            (Err(failure), missed, ClientState { has_missed: true, ..state })
+            (
+                Err(failure),
+                missed,
+                ClientState {
+                    has_missed: true,
+                    ..state
+                },
+            )
         }
     }
 }
@@ -193,11 +271,24 @@ async fn known_at(
     loop {
         let revision = replica.revision();
         let topics = table.subscriptions().of_connection(connection.serial);
-        let found = deadline.limit(TopicSessions::find_all(replica, &topics, Need::Once)).await.ok()?;
-        let is_known =
-            |of: &TopicSessions| of.is_exact && of.sessions.iter().any(|(epoch, _)| *epoch == connection.epoch);
+        let found = deadline
+            .limit(TopicSessions::find_all(replica, &topics, Need::Once))
+            .await
+            .ok()?;
+        let is_known = |of: &TopicSessions| {
+            of.is_exact
+                && of
+                    .sessions
+                    .iter()
+                    .any(|(epoch, _)| *epoch == connection.epoch)
+        };
         if found.iter().all(is_known) {
-            return Some(found.iter().map(|of| of.revision).fold(replica.revision(), Revision::max));
+            return Some(
+                found
+                    .iter()
+                    .map(|of| of.revision)
+                    .fold(replica.revision(), Revision::max),
+            );
         }
         replica.reach(revision + 1, deadline.left()).await.ok()?;
     }
@@ -246,15 +337,32 @@ pub(crate) async fn resumable(
     }
     handle.await_hand_over();
     let topics = context.table.subscriptions().of_connection(serial);
-    let with_presence = if handle.rejects_notices() { Vec::new() } else { context.presence.seen_by(serial, &topics) };
+    let with_presence = if handle.rejects_notices() {
+        Vec::new()
+    } else {
+        context.presence.seen_by(serial, &topics)
+    };
     if let Some(bound) = handle.grant().filter(|_| stops) {
         if !handle.is_stopped() {
             handle.close_resumed();
         }
         // If there still is no room, the registration of the new connection fails.
-        let _ = context.replica.is_forgotten(ConnectionId { epoch: bound.epoch, serial }, deadline).await;
+        let _ = context
+            .replica
+            .is_forgotten(
+                ConnectionId {
+                    epoch: bound.epoch,
+                    serial,
+                },
+                deadline,
+            )
+            .await;
     }
-    Some(ResumeOffer { topics, with_presence, decisions: handle.decisions_for_next_gateway() })
+    Some(ResumeOffer {
+        topics,
+        with_presence,
+        decisions: handle.decisions_for_next_gateway(),
+    })
 }
 
 /// Answers `Resume`: the messages that a client missed after `seq`. The client now has another
@@ -266,7 +374,10 @@ pub(crate) async fn hand_over(
     seq: u64,
     onward: ResumeTarget,
 ) -> HandOver {
-    let (lease, stays) = (context.settings.lease, is_here(&context.lease, onward.connection.epoch));
+    let (lease, stays) = (
+        context.settings.lease,
+        is_here(&context.lease, onward.connection.epoch),
+    );
     let deadline = Deadline::after(lease);
     if !stays {
         listen_for(STRAGGLERS).await;
@@ -274,10 +385,18 @@ pub(crate) async fn hand_over(
     // A gateway that was frozen has to learn first whether it still has its session.
     let _ = deadline.limit(context.lease.held()).await;
     let key = (token.0, *token.1, onward.connection);
-    let limits = (context.common.now_ms() + millis(lease + ANSWER_MARGIN), context.settings.clients.connections_max);
+    let limits = (
+        context.common.now_ms() + millis(lease + ANSWER_MARGIN),
+        context.settings.clients.connections_max,
+    );
     let end = || end_connection(context, token, user, seq, onward);
     // An answer to this gateway itself can't be lost.
-    if stays { end() } else { context.hand_overs.once(key, limits, end) }.unwrap_or_default()
+    if stays {
+        end()
+    } else {
+        context.hand_overs.once(key, limits, end)
+    }
+    .unwrap_or_default()
 }
 
 /// Ends the old connection of a client, and returns its messages after `seq`.
@@ -288,19 +407,41 @@ fn end_connection(
     seq: u64,
     onward: ResumeTarget,
 ) -> Option<HandOver> {
-    let (to, stays) = (onward.connection, is_here(&context.lease, onward.connection.epoch));
+    let (to, stays) = (
+        onward.connection,
+        is_here(&context.lease, onward.connection.epoch),
+    );
     let handle = connection_of(context, token, user)?;
-    if !handle.grant().is_some_and(|bound| context.lease.serves(bound.epoch)) {
+    if !handle
+        .grant()
+        .is_some_and(|bound| context.lease.serves(bound.epoch))
+    {
         handle.record_gap();
     }
-    let (serial, until_ms) = (token.0, context.common.now_ms() + context.common.resume_window_ms());
+    let (serial, until_ms) = (
+        token.0,
+        context.common.now_ms() + context.common.resume_window_ms(),
+    );
     let topics = context.table.subscriptions().of_connection(serial);
     // This comes first: a sender that finds the old connection stopped has to find the new one.
     let may_move = context.table.detached().may_move(serial);
     if may_move && !stays {
-        let id = ConnectionId { epoch: handle.grant().map_or(0, |bound| bound.epoch), serial };
-        let (user, device) = (Arc::clone(&handle.client.user), Arc::clone(&handle.client.device));
-        let gone = MovedClient { id, user, device, topics, onward, late: Vec::new() };
+        let id = ConnectionId {
+            epoch: handle.grant().map_or(0, |bound| bound.epoch),
+            serial,
+        };
+        let (user, device) = (
+            Arc::clone(&handle.client.user),
+            Arc::clone(&handle.client.device),
+        );
+        let gone = MovedClient {
+            id,
+            user,
+            device,
+            topics,
+            onward,
+            late: Vec::new(),
+        };
         context.table.late_broadcasts().left(gone, until_ms);
     }
     match may_move {
@@ -336,15 +477,31 @@ pub(crate) async fn report_late_broadcasts(context: Arc<PeerContext>, stop: Canc
 }
 
 /// Repeats a report until the new gateway answers, as long as the client could resume there.
-async fn send(context: &PeerContext, LateBroadcastReport { user, onward, messages }: LateBroadcastReport) {
+async fn send(
+    context: &PeerContext,
+    LateBroadcastReport {
+        user,
+        onward,
+        messages,
+    }: LateBroadcastReport,
+) {
     let deadline = Deadline::after(context.settings.clients.resume_window);
     let serial = onward.connection.serial;
-    let ask = GatewayAsk::LateBroadcasts { serial, user, known_at: onward.known_at, messages };
+    let ask = GatewayAsk::LateBroadcasts {
+        serial,
+        user,
+        known_at: onward.known_at,
+        messages,
+    };
     loop {
         let sessions = context.replica.sessions().value.into_iter();
-        let found = sessions.into_iter().find(|(_, session, _)| session.gateway == onward.gateway);
+        let found = sessions
+            .into_iter()
+            .find(|(_, session, _)| session.gateway == onward.gateway);
         if let Some((epoch, session, _)) = found
-            && queries::ask(context, epoch, &session, ask.clone(), deadline.left()).await.is_some()
+            && queries::ask(context, epoch, &session, ask.clone(), deadline.left())
+                .await
+                .is_some()
         {
             return;
         }
@@ -373,16 +530,27 @@ pub(crate) fn look_into(
     loop {
         if let Some(ClientLocation::Moved(to)) = table.detached().find(serial) {
             // The client has moved on to another gateway, which gets the report.
-            if late_broadcasts.missed(serial, 0, &BroadcastFilter::default(), messages.iter().map(|id| &**id)) {
+            if late_broadcasts.missed(
+                serial,
+                0,
+                &BroadcastFilter::default(),
+                messages.iter().map(|id| &**id),
+            ) {
                 return;
             }
             serial = to.serial;
             continue;
         }
         let found = table.get(serial).or_else(|| table.detached().get(serial));
-        let is_settled = found.is_none_or(|handle| *handle.client.user != *user || handle.close_for_gap());
+        let is_settled =
+            found.is_none_or(|handle| *handle.client.user != *user || handle.close_for_gap());
         // A client that is not settled does not come back, or has just moved to another connection.
-        if is_settled || !matches!(table.detached().find(serial), Some(ClientLocation::Moved(_))) {
+        if is_settled
+            || !matches!(
+                table.detached().find(serial),
+                Some(ClientLocation::Moved(_))
+            )
+        {
             return;
         }
     }

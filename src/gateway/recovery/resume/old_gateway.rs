@@ -53,13 +53,18 @@ impl OldGateway {
     pub(super) fn named(context: &PeerContext, name: &str) -> Option<Self> {
         let mut sessions = context.replica.sessions().value.into_iter();
         let (epoch, session, _) = sessions.find(|(_, session, _)| *session.gateway == *name)?;
-        (session.addresses.peer.is_some() || context.lease.epoch() == Some(epoch)).then_some(Self { epoch, session })
+        (session.addresses.peer.is_some() || context.lease.epoch() == Some(epoch))
+            .then_some(Self { epoch, session })
     }
 
     /// Deadline of a step of the resume that begins now: the longer lease of the two gateways.
     pub(super) fn deadline(&self, context: &PeerContext) -> Deadline {
         let lease = Duration::from_millis(self.session.lease_ms.into()).max(context.settings.lease);
-        Deadline::after(if context.silent_gateways.contains(self.epoch) { Duration::ZERO } else { lease })
+        Deadline::after(if context.silent_gateways.contains(self.epoch) {
+            Duration::ZERO
+        } else {
+            lease
+        })
     }
 
     /// Repeats a query until the gateway answers or loses its session, or until the deadline.
@@ -71,7 +76,15 @@ impl OldGateway {
     ) -> Result<GatewayAnswer, ResumeFailure> {
         let (deadline, gateway) = (deadline.extended(ANSWER_MARGIN), &self.session.gateway);
         while !deadline.has_passed() {
-            if let Some(answer) = queries::ask(context, self.epoch, &self.session, ask.clone(), deadline.left()).await {
+            if let Some(answer) = queries::ask(
+                context,
+                self.epoch,
+                &self.session,
+                ask.clone(),
+                deadline.left(),
+            )
+            .await
+            {
                 context.silent_gateways.0.lock().remove(&self.epoch);
                 return Ok(answer);
             }
@@ -83,7 +96,11 @@ impl OldGateway {
         if !context.silent_gateways.contains(self.epoch) {
             tracing::warn!(%gateway, "clients of this gateway start without replay, because it does not answer");
         }
-        context.silent_gateways.0.lock().insert(self.epoch, (), Instant::now() + SILENT_FOR);
+        context
+            .silent_gateways
+            .0
+            .lock()
+            .insert(self.epoch, (), Instant::now() + SILENT_FOR);
         Err(ResumeFailure::NoAnswer)
     }
 }

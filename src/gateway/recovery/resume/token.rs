@@ -31,7 +31,10 @@ pub(crate) struct ResumeToken {
 impl ResumeTokenKey {
     /// Issues the token for a connection of this gateway.
     pub(super) fn issue(&self, gateway: &str, serial: Serial) -> String {
-        let parts = [&self.of(serial).finalize().into_bytes()[..size_of::<Proof>()], &serial.to_be_bytes()];
+        let parts = [
+            &self.of(serial).finalize().into_bytes()[..size_of::<Proof>()],
+            &serial.to_be_bytes(),
+        ];
         URL_SAFE_NO_PAD.encode([&parts.concat(), gateway.as_bytes()].concat())
     }
 
@@ -54,7 +57,11 @@ impl ResumeToken {
         let (proof, rest) = bytes.split_first_chunk()?;
         let (serial, gateway) = rest.split_first_chunk()?;
         let gateway = String::from_utf8(gateway.to_vec()).ok()?;
-        Some(Self { gateway, serial: Serial::from_be_bytes(*serial), proof: *proof })
+        Some(Self {
+            gateway,
+            serial: Serial::from_be_bytes(*serial),
+            proof: *proof,
+        })
     }
 }
 

@@ -59,19 +59,32 @@ impl Streams {
         store: Arc<dyn MessageStore>,
         metrics: GatewayMetrics,
     ) -> Self {
-        Self { replica, table, reads: Reads::new(store, metrics) }
+        Self {
+            replica,
+            table,
+            reads: Reads::new(store, metrics),
+        }
     }
 
     /// Finds the places at which streams begin: the inbox, or topics as the client names them. Call
     /// this before the client is confirmed, so that no later push lies before its place.
-    pub(crate) async fn openings(&self, handle: &Handle, starts: Vec<(Arc<str>, Start)>) -> Vec<Opening> {
+    pub(crate) async fn openings(
+        &self,
+        handle: &Handle,
+        starts: Vec<(Arc<str>, Start)>,
+    ) -> Vec<Opening> {
         let deadline = Deadline::after(OPEN_WITHIN);
         let open = |(name, start): (Arc<str>, Start)| {
             let (kind, stored) = stored_name(handle, &name);
             let stream = self.replica.stream(kind, &stored);
             let is_wanted = start.is_named() || stream.is_some();
-            is_wanted
-                .then_some(async move { Opening { place: self.place(stream, start, deadline).await, name, start } })
+            is_wanted.then_some(async move {
+                Opening {
+                    place: self.place(stream, start, deadline).await,
+                    name,
+                    start,
+                }
+            })
         };
         join_all(starts.into_iter().filter_map(open).collect::<Vec<_>>()).await
     }
@@ -80,10 +93,15 @@ impl Streams {
     /// all. Nothing else reveals a first message whose sender has died.
     pub(crate) fn follow_new_rules(&self, handle: &Handle) {
         let rules = self.replica.message_rules();
-        if rules.of_app(scope::app_of(&handle.client.user)).is_none() || !handle.follows_all_streams() {
+        if rules.of_app(scope::app_of(&handle.client.user)).is_none()
+            || !handle.follows_all_streams()
+        {
             return;
         }
-        if rules.stream(StreamKind::Inbox, &handle.client.user).is_some() {
+        if rules
+            .stream(StreamKind::Inbox, &handle.client.user)
+            .is_some()
+        {
             handle.open_late_stream(INBOX);
         }
         for topic in self.table.subscriptions().of_connection(handle.serial()) {
@@ -97,17 +115,32 @@ impl Streams {
     async fn place(&self, stream: Option<Stream>, start: Start, mut deadline: Deadline) -> Place {
         let last = match start {
             Start::Since(position) => return Place::At(position),
-            Start::Invalid => return Place::Unknown { reason: GapReason::InvalidPosition, last: 0 },
-            Start::AfterGap(last) => return Place::Unknown { reason: GapReason::NoPosition, last: last.unwrap_or(0) },
+            Start::Invalid => {
+                return Place::Unknown {
+                    reason: GapReason::InvalidPosition,
+                    last: 0,
+                };
+            }
+            Start::AfterGap(last) => {
+                return Place::Unknown {
+                    reason: GapReason::NoPosition,
+                    last: last.unwrap_or(0),
+                };
+            }
             Start::Last(last) => last,
             Start::Now => 0,
         };
-        let unknown = Place::Unknown { reason: GapReason::NoPosition, last };
+        let unknown = Place::Unknown {
+            reason: GapReason::NoPosition,
+            last,
+        };
         let Some(stream) = stream else { return unknown };
         let mut bounds = pin!(self.reads.bounds(&stream, last));
         loop {
             match self.reads.pause() {
-                Some(Pause { stopped: Some(stopped) }) => return Place::Awaited { stopped, last },
+                Some(Pause {
+                    stopped: Some(stopped),
+                }) => return Place::Awaited { stopped, last },
                 // The end of a move takes a moment.
                 Some(_) => deadline = Deadline::after(OPEN_WITHIN),
                 None => {}
@@ -123,7 +156,12 @@ impl Streams {
 
     /// Start of a stream that a client has begun during a restart of the store. The bounds come
     /// first: a stream without a new message afterwards had none at their time.
-    async fn awaited_start(&self, stream: Stream, stopped: u64, last: u32) -> Result<Finding, NoAnswer> {
+    async fn awaited_start(
+        &self,
+        stream: Stream,
+        stopped: u64,
+        last: u32,
+    ) -> Result<Finding, NoAnswer> {
         let start = self.reads.bounds(&stream, last).await?.start;
         Ok(match self.reads.first_append(stream, stopped).await? {
             FirstAppend::After(first) if first.offset < start.offset => Finding::Start(first),
@@ -134,7 +172,11 @@ impl Streams {
 
     /// Whether a client has the stream with this name. Its rights were checked when it subscribed.
     pub(crate) fn is_subscribed(&self, handle: &Handle, name: &str) -> bool {
-        name == INBOX || self.table.subscriptions().has(handle.serial(), &stored_name(handle, name).1)
+        name == INBOX
+            || self
+                .table
+                .subscriptions()
+                .has(handle.serial(), &stored_name(handle, name).1)
     }
 
     /// Answers the question of a cursor.
@@ -146,38 +188,60 @@ impl Streams {
                 sleep(EARLY_GRACE).await;
                 Finding::Skipped
             }
-            Need::Routine | Need::Fresh | Need::NextPage => match self.ask_store(handle, check).await {
-                Ok(finding) => finding,
-                Err(NoAnswer) => {
-                    sleep(random::jittered(RETRY_AFTER, 0.5)).await;
-                    Finding::Failed
+            Need::Routine | Need::Fresh | Need::NextPage => {
+                match self.ask_store(handle, check).await {
+                    Ok(finding) => finding,
+                    Err(NoAnswer) => {
+                        sleep(random::jittered(RETRY_AFTER, 0.5)).await;
+                        Finding::Failed
+                    }
                 }
-            },
+            }
         }
     }
 
     async fn ask_store(&self, handle: &Handle, check: &Check) -> Result<Finding, NoAnswer> {
         let (kind, name) = stored_name(handle, &check.name);
-        let Some(stream) = stream_of(&*self.replica, kind, &name).await.map_err(|_| NoAnswer)? else {
+        let Some(stream) = stream_of(&*self.replica, kind, &name)
+            .await
+            .map_err(|_| NoAnswer)?
+        else {
             return Ok(Finding::NotStored);
         };
         let position = match check.place {
             Place::At(position) => position,
-            Place::Unknown { last, .. } => return Ok(Finding::Gap(self.reads.bounds(&stream, last).await?.start)),
-            Place::Awaited { stopped, last } => return self.awaited_start(stream, stopped, last).await,
+            Place::Unknown { last, .. } => {
+                return Ok(Finding::Gap(self.reads.bounds(&stream, last).await?.start));
+            }
+            Place::Awaited { stopped, last } => {
+                return self.awaited_start(stream, stopped, last).await;
+            }
         };
         let is_meant = |message: &Recovered| self.is_meant(handle, message);
         if kind == StreamKind::Inbox {
-            return Ok(self.reads.own_segment(stream, position.offset).await?.after(position, is_meant));
+            return Ok(self
+                .reads
+                .own_segment(stream, position.offset)
+                .await?
+                .after(position, is_meant));
         }
         let head = match self.by_bounds(&stream, position, check.need).await? {
             Break(finding) => return Ok(finding),
             Continue(head) => head,
         };
-        Ok(match self.reads.shared_segment(&stream, &name, position.offset).await?.after(position, is_meant) {
-            Finding::Messages(messages, former_head) => Finding::Messages(messages, head.max(former_head)),
-            other => other,
-        })
+        Ok(
+            match self
+                .reads
+                .shared_segment(&stream, &name, position.offset)
+                .await?
+                .after(position, is_meant)
+            {
+                Finding::Messages(messages, former_head) => {
+                    Finding::Messages(messages, head.max(former_head))
+                }
+                other => other,
+            },
+        )
     }
 
     /// Answer that needs no messages, or else an offset that the head has reached: a segment in
@@ -190,7 +254,9 @@ impl Streams {
     ) -> Result<ControlFlow<Finding, u64>, NoAnswer> {
         match need {
             Need::NextPage => return Ok(Continue(at.offset)),
-            Need::Routine if self.reads.recent_head(stream) == Some(at) => return Ok(Break(Finding::Current)),
+            Need::Routine if self.reads.recent_head(stream) == Some(at) => {
+                return Ok(Break(Finding::Current));
+            }
             _ => {}
         }
         let bounds = self.reads.bounds(stream, 0).await?;
@@ -202,9 +268,17 @@ impl Streams {
         })
     }
 
-    fn is_meant(&self, handle: &Handle, Recovered { devices, except, .. }: &Recovered) -> bool {
+    fn is_meant(
+        &self,
+        handle: &Handle,
+        Recovered {
+            devices, except, ..
+        }: &Recovered,
+    ) -> bool {
         (devices.is_empty() || devices.contains(&handle.client.device))
-            && !except.iter().any(|id| self.table.names(*id, handle.serial()))
+            && !except
+                .iter()
+                .any(|id| self.table.names(*id, handle.serial()))
     }
 }
 
@@ -212,6 +286,9 @@ impl Streams {
 fn stored_name(handle: &Handle, name: &str) -> (StreamKind, Arc<str>) {
     match name {
         INBOX => (StreamKind::Inbox, Arc::clone(&handle.client.user)),
-        topic => (StreamKind::Topic, scope::stored(scope::app_of(&handle.client.user), topic)),
+        topic => (
+            StreamKind::Topic,
+            scope::stored(scope::app_of(&handle.client.user), topic),
+        ),
     }
 }

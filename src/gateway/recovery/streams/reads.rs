@@ -98,14 +98,28 @@ struct Segments {
 
 impl Reads {
     pub(super) fn new(store: Arc<dyn MessageStore>, metrics: GatewayMetrics) -> Self {
-        let (permits, bounds, segments) = (Semaphore::new(READS_MAX), Lock::default(), Lock::default());
-        let shared = Arc::new(SharedState { store, metrics, permits, bounds, segments });
-        Self { shared, tasks: TaskSet::new("reads of stored messages") }
+        let (permits, bounds, segments) =
+            (Semaphore::new(READS_MAX), Lock::default(), Lock::default());
+        let shared = Arc::new(SharedState {
+            store,
+            metrics,
+            permits,
+            bounds,
+            segments,
+        });
+        Self {
+            shared,
+            tasks: TaskSet::new("reads of stored messages"),
+        }
     }
 
     /// Head of a stream, if it was read a moment ago.
     pub(super) fn recent_head(&self, stream: &Stream) -> Option<Position> {
-        self.shared.bounds.lock().latest(&(Arc::clone(&stream.key), 0))?.1
+        self.shared
+            .bounds
+            .lock()
+            .latest(&(Arc::clone(&stream.key), 0))?
+            .1
     }
 
     /// Bounds from a read that begins after this call, with the start of the `last` messages.
@@ -113,10 +127,21 @@ impl Reads {
         let key = (Arc::clone(&stream.key), last.min(stream.retention.count));
         let begin = || {
             let (answer, answered) = oneshot::channel();
-            self.tasks.run(Arc::clone(&self.shared).read_bounds(stream.clone(), key.clone(), answer));
+            self.tasks.run(Arc::clone(&self.shared).read_bounds(
+                stream.clone(),
+                key.clone(),
+                answer,
+            ));
             answered.shared()
         };
-        let read = self.shared.bounds.lock().waiting.entry(key.clone()).or_insert_with(begin).clone();
+        let read = self
+            .shared
+            .bounds
+            .lock()
+            .waiting
+            .entry(key.clone())
+            .or_insert_with(begin)
+            .clone();
         read.await.map_err(|_| NoAnswer)
     }
 
@@ -125,7 +150,11 @@ impl Reads {
     }
 
     /// First message of a stream after a planned stop of the store.
-    pub(super) async fn first_append(&self, stream: Stream, stopped: u64) -> Result<FirstAppend, NoAnswer> {
+    pub(super) async fn first_append(
+        &self,
+        stream: Stream,
+        stopped: u64,
+    ) -> Result<FirstAppend, NoAnswer> {
         let (shared, (answer, answered)) = (Arc::clone(&self.shared), oneshot::channel());
         self.tasks.run(async move {
             let _permit = shared.permits.acquire().await;
@@ -138,7 +167,11 @@ impl Reads {
     }
 
     /// Reads the messages of an inbox after an offset.
-    pub(super) async fn own_segment(&self, stream: Stream, after: u64) -> Result<Arc<Segment>, NoAnswer> {
+    pub(super) async fn own_segment(
+        &self,
+        stream: Stream,
+        after: u64,
+    ) -> Result<Arc<Segment>, NoAnswer> {
         let (shared, (mut answer, answered)) = (Arc::clone(&self.shared), oneshot::channel());
         self.tasks.run(async move {
             if let Some(page) = shared.read(page_after(stream, after), &mut answer).await {
@@ -167,11 +200,20 @@ impl Reads {
                 }
                 let begin = || {
                     let (answer, answered) = oneshot::channel();
-                    self.tasks.run(Arc::clone(&self.shared).read_segment(stream.clone(), topic.clone(), after, answer));
+                    self.tasks.run(Arc::clone(&self.shared).read_segment(
+                        stream.clone(),
+                        topic.clone(),
+                        after,
+                        answer,
+                    ));
                     is_own = true;
                     answered.shared()
                 };
-                segments.reading.entry(Arc::clone(&stream.key)).or_insert_with(begin).clone()
+                segments
+                    .reading
+                    .entry(Arc::clone(&stream.key))
+                    .or_insert_with(begin)
+                    .clone()
             };
             let segment = read.await.map_err(|_| NoAnswer)?;
             if is_own || segment.covers(after) {
@@ -193,7 +235,12 @@ impl SharedState {
         self.store.read(read).await.ok()
     }
 
-    async fn read_bounds(self: Arc<Self>, stream: Stream, key: BoundsKey, mut answer: oneshot::Sender<Bounds>) {
+    async fn read_bounds(
+        self: Arc<Self>,
+        stream: Stream,
+        key: BoundsKey,
+        mut answer: oneshot::Sender<Bounds>,
+    ) {
         let latest = self.bounds.lock().latest(&key);
         if let Some((began, _)) = latest.filter(|(began, _)| began.elapsed() < BOUNDS_EVERY) {
             sleep_until(began + BOUNDS_EVERY).await;
@@ -202,16 +249,40 @@ impl SharedState {
         {
             let mut bounds = self.bounds.lock();
             bounds.waiting.remove(&key);
-            bounds.recent.insert(key.clone(), (began, None), began + HEAD_LIFETIME);
+            bounds
+                .recent
+                .insert(key.clone(), (began, None), began + HEAD_LIFETIME);
         }
-        let read = Read { stream, from: ReadFrom::Last(last), count_max: last.min(1), bytes_max: 0 };
-        let Some(Page { oldest, head, entries }) = self.read(read, &mut answer).await else { return };
-        if let Some(latest) = self.bounds.lock().recent.get_mut(&key).filter(|latest| latest.0 == began) {
+        let read = Read {
+            stream,
+            from: ReadFrom::Last(last),
+            count_max: last.min(1),
+            bytes_max: 0,
+        };
+        let Some(Page {
+            oldest,
+            head,
+            entries,
+        }) = self.read(read, &mut answer).await
+        else {
+            return;
+        };
+        if let Some(latest) = self
+            .bounds
+            .lock()
+            .recent
+            .get_mut(&key)
+            .filter(|latest| latest.0 == began)
+        {
             latest.1 = Some(head);
         }
         let start = entries.first().map_or(head, |entry| entry.link.previous());
         // All clients may have left.
-        let _ = answer.send(Bounds { oldest, start, head });
+        let _ = answer.send(Bounds {
+            oldest,
+            start,
+            head,
+        });
     }
 
     async fn read_segment(
@@ -247,17 +318,24 @@ impl Segments {
     /// Ends the read of a stream. Returns whether its result stays in memory.
     fn finish(&mut self, key: &Arc<str>, segment: Option<&Arc<Segment>>) -> bool {
         self.reading.remove(key);
-        let Some(segment) = segment.filter(|segment| self.bytes + segment.bytes() <= SEGMENTS_BYTES_MAX.get()) else {
+        let Some(segment) =
+            segment.filter(|segment| self.bytes + segment.bytes() <= SEGMENTS_BYTES_MAX.get())
+        else {
             return false;
         };
         self.bytes += segment.bytes();
-        self.by_stream.entry(Arc::clone(key)).or_default().push(Arc::clone(segment));
+        self.by_stream
+            .entry(Arc::clone(key))
+            .or_default()
+            .push(Arc::clone(segment));
         true
     }
 
     fn remove(&mut self, key: &Arc<str>, segment: &Arc<Segment>) {
         self.bytes -= segment.bytes();
-        let Some(held) = self.by_stream.get_mut(key) else { return };
+        let Some(held) = self.by_stream.get_mut(key) else {
+            return;
+        };
         held.retain(|other| !Arc::ptr_eq(other, segment));
         if held.is_empty() {
             self.by_stream.remove(key);
@@ -266,5 +344,10 @@ impl Segments {
 }
 
 fn page_after(stream: Stream, offset: u64) -> Read {
-    Read { stream, from: ReadFrom::After(offset), count_max: PAGE_COUNT_MAX.get() as u32, bytes_max: PAGE_BYTES_MAX }
+    Read {
+        stream,
+        from: ReadFrom::After(offset),
+        count_max: PAGE_COUNT_MAX.get() as u32,
+        bytes_max: PAGE_BYTES_MAX,
+    }
 }

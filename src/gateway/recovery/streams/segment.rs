@@ -31,7 +31,13 @@ impl Segment {
     /// Encodes the page after an offset, of the topic with this stored name or of an inbox.
     pub(super) fn new(after: u64, page: &Page, topic: Option<&Arc<str>>) -> Self {
         let encode = |entry: &Entry| {
-            let StoredMessage { id, event, data, devices, except } = StoredMessage::of(entry)?;
+            let StoredMessage {
+                id,
+                event,
+                data,
+                devices,
+                except,
+            } = StoredMessage::of(entry)?;
             let (topic, link) = (topic.cloned(), Some(entry.link));
             let tail = PushTail::of(&Message {
                 id: (*id).into(),
@@ -42,26 +48,54 @@ impl Segment {
                 ..Message::default()
             });
             // No sender has resolved this copy, so it is due at every connection.
-            let tail = if topic.is_some() { tail.shared(Revision::MAX) } else { tail };
-            Some(Recovered { tail: Arc::new(tail), devices, except })
+            let tail = if topic.is_some() {
+                tail.shared(Revision::MAX)
+            } else {
+                tail
+            };
+            Some(Recovered {
+                tail: Arc::new(tail),
+                devices,
+                except,
+            })
         };
-        let messages = page.entries.iter().map(|entry| (entry.link, encode(entry))).collect();
-        Self { after, head: page.head, messages }
+        let messages = page
+            .entries
+            .iter()
+            .map(|entry| (entry.link, encode(entry)))
+            .collect();
+        Self {
+            after,
+            head: page.head,
+            messages,
+        }
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.messages.iter().filter_map(|(_, message)| Some(message.as_ref()?.tail.bytes())).sum()
+        self.messages
+            .iter()
+            .filter_map(|(_, message)| Some(message.as_ref()?.tail.bytes()))
+            .sum()
     }
 
     /// Whether the segment shows what follows this offset, however old the segment is.
     pub(super) fn covers(&self, offset: u64) -> bool {
-        let end = self.messages.last().map_or(self.head.offset, |(link, _)| link.position.offset);
+        let end = self
+            .messages
+            .last()
+            .map_or(self.head.offset, |(link, _)| link.position.offset);
         (self.after..end).contains(&offset)
     }
 
     /// Finds what follows a position. The segment covers the position, or is newer than the cursor.
-    pub(super) fn after(&self, position: Position, is_meant: impl Fn(&Recovered) -> bool) -> Finding {
-        let rest = &self.messages[self.messages.partition_point(|(link, _)| link.position.offset <= position.offset)..];
+    pub(super) fn after(
+        &self,
+        position: Position,
+        is_meant: impl Fn(&Recovered) -> bool,
+    ) -> Finding {
+        let rest = &self.messages[self
+            .messages
+            .partition_point(|(link, _)| link.position.offset <= position.offset)..];
         match rest.first() {
             None if self.head == position => return Finding::Current,
             None => return Finding::Gap(self.head),
@@ -72,7 +106,10 @@ impl Segment {
         let mut cursor = position;
         let chain = rest.iter().map_while(|(link, message)| {
             let follows = link.previous() == std::mem::replace(&mut cursor, link.position);
-            message.as_ref().filter(|_| follows).map(|message| (Arc::clone(&message.tail), is_meant(message)))
+            message
+                .as_ref()
+                .filter(|_| follows)
+                .map(|message| (Arc::clone(&message.tail), is_meant(message)))
         });
         Finding::Messages(chain.collect(), self.head.offset)
     }

@@ -41,7 +41,12 @@ impl Takeovers {
     pub(super) fn disarm_late(&mut self, batch: &mut Batch) {
         self.age();
         for op in &mut batch.ops {
-            if let Op::Register(Register { serial, policy, since: None, .. }) = op
+            if let Op::Register(Register {
+                serial,
+                policy,
+                since: None,
+                ..
+            }) = op
                 && let Policy::NewestWins { per, .. } = *policy
                 && *serial <= self.late_through
             {
@@ -51,7 +56,10 @@ impl Takeovers {
     }
 
     fn age(&mut self) {
-        while let Some((_, serial)) = self.recent.pop_front_if(|(arrival, _)| arrival.elapsed() > TAKEOVER_WAIT) {
+        while let Some((_, serial)) = self
+            .recent
+            .pop_front_if(|(arrival, _)| arrival.elapsed() > TAKEOVER_WAIT)
+        {
             self.late_through = serial;
         }
     }

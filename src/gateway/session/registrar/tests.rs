@@ -11,7 +11,8 @@ use crate::session::directory_events::DirectoryEventHandler;
 use crate::settings::Settings;
 use crate::testing::TestDirectory;
 
-type SubscribeOutcome = oneshot::Receiver<Result<switchboard_directory::Revision, SubscriptionError>>;
+type SubscribeOutcome =
+    oneshot::Receiver<Result<switchboard_directory::Revision, SubscriptionError>>;
 
 struct Bench {
     world: TestDirectory,
@@ -36,11 +37,26 @@ impl Bench {
         let (commands, commands_out) = mpsc::channel(10_000);
         let (session, session_out) = watch::channel(None);
         let (fenced, fenced_out) = watch::channel(0);
-        let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced };
-        let limits = RegistrarLimits { batch_ops: 16, batch_ops_max: 40, ..RegistrarLimits::default() };
-        let settings = Settings { registrar: limits.clone(), ..Settings::default() };
+        let channels = RegistrarChannels {
+            commands: commands_out,
+            session: session_out,
+            fenced,
+        };
+        let limits = RegistrarLimits {
+            batch_ops: 16,
+            batch_ops_max: 40,
+            ..RegistrarLimits::default()
+        };
+        let settings = Settings {
+            registrar: limits.clone(),
+            ..Settings::default()
+        };
         let lease = Arc::<Lease>::default();
-        let common = Arc::new(ConnectionContext::new(&settings, &lease, GatewayMetrics::new("test")));
+        let common = Arc::new(ConnectionContext::new(
+            &settings,
+            &lease,
+            GatewayMetrics::new("test"),
+        ));
         world.watched_by(Some(Arc::new(DirectoryEventHandler::new(
             Arc::clone(&table),
             Arc::clone(&lease),
@@ -49,7 +65,17 @@ impl Bench {
         let stop = CancellationToken::new();
         let registrar = Registrar::new(world.clone(), Arc::clone(&table), limits, policy, channels);
         tokio::spawn(registrar.run(stop.clone()));
-        Self { world, table, common, commands, session, lease, fenced: fenced_out, attempts: 0, stop }
+        Self {
+            world,
+            table,
+            common,
+            commands,
+            session,
+            lease,
+            fenced: fenced_out,
+            attempts: 0,
+            stop,
+        }
     }
 
     fn open_session(&mut self) -> Epoch {
@@ -61,30 +87,52 @@ impl Bench {
     }
 
     async fn register(&self, user: &str) -> Arc<Handle> {
-        let who = ClientInfo { user: user.into(), device: "".into(), remote: None, meta: None, connected_at_ms: 0 };
+        let who = ClientInfo {
+            user: user.into(),
+            device: "".into(),
+            remote: None,
+            meta: None,
+            connected_at_ms: 0,
+        };
         let handle = Arc::new(Handle::new(who, Arc::clone(&self.common), 0));
-        self.commands.send(RegistrarCommand::Register(Arc::clone(&handle))).await.unwrap();
+        self.commands
+            .send(RegistrarCommand::Register(Arc::clone(&handle)))
+            .await
+            .unwrap();
         handle
     }
 
     /// Subscribes a client as a service would. The returned receiver resolves when the directory
     /// has confirmed the subscription, or never will.
     async fn subscribe(&self, handle: &Arc<Handle>, topic: &str) -> Option<SubscribeOutcome> {
-        let entered = UnconfirmedSubscription::asked(&self.table, Arc::clone(handle), vec![topic.into()]);
+        let entered =
+            UnconfirmedSubscription::asked(&self.table, Arc::clone(handle), vec![topic.into()]);
         let (subscribe, told) = entered.ok().filter(|_| handle.serial() > 0)?;
-        self.commands.send(RegistrarCommand::Subscribe(Box::new(subscribe))).await.unwrap();
+        self.commands
+            .send(RegistrarCommand::Subscribe(Box::new(subscribe)))
+            .await
+            .unwrap();
         Some(told)
     }
 
     async fn unregister(&self, handle: Arc<Handle>) {
         handle.stop(None);
-        self.commands.send(RegistrarCommand::Unregister(handle, Reason::Closed, oneshot::channel().0)).await.unwrap();
+        self.commands
+            .send(RegistrarCommand::Unregister(
+                handle,
+                Reason::Closed,
+                oneshot::channel().0,
+            ))
+            .await
+            .unwrap();
     }
 
     /// Plays the part of the sockets: closes the connections that are to be closed. Returns whether
     /// there were any.
     async fn close_those_that_end(&self, open: &mut Vec<Arc<Handle>>) -> bool {
-        let (ending, others) = std::mem::take(open).into_iter().partition::<Vec<_>, _>(|handle| handle.is_ending());
+        let (ending, others) = std::mem::take(open)
+            .into_iter()
+            .partition::<Vec<_>, _>(|handle| handle.is_ending());
         *open = others;
         let any = !ending.is_empty();
         for handle in ending {
@@ -97,28 +145,55 @@ impl Bench {
         // Gives the registrar time to notice a new session; until then it is idle.
         tokio::time::sleep(Duration::from_millis(1)).await;
         let (tell, idle) = oneshot::channel();
-        self.commands.send(RegistrarCommand::WhenIdle(tell)).await.unwrap();
-        tokio::time::timeout(Duration::from_secs(600), idle).await.expect("it comes to rest").unwrap();
+        self.commands
+            .send(RegistrarCommand::WhenIdle(tell))
+            .await
+            .unwrap();
+        tokio::time::timeout(Duration::from_secs(600), idle)
+            .await
+            .expect("it comes to rest")
+            .unwrap();
     }
 
     /// Checks that the directory agrees with the open sockets.
     fn check(&self, epoch: Epoch, open: &[Arc<Handle>], why: &str) {
-        let mut expected: Vec<(Serial, String, Option<ConnectionGrant>)> =
-            open.iter().map(|handle| (handle.serial(), handle.client.user.to_string(), handle.grant())).collect();
+        let mut expected: Vec<(Serial, String, Option<ConnectionGrant>)> = open
+            .iter()
+            .map(|handle| {
+                (
+                    handle.serial(),
+                    handle.client.user.to_string(),
+                    handle.grant(),
+                )
+            })
+            .collect();
         expected.sort_by_key(|(serial, ..)| *serial);
         let held: Vec<(Serial, String, Option<ConnectionGrant>)> = self.world.read(|directory| {
             let live = directory.scan(None).map(|live| {
-                let bound = ConnectionGrant { epoch: live.id.epoch, granted: live.connection.granted };
-                (live.id.serial, live.connection.user.to_string(), Some(bound))
+                let bound = ConnectionGrant {
+                    epoch: live.id.epoch,
+                    granted: live.connection.granted,
+                };
+                (
+                    live.id.serial,
+                    live.connection.user.to_string(),
+                    Some(bound),
+                )
             });
             live.collect()
         });
         assert_eq!(held, expected, "{why}");
-        assert!(held.iter().all(|(.., bound)| bound.is_some_and(|bound| bound.epoch == epoch)), "{why}");
+        assert!(
+            held.iter()
+                .all(|(.., bound)| bound.is_some_and(|bound| bound.epoch == epoch)),
+            "{why}"
+        );
         assert_eq!(self.table.all().len(), open.len(), "{why}");
         let mut wanted = self.table.subscriptions().topics();
         wanted.sort();
-        let joined: Vec<Arc<str>> = self.world.read(|directory| directory.topics_of(epoch, None).cloned().collect());
+        let joined: Vec<Arc<str>> = self
+            .world
+            .read(|directory| directory.topics_of(epoch, None).cloned().collect());
         assert_eq!(joined, wanted, "{why}");
     }
 }
@@ -140,10 +215,16 @@ async fn come_and_go(seed: u64, policy: Policy) {
     let mut told = Vec::new();
     for step in 0..250 {
         if rng.u8(0..4) == 0 && !open.is_empty() {
-            let (handle, topic) = (&open[rng.usize(0..open.len())], format!("t-{}", rng.u8(0..4)));
+            let (handle, topic) = (
+                &open[rng.usize(0..open.len())],
+                format!("t-{}", rng.u8(0..4)),
+            );
             match rng.bool() {
                 true => told.extend(bench.subscribe(handle, &topic).await),
-                false => bench.table.subscriptions().unsubscribe(handle.serial(), &[topic.into()]),
+                false => bench
+                    .table
+                    .subscriptions()
+                    .unsubscribe(handle.serial(), &[topic.into()]),
             }
         }
         match rng.u8(0..25) {
@@ -176,18 +257,30 @@ async fn come_and_go(seed: u64, policy: Policy) {
         bench.session.send_replace(None);
         epoch = bench.open_session();
     }
-    if bench.world.read(|directory| directory.session(epoch).is_none()) {
+    if bench
+        .world
+        .read(|directory| directory.session(epoch).is_none())
+    {
         // The session ended after its last batch, so the registrar has not noticed.
         bench.session.send_replace(None);
         epoch = bench.open_session();
         bench.idle().await;
     }
     bench.check(epoch, &open, &format!("seed {seed}"));
-    let is_open = |told: &mut SubscribeOutcome| told.try_recv() == Err(oneshot::error::TryRecvError::Empty);
-    assert!(!told.iter_mut().any(is_open), "seed {seed}: subscriptions that are never answered");
+    let is_open =
+        |told: &mut SubscribeOutcome| told.try_recv() == Err(oneshot::error::TryRecvError::Empty);
+    assert!(
+        !told.iter_mut().any(is_open),
+        "seed {seed}: subscriptions that are never answered"
+    );
     if policy.claim().is_some() {
-        let users: std::collections::BTreeSet<_> = open.iter().map(|handle| &handle.client.user).collect();
-        assert_eq!(users.len(), open.len(), "seed {seed}: a user has more than one");
+        let users: std::collections::BTreeSet<_> =
+            open.iter().map(|handle| &handle.client.user).collect();
+        assert_eq!(
+            users.len(),
+            open.len(),
+            "seed {seed}: a user has more than one"
+        );
     }
 }
 
@@ -202,8 +295,22 @@ async fn in_the_end_the_directory_has_exactly_the_open_sockets() {
 async fn in_the_end_every_user_has_one_socket_that_knows_its_grant_whoever_wins() {
     let per = Per::User;
     for seed in 1..15 {
-        come_and_go(seed, Policy::NewestWins { per, handover: Handover::Wait }).await;
-        come_and_go(seed, Policy::NewestWins { per, handover: Handover::Immediate }).await;
+        come_and_go(
+            seed,
+            Policy::NewestWins {
+                per,
+                handover: Handover::Wait,
+            },
+        )
+        .await;
+        come_and_go(
+            seed,
+            Policy::NewestWins {
+                per,
+                handover: Handover::Immediate,
+            },
+        )
+        .await;
         come_and_go(seed, Policy::OldestWins { per }).await;
     }
 }
@@ -221,18 +328,29 @@ enum Partition {
 #[tokio::test(start_paused = true)]
 async fn an_abandoned_socket_leaves_the_place_to_the_one_that_was_granted_meanwhile() {
     for handover in [Handover::Wait, Handover::Immediate] {
-        for partition in [Partition::Delays, Partition::LosesBatch, Partition::EndsSession] {
-            let policy = Policy::NewestWins { per: Per::User, handover };
+        for partition in [
+            Partition::Delays,
+            Partition::LosesBatch,
+            Partition::EndsSession,
+        ] {
+            let policy = Policy::NewestWins {
+                per: Per::User,
+                handover,
+            };
             let mut bench = Bench::start_with(1, policy);
             let epoch = bench.open_session();
             bench.idle().await;
 
-            bench.world.cut_off_after(u32::from(partition == Partition::LosesBatch));
+            bench
+                .world
+                .cut_off_after(u32::from(partition == Partition::LosesBatch));
             let abandoned = bench.register("charger").await;
             let lonely = bench.register("meter").await;
             tokio::time::sleep(Duration::from_secs(5)).await;
             let elsewhere = bench.world.open_session_of("gw-2", 1);
-            bench.world.register_elsewhere(elsewhere, 1, "charger", policy);
+            bench
+                .world
+                .register_elsewhere(elsewhere, 1, "charger", policy);
 
             let delayed = bench.world.reconnect();
             match partition {
@@ -250,7 +368,11 @@ async fn an_abandoned_socket_leaves_the_place_to_the_one_that_was_granted_meanwh
             bench.idle().await;
 
             let code = abandoned.close_reason().map(|reason| reason.number());
-            assert_eq!(code, Some(CloseCode::Overloaded.code()), "{handover:?}, {partition:?}");
+            assert_eq!(
+                code,
+                Some(CloseCode::Overloaded.code()),
+                "{handover:?}, {partition:?}"
+            );
             assert!(lonely.grant().is_some(), "{handover:?}, {partition:?}");
 
             let again = bench.register("charger").await;
@@ -274,7 +396,11 @@ async fn nothing_waits_when_nothing_is_under_way_and_what_comes_meanwhile_is_gat
         open.push(bench.register("b").await);
     }
     bench.idle().await;
-    assert!(bench.world.batches() <= 3, "{} batches for 11 registrations", bench.world.batches());
+    assert!(
+        bench.world.batches() <= 3,
+        "{} batches for 11 registrations",
+        bench.world.batches()
+    );
     bench.check(epoch, &open, "all registered");
 }
 
@@ -333,18 +459,33 @@ async fn a_storm_on_one_topic_costs_a_few_operations_and_is_answered_when_it_is_
     for _ in 0..20 {
         for handle in &open {
             told.extend(bench.subscribe(handle, "room").await);
-            bench.table.subscriptions().unsubscribe(handle.serial(), &["room".into()]);
+            bench
+                .table
+                .subscriptions()
+                .unsubscribe(handle.serial(), &["room".into()]);
         }
         tokio::task::yield_now().await;
     }
     told.extend(bench.subscribe(&open[7], "room").await);
     bench.idle().await;
-    let told: Vec<_> = told.iter_mut().map(|told| told.try_recv().unwrap()).collect();
+    let told: Vec<_> = told
+        .iter_mut()
+        .map(|told| told.try_recv().unwrap())
+        .collect();
     let last = told.last().unwrap().clone().unwrap();
-    assert_eq!((told.len(), bench.world.read(|directory| directory.sessions_of("room"))), (1001, vec![epoch]));
+    assert_eq!(
+        (
+            told.len(),
+            bench.world.read(|directory| directory.sessions_of("room"))
+        ),
+        (1001, vec![epoch])
+    );
     assert!(last <= bench.world.read(|directory| directory.revision()));
     let batches = bench.world.batches() - before;
-    assert!(batches <= 20, "{batches} batches for 2,001 changes of one topic");
+    assert!(
+        batches <= 20,
+        "{batches} batches for 2,001 changes of one topic"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -65,7 +65,9 @@ impl TopicJoins {
 
     /// Time since which the oldest request waits.
     pub(super) fn oldest(&self) -> Option<Instant> {
-        self.requests.first_key_value().map(|(_, waiting)| waiting.since)
+        self.requests
+            .first_key_value()
+            .map(|(_, waiting)| waiting.since)
     }
 
     /// Takes note that all batches after `seq` have moved up by one number.
@@ -109,11 +111,17 @@ impl TopicJoins {
     /// Informs the requests that wait for this topic: it is joined, or nobody needs it any more.
     fn settle(&mut self, topic: &str, revision: Revision) {
         for id in self.waiters.remove(topic).unwrap_or_default() {
-            let Some(waiting) = self.requests.get_mut(&id) else { continue };
+            let Some(waiting) = self.requests.get_mut(&id) else {
+                continue;
+            };
             waiting.open -= 1;
             waiting.revision = waiting.revision.max(revision);
             if waiting.open == 0
-                && let Some(PendingSubscription { subscribe, revision, .. }) = self.requests.remove(&id)
+                && let Some(PendingSubscription {
+                    subscribe,
+                    revision,
+                    ..
+                }) = self.requests.remove(&id)
             {
                 subscribe.answer(Ok(revision));
             }
@@ -148,7 +156,15 @@ impl<A: DirectoryClient> Registrar<A> {
             return;
         }
         joins.last_request = id;
-        joins.requests.insert(id, PendingSubscription { subscribe, since: Instant::now(), open, revision });
+        joins.requests.insert(
+            id,
+            PendingSubscription {
+                subscribe,
+                since: Instant::now(),
+                open,
+                revision,
+            },
+        );
     }
 
     /// Registers a client that wants to be subscribed to topics from the beginning.
@@ -171,16 +187,25 @@ impl<A: DirectoryClient> Registrar<A> {
 
     /// Returns the topic operations for the batch `seq`, the number of their topics, and the bytes
     /// of their names. Takes at most `topics_max` topics, and about `bytes_max` bytes.
-    pub(super) fn due_joins(&mut self, seq: u64, topics_max: usize, bytes_max: usize) -> (Vec<Op>, usize, usize) {
+    pub(super) fn due_joins(
+        &mut self,
+        seq: u64,
+        topics_max: usize,
+        bytes_max: usize,
+    ) -> (Vec<Op>, usize, usize) {
         let (mut join, mut leave) = (Vec::new(), Vec::new());
         let (mut count, mut bytes) = (0, 0);
         while count < topics_max && bytes < bytes_max {
-            let Some(topic) = self.joins.due.pop_front() else { break };
+            let Some(topic) = self.joins.due.pop_front() else {
+                break;
+            };
             self.joins.is_due.remove(&topic);
             let is_sent = self.joins.sent.contains_key(&topic);
             match (self.table.subscriptions().is_wanted(&topic), is_sent) {
                 (true, false) => {
-                    self.joins.sent.insert(Arc::clone(&topic), JoinState::UnderWay(seq));
+                    self.joins
+                        .sent
+                        .insert(Arc::clone(&topic), JoinState::UnderWay(seq));
                     join.push(Arc::clone(&topic));
                 }
                 (false, true) => {
@@ -198,13 +223,23 @@ impl<A: DirectoryClient> Registrar<A> {
             count += 1;
             bytes += topic.len();
         }
-        let joins = join.chunks(OP_TOPICS_MAX).map(|topics| Op::Join { topics: topics.to_vec() });
-        let leaves = leave.chunks(OP_TOPICS_MAX).map(|topics| Op::Leave { topics: topics.to_vec() });
+        let joins = join.chunks(OP_TOPICS_MAX).map(|topics| Op::Join {
+            topics: topics.to_vec(),
+        });
+        let leaves = leave.chunks(OP_TOPICS_MAX).map(|topics| Op::Leave {
+            topics: topics.to_vec(),
+        });
         (joins.chain(leaves).collect(), count, bytes)
     }
 
     /// Handles the outcome of a topic operation.
-    pub(super) fn conclude_topics(&mut self, seq: u64, op: &Op, outcome: &OpOutcome, revision: Revision) {
+    pub(super) fn conclude_topics(
+        &mut self,
+        seq: u64,
+        op: &Op,
+        outcome: &OpOutcome,
+        revision: Revision,
+    ) {
         self.joins.revision = self.joins.revision.max(revision);
         let Op::Join { topics } = op else { return };
         if let OpOutcome::Refused(refused) = outcome {
@@ -258,7 +293,9 @@ impl<A: DirectoryClient> Registrar<A> {
 
     /// Refuses a request, and removes the subscriptions that it has added.
     fn refuse(&self, subscribe: UnconfirmedSubscription, why: SubscriptionError) {
-        self.table.subscriptions().unsubscribe(subscribe.handle.serial(), &subscribe.added);
+        self.table
+            .subscriptions()
+            .unsubscribe(subscribe.handle.serial(), &subscribe.added);
         subscribe.answer(Err(why));
     }
 

@@ -74,9 +74,16 @@ pub(crate) fn rsa() -> TestKeyPair {
     static KEY: LazyLock<TestKeyPair> = LazyLock::new(|| {
         let key = RsaPrivateKey::new(&mut OsRng, 2048).unwrap();
         let private_pem = key.to_pkcs8_pem(LineEnding::LF).unwrap().to_string();
-        let public_pem = key.to_public_key().to_public_key_pem(LineEnding::LF).unwrap();
+        let public_pem = key
+            .to_public_key()
+            .to_public_key_pem(LineEnding::LF)
+            .unwrap();
         let signs = EncodingKey::from_rsa_pem(private_pem.as_bytes()).unwrap();
-        TestKeyPair { private_pem, public_pem, jwk: jwk_of(&signs, Algorithm::RS256) }
+        TestKeyPair {
+            private_pem,
+            public_pem,
+            jwk: jwk_of(&signs, Algorithm::RS256),
+        }
     });
     KEY.clone()
 }
@@ -89,10 +96,20 @@ fn pair(form: &DerEncoding, seed: u8) -> TestKeyPair {
         _ => EncodingKey::from_ec_pem(private_pem.as_bytes()),
     };
     let jwk = jwk_of(&key.unwrap(), form.algorithm);
-    let number =
-        |name: &str| jwk.get(name).map_or(Vec::new(), |x| URL_SAFE_NO_PAD.decode(x.as_str().unwrap()).unwrap());
-    let public_pem = pem("PUBLIC KEY", &[form.public, &number("x"), &number("y")].concat());
-    TestKeyPair { private_pem, public_pem, jwk }
+    let number = |name: &str| {
+        jwk.get(name).map_or(Vec::new(), |x| {
+            URL_SAFE_NO_PAD.decode(x.as_str().unwrap()).unwrap()
+        })
+    };
+    let public_pem = pem(
+        "PUBLIC KEY",
+        &[form.public, &number("x"), &number("y")].concat(),
+    );
+    TestKeyPair {
+        private_pem,
+        public_pem,
+        jwk,
+    }
 }
 
 fn jwk_of(key: &EncodingKey, algorithm: Algorithm) -> Value {
@@ -100,7 +117,10 @@ fn jwk_of(key: &EncodingKey, algorithm: Algorithm) -> Value {
 }
 
 fn pem(label: &str, der: &[u8]) -> String {
-    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", STANDARD.encode(der))
+    format!(
+        "-----BEGIN {label}-----\n{}\n-----END {label}-----\n",
+        STANDARD.encode(der)
+    )
 }
 
 /// Creates a key set with these ids and keys.
@@ -115,7 +135,10 @@ pub(crate) fn jwks(keys: &[(&str, &TestKeyPair)]) -> String {
 
 /// Creates settings with these keys and no further checks.
 pub(crate) fn settings(keys: KeySet) -> Settings {
-    Settings { keys, ..Settings::default() }
+    Settings {
+        keys,
+        ..Settings::default()
+    }
 }
 
 /// Converts an object into claims.

@@ -48,12 +48,21 @@ fn grant(claims: &Value) -> Result<Grant, TokenError> {
 fn every_algorithm_is_taken_with_its_own_key_from_a_file_and_from_a_set() {
     let alice = claims(&json!({ "sub": "alice" }));
     for algorithm in ["HS256", "HS384", "HS512"] {
-        let token = Minter::secret(SECRET, Some(algorithm)).unwrap().mint(&alice);
-        assert_eq!(&*with_secret().check(&token, NOW_MS).unwrap().user, "alice", "{algorithm}");
+        let token = Minter::secret(SECRET, Some(algorithm))
+            .unwrap()
+            .mint(&alice);
+        assert_eq!(
+            &*with_secret().check(&token, NOW_MS).unwrap().user,
+            "alice",
+            "{algorithm}"
+        );
     }
     let others = p256(9);
     for (pair, algorithms) in [
-        (rsa(), &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"][..]),
+        (
+            rsa(),
+            &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"][..],
+        ),
         (p256(1), &["ES256"]),
         (p384(1), &["ES384"]),
         (ed25519(1), &["EdDSA"]),
@@ -61,22 +70,41 @@ fn every_algorithm_is_taken_with_its_own_key_from_a_file_and_from_a_set() {
         let mut keys = KeySet::public_pem(pair.public_pem.as_bytes()).unwrap();
         keys.add(KeySet::public_pem(others.public_pem.as_bytes()).unwrap());
         let of_file = verifier(keys);
-        let of_set = verifier(KeySet::jwks(jwks(&[("b", &others), ("a", &pair)]).as_bytes(), false).unwrap());
+        let of_set = verifier(
+            KeySet::jwks(jwks(&[("b", &others), ("a", &pair)]).as_bytes(), false).unwrap(),
+        );
         let by_default = Minter::private_pem(pair.private_pem.as_bytes(), None).unwrap();
         assert_eq!(by_default.algorithm(), algorithms[0]);
         for algorithm in algorithms {
             let minter = Minter::private_pem(pair.private_pem.as_bytes(), Some(algorithm)).unwrap();
             let minter = minter.key_id(Some(String::from("a")));
             let token = minter.mint(&alice);
-            assert_eq!(&*of_file.check(&token, NOW_MS).unwrap().user, "alice", "{algorithm}");
+            assert_eq!(
+                &*of_file.check(&token, NOW_MS).unwrap().user,
+                "alice",
+                "{algorithm}"
+            );
             // A key of a set has an `alg`, and is valid only for this algorithm.
             let taken = of_set.check(&token, NOW_MS);
-            assert_eq!(taken.is_ok(), algorithm == &algorithms[0], "{algorithm}: {taken:?}");
-            assert!(Minter::secret(SECRET, Some(algorithm)).is_err(), "a secret can't sign {algorithm}");
+            assert_eq!(
+                taken.is_ok(),
+                algorithm == &algorithms[0],
+                "{algorithm}: {taken:?}"
+            );
+            assert!(
+                Minter::secret(SECRET, Some(algorithm)).is_err(),
+                "a secret can't sign {algorithm}"
+            );
         }
         assert!(Minter::private_pem(pair.private_pem.as_bytes(), Some("HS256")).is_err());
-        assert_eq!(KeySet::public_pem(pair.private_pem.as_bytes()).unwrap_err(), KeyError::Private);
-        assert!(Minter::private_pem(pair.public_pem.as_bytes(), None).is_err(), "a public key signs nothing");
+        assert_eq!(
+            KeySet::public_pem(pair.private_pem.as_bytes()).unwrap_err(),
+            KeyError::Private
+        );
+        assert!(
+            Minter::private_pem(pair.public_pem.as_bytes(), None).is_err(),
+            "a public key signs nothing"
+        );
     }
 }
 
@@ -84,35 +112,74 @@ fn every_algorithm_is_taken_with_its_own_key_from_a_file_and_from_a_set() {
 fn claims_that_other_issuers_use_for_something_else_give_no_rights() {
     let seconds = NOW_MS / 1000;
     for other in [json!(true), json!(7), json!({ "a": "*" }), json!(["*", 1])] {
-        assert!(!grant(&json!({ "sub": "a", "follow": other })).unwrap().rights.may_follow("bob"), "{other}");
+        assert!(
+            !grant(&json!({ "sub": "a", "follow": other }))
+                .unwrap()
+                .rights
+                .may_follow("bob"),
+            "{other}"
+        );
     }
-    for (iat, issued_ms) in [(json!("2030-01-01"), None), (json!(NOW_MS), Some(NOW_MS)), (json!(seconds), Some(NOW_MS))]
-    {
-        assert_eq!(grant(&json!({ "sub": "a", "iat": iat })).unwrap().issued_ms, issued_ms, "{iat}");
+    for (iat, issued_ms) in [
+        (json!("2030-01-01"), None),
+        (json!(NOW_MS), Some(NOW_MS)),
+        (json!(seconds), Some(NOW_MS)),
+    ] {
+        assert_eq!(
+            grant(&json!({ "sub": "a", "iat": iat })).unwrap().issued_ms,
+            issued_ms,
+            "{iat}"
+        );
     }
-    let by_tenant = with(Settings { app_claim: String::from("tenant"), ..settings(KeySet::secret(SECRET).unwrap()) });
-    let grant = by_tenant.check(&token(&json!({ "sub": "a", "app": "ios", "tenant": "shop" })), NOW_MS).unwrap();
+    let by_tenant = with(Settings {
+        app_claim: String::from("tenant"),
+        ..settings(KeySet::secret(SECRET).unwrap())
+    });
+    let grant = by_tenant
+        .check(
+            &token(&json!({ "sub": "a", "app": "ios", "tenant": "shop" })),
+            NOW_MS,
+        )
+        .unwrap();
     assert_eq!(grant.app.as_deref(), Some("shop"));
 }
 
 #[test]
 fn a_key_for_other_operations_checks_no_token() {
-    for (operations, is_usable) in [(json!(["verify"]), true), (json!(["encrypt", "wrapKey"]), false)] {
+    for (operations, is_usable) in [
+        (json!(["verify"]), true),
+        (json!(["encrypt", "wrapKey"]), false),
+    ] {
         let mut set: Value = serde_json::from_str(&jwks(&[("a", &p256(1))])).unwrap();
         set["keys"][0]["key_ops"] = operations;
-        assert_eq!(KeySet::jwks(set.to_string().as_bytes(), false).is_ok(), is_usable, "{set}");
+        assert_eq!(
+            KeySet::jwks(set.to_string().as_bytes(), false).is_ok(),
+            is_usable,
+            "{set}"
+        );
     }
 }
 
 #[test]
 fn a_comment_in_a_secret_file_is_no_secret() {
-    let (file, comment) =
-        (tempfile::NamedTempFile::new().unwrap(), "# managed by our configuration tool, do not edit\n");
+    let (file, comment) = (
+        tempfile::NamedTempFile::new().unwrap(),
+        "# managed by our configuration tool, do not edit\n",
+    );
     std::fs::write(file.path(), comment).unwrap();
-    assert!(Secret::read(file.path()).unwrap_err().to_string().contains("only comments"));
+    assert!(
+        Secret::read(file.path())
+            .unwrap_err()
+            .to_string()
+            .contains("only comments")
+    );
     std::fs::write(file.path(), [comment.as_bytes(), SECRET, b"\n"].concat()).unwrap();
     let verifier = verifier(KeySet::shared(&Secret::read(file.path()).unwrap()).unwrap());
-    assert!(verifier.check(&token(&json!({ "sub": "a" })), NOW_MS).is_ok());
+    assert!(
+        verifier
+            .check(&token(&json!({ "sub": "a" })), NOW_MS)
+            .is_ok()
+    );
 }
 
 #[test]
@@ -123,31 +190,53 @@ fn a_public_key_is_never_a_secret_and_nothing_is_taken_unsigned() {
     let public = EncodingKey::from_secret(pair.public_pem.as_bytes());
     let forged = encode(&Header::new(Algorithm::HS256), &alice, &public).unwrap();
     assert_eq!(with_rsa.check(&forged, NOW_MS), Err(TokenError::Algorithm));
-    assert_eq!(with_rsa.check(&token(&json!({ "sub": "alice" })), NOW_MS), Err(TokenError::Algorithm));
+    assert_eq!(
+        with_rsa.check(&token(&json!({ "sub": "alice" })), NOW_MS),
+        Err(TokenError::Algorithm)
+    );
     let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
     let payload = part(json!({ "sub": "alice" }));
-    let signature = token(&json!({ "sub": "alice" })).rsplit('.').next().unwrap().to_owned();
+    let signature = token(&json!({ "sub": "alice" }))
+        .rsplit('.')
+        .next()
+        .unwrap()
+        .to_owned();
     for (head, refused) in [
         (json!({ "alg": "none" }), TokenError::Algorithm),
         (json!({ "alg": "None" }), TokenError::Algorithm),
         (json!({ "alg": "RS256" }), TokenError::Algorithm),
-        (json!({ "alg": "HS256", "crit": ["b64"] }), TokenError::Algorithm),
+        (
+            json!({ "alg": "HS256", "crit": ["b64"] }),
+            TokenError::Algorithm,
+        ),
         (json!({ "typ": "JWT" }), TokenError::Malformed),
         (json!({ "alg": 7 }), TokenError::Malformed),
         (json!(["HS256"]), TokenError::Signature),
     ] {
-        for token in
-            [format!("{}.{payload}.", part(head.clone())), format!("{}.{payload}.{signature}", part(head.clone()))]
-        {
+        for token in [
+            format!("{}.{payload}.", part(head.clone())),
+            format!("{}.{payload}.{signature}", part(head.clone())),
+        ] {
             let outcome = with_secret().check(&token, NOW_MS);
-            assert!(outcome == Err(refused.clone()) || outcome == Err(TokenError::Malformed), "{head}: {outcome:?}");
+            assert!(
+                outcome == Err(refused.clone()) || outcome == Err(TokenError::Malformed),
+                "{head}: {outcome:?}"
+            );
         }
     }
     // A published key set contains no secrets.
-    let secret = json!({ "keys": [{ "kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET) }] }).to_string();
-    assert_eq!(KeySet::jwks(secret.as_bytes(), false).unwrap_err(), KeyError::NoneUsable(1));
+    let secret =
+        json!({ "keys": [{ "kty": "oct", "k": URL_SAFE_NO_PAD.encode(SECRET) }] }).to_string();
+    assert_eq!(
+        KeySet::jwks(secret.as_bytes(), false).unwrap_err(),
+        KeyError::NoneUsable(1)
+    );
     let of_file = verifier(KeySet::jwks(secret.as_bytes(), true).unwrap());
-    assert!(of_file.check(&token(&json!({ "sub": "alice" })), NOW_MS).is_ok());
+    assert!(
+        of_file
+            .check(&token(&json!({ "sub": "alice" })), NOW_MS)
+            .is_ok()
+    );
 }
 
 #[test]
@@ -157,8 +246,7 @@ fn what_is_wrong_with_a_token_is_told_apart() {
     strict.audience = vec![String::from("chat"), String::from("web")];
     strict.issuer = vec![String::from("https://id.example.com")];
     let strict = with(strict);
-    let good =
-        json!({ "sub": "a", "aud": ["x", "web"], "iss": "https://id.example.com", "exp": seconds + 1, "nbf": seconds });
+    let good = json!({ "sub": "a", "aud": ["x", "web"], "iss": "https://id.example.com", "exp": seconds + 1, "nbf": seconds });
     assert!(strict.check(&token(&good), NOW_MS).is_ok());
     let but = |claim: &str, value: Value| {
         let mut changed = good.clone();
@@ -198,14 +286,25 @@ fn what_is_wrong_with_a_token_is_told_apart() {
     // Some bits of the last character have no effect, so the test changes one in the middle.
     tampered.push(last);
     let middle = tampered.len() - 10;
-    let other = if tampered.as_bytes()[middle] == b'A' { "B" } else { "A" };
+    let other = if tampered.as_bytes()[middle] == b'A' {
+        "B"
+    } else {
+        "A"
+    };
     tampered.replace_range(middle..=middle, other);
     assert_eq!(strict.check(&tampered, NOW_MS), Err(TokenError::Signature));
-    let elsewhere = Minter::secret(b"another secret that is long enough", None).unwrap().mint(&claims(&good));
+    let elsewhere = Minter::secret(b"another secret that is long enough", None)
+        .unwrap()
+        .mint(&claims(&good));
     assert_eq!(strict.check(&elsewhere, NOW_MS), Err(TokenError::Signature));
     let long = token(&json!({ "sub": "a", "meta": { "x": "y".repeat(TOKEN_BYTES_MAX) } }));
     assert_eq!(strict.check(&long, NOW_MS), Err(TokenError::TooLarge));
-    for refused in [TokenError::Malformed, TokenError::Signature, TokenError::Expired, TokenError::Missing] {
+    for refused in [
+        TokenError::Malformed,
+        TokenError::Signature,
+        TokenError::Expired,
+        TokenError::Missing,
+    ] {
         assert!(!refused.to_string().is_empty() && !refused.is_temporary());
     }
 }
@@ -214,48 +313,113 @@ fn what_is_wrong_with_a_token_is_told_apart() {
 fn a_token_for_somebody_else_is_refused_whoever_this_gateway_is() {
     let with_audience = |own: &[&str]| {
         let audience = own.iter().map(ToString::to_string).collect();
-        with(Settings { audience, ..settings(KeySet::secret(SECRET).unwrap()) })
+        with(Settings {
+            audience,
+            ..settings(KeySet::secret(SECRET).unwrap())
+        })
     };
     for (own, claims, outcome) in [
         // Without a configured audience no `aud` means this gateway. For example, all projects of
         // Firebase share one key set.
-        (&[][..], json!({ "aud": "other-project" }), Err(TokenError::NoAudience)),
-        (&[], json!({ "aud": ["a", "b"] }), Err(TokenError::NoAudience)),
+        (
+            &[][..],
+            json!({ "aud": "other-project" }),
+            Err(TokenError::NoAudience),
+        ),
+        (
+            &[],
+            json!({ "aud": ["a", "b"] }),
+            Err(TokenError::NoAudience),
+        ),
         (&[], json!({ "aud": [] }), Ok(())),
         (&[], json!({}), Ok(())),
         (&["chat"], json!({ "aud": ["x", "chat"] }), Ok(())),
-        (&["chat"], json!({ "aud": "other" }), Err(TokenError::Audience)),
+        (
+            &["chat"],
+            json!({ "aud": "other" }),
+            Err(TokenError::Audience),
+        ),
         // Access tokens of Cognito.
-        (&["app-1"], json!({ "client_id": "app-1", "token_use": "access" }), Ok(())),
-        (&["app-1"], json!({ "client_id": "app-2", "token_use": "access" }), Err(TokenError::Audience)),
-        (&["app-1"], json!({ "client_id": "app-1", "aud": "other" }), Err(TokenError::Audience)),
+        (
+            &["app-1"],
+            json!({ "client_id": "app-1", "token_use": "access" }),
+            Ok(()),
+        ),
+        (
+            &["app-1"],
+            json!({ "client_id": "app-2", "token_use": "access" }),
+            Err(TokenError::Audience),
+        ),
+        (
+            &["app-1"],
+            json!({ "client_id": "app-1", "aud": "other" }),
+            Err(TokenError::Audience),
+        ),
         (&[ANY_AUDIENCE], json!({ "aud": "other" }), Ok(())),
         (&[ANY_AUDIENCE], json!({}), Ok(())),
     ] {
         let mut claims = claims;
         claims["sub"] = json!("alice");
-        assert_eq!(with_audience(own).check(&token(&claims), NOW_MS).map(drop), outcome, "{own:?} {claims}");
+        assert_eq!(
+            with_audience(own).check(&token(&claims), NOW_MS).map(drop),
+            outcome,
+            "{own:?} {claims}"
+        );
     }
-    assert_eq!(grant(&json!({ "sub": "a", "aud": 7 })).unwrap_err().reason(), "claim");
-    assert!(TokenError::NoAudience.to_string().contains("--client-token-audience"));
+    assert_eq!(
+        grant(&json!({ "sub": "a", "aud": 7 }))
+            .unwrap_err()
+            .reason(),
+        "claim"
+    );
+    assert!(
+        TokenError::NoAudience
+            .to_string()
+            .contains("--client-token-audience")
+    );
 }
 
 #[test]
 fn the_name_of_a_user_is_never_a_pattern() {
     for (user, inbox, subscribe) in [
         ("alice", "inbox:alice", json!("inbox:{user}")),
-        ("*@example.com", "inbox:*@example.com", json!(["inbox:{user}"])),
+        (
+            "*@example.com",
+            "inbox:*@example.com",
+            json!(["inbox:{user}"]),
+        ),
         // From an issuer that does not know the placeholder, with and without an escape.
-        ("*@example.com", "inbox:*@example.com", json!("inbox:*@example.com")),
-        ("*@example.com", "inbox:*@example.com", json!(r"inbox:\*@example.com")),
+        (
+            "*@example.com",
+            "inbox:*@example.com",
+            json!("inbox:*@example.com"),
+        ),
+        (
+            "*@example.com",
+            "inbox:*@example.com",
+            json!(r"inbox:\*@example.com"),
+        ),
         ("*", "inbox:*", json!("inbox:*")),
     ] {
-        let rights = grant(&json!({ "sub": user, "subscribe": subscribe, "topics": "of:{user}" })).unwrap().rights;
-        assert!(rights.may_subscribe(inbox) && rights.may_subscribe(&format!("of:{user}")), "{user} {subscribe}");
-        assert!(!rights.may_subscribe("inbox:bob@example.com"), "{user} {subscribe}");
+        let rights = grant(&json!({ "sub": user, "subscribe": subscribe, "topics": "of:{user}" }))
+            .unwrap()
+            .rights;
+        assert!(
+            rights.may_subscribe(inbox) && rights.may_subscribe(&format!("of:{user}")),
+            "{user} {subscribe}"
+        );
+        assert!(
+            !rights.may_subscribe("inbox:bob@example.com"),
+            "{user} {subscribe}"
+        );
     }
-    let others = grant(&json!({ "sub": "*@example.com", "subscribe": "room:*" })).unwrap().rights;
-    assert!(others.may_subscribe("room:7"), "a pattern without the name is one");
+    let others = grant(&json!({ "sub": "*@example.com", "subscribe": "room:*" }))
+        .unwrap()
+        .rights;
+    assert!(
+        others.may_subscribe("room:7"),
+        "a pattern without the name is one"
+    );
 }
 
 #[test]
@@ -263,15 +427,27 @@ fn the_newer_name_of_an_algorithm_means_the_same() {
     let pair = ed25519(1);
     let key = EncodingKey::from_ed_pem(pair.private_pem.as_bytes()).unwrap();
     let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
-    let signed = format!("{}.{}", part(json!({ "alg": "Ed25519" })), part(json!({ "sub": "alice" })));
-    let token = format!("{signed}.{}", crypto::sign(signed.as_bytes(), &key, Algorithm::EdDSA).unwrap());
+    let signed = format!(
+        "{}.{}",
+        part(json!({ "alg": "Ed25519" })),
+        part(json!({ "sub": "alice" }))
+    );
+    let token = format!(
+        "{signed}.{}",
+        crypto::sign(signed.as_bytes(), &key, Algorithm::EdDSA).unwrap()
+    );
     let mut jwk = pair.jwk.clone();
     for name in ["Ed25519", "EdDSA"] {
         jwk["alg"] = json!(name);
-        let of_set = verifier(KeySet::jwks(json!({ "keys": [jwk] }).to_string().as_bytes(), false).unwrap());
+        let of_set =
+            verifier(KeySet::jwks(json!({ "keys": [jwk] }).to_string().as_bytes(), false).unwrap());
         let of_file = verifier(KeySet::public_pem(pair.public_pem.as_bytes()).unwrap());
         for verifier in [of_set, of_file] {
-            assert_eq!(&*verifier.check(&token, NOW_MS).unwrap().user, "alice", "{name}");
+            assert_eq!(
+                &*verifier.check(&token, NOW_MS).unwrap().user,
+                "alice",
+                "{name}"
+            );
         }
     }
     assert!(Minter::private_pem(pair.private_pem.as_bytes(), Some("Ed25519")).is_ok());
@@ -289,8 +465,14 @@ fn a_little_difference_of_clocks_is_put_up_with() {
     assert_eq!(ends(1e300), Ok(Some(u64::MAX)));
     assert!(grant(&json!({ "sub": "a", "nbf": seconds + 5, "iat": seconds + 60 })).is_ok());
     let soon = grant(&json!({ "sub": "a", "nbf": seconds + 20 })).unwrap_err();
-    assert!(soon == TokenError::ValidSoon && soon.is_temporary(), "its bearer comes back");
-    assert_eq!(grant(&json!({ "sub": "a", "nbf": seconds + 60 })), Err(TokenError::NotYetValid));
+    assert!(
+        soon == TokenError::ValidSoon && soon.is_temporary(),
+        "its bearer comes back"
+    );
+    assert_eq!(
+        grant(&json!({ "sub": "a", "nbf": seconds + 60 })),
+        Err(TokenError::NotYetValid)
+    );
 }
 
 #[test]
@@ -300,38 +482,91 @@ fn claims_become_what_is_granted() {
         "policy": "newest_wins", "per": "device", "handover": "immediate", "unknown": [1],
     }));
     let all = all.unwrap();
-    assert_eq!((&*all.user, all.device.as_deref(), all.meta.as_deref()), ("42", Some("web"), Some(r#"{"name":"Al"}"#)));
-    assert_eq!(all.policy, Some(Policy::NewestWins { per: Per::Device, handover: Handover::Immediate }));
+    assert_eq!(
+        (&*all.user, all.device.as_deref(), all.meta.as_deref()),
+        ("42", Some("web"), Some(r#"{"name":"Al"}"#))
+    );
+    assert_eq!(
+        all.policy,
+        Some(Policy::NewestWins {
+            per: Per::Device,
+            handover: Handover::Immediate
+        })
+    );
     let rights = all.rights;
     assert_eq!(rights.topics, [Arc::from("news")]);
-    assert!(rights.may_subscribe("room:7") && rights.may_subscribe("news") && !rights.may_subscribe("newsroom"));
+    assert!(
+        rights.may_subscribe("room:7")
+            && rights.may_subscribe("news")
+            && !rights.may_subscribe("newsroom")
+    );
     let little = grant(&json!({ "sub": "a", "max": 3, "subscribe": "room:7" })).unwrap();
-    assert_eq!(little.policy, Some(Policy::Multi { max: 3, per: Per::User }));
+    assert_eq!(
+        little.policy,
+        Some(Policy::Multi {
+            max: 3,
+            per: Per::User
+        })
+    );
     assert!(little.rights.may_subscribe("room:7"));
-    assert!(!grant(&json!({ "sub": "a" })).unwrap().rights.may_subscribe("room:7"), "without the claim, nothing");
+    assert!(
+        !grant(&json!({ "sub": "a" }))
+            .unwrap()
+            .rights
+            .may_subscribe("room:7"),
+        "without the claim, nothing"
+    );
     let mut by_name = settings(KeySet::secret(SECRET).unwrap());
     by_name.user_claim = String::from("uid");
     let by_name = with(by_name);
-    assert_eq!(&*by_name.check(&token(&json!({ "sub": "a", "uid": "b" })), NOW_MS).unwrap().user, "b");
-    assert_eq!(by_name.check(&token(&json!({ "sub": "a" })), NOW_MS).unwrap_err().reason(), "claim");
+    assert_eq!(
+        &*by_name
+            .check(&token(&json!({ "sub": "a", "uid": "b" })), NOW_MS)
+            .unwrap()
+            .user,
+        "b"
+    );
+    assert_eq!(
+        by_name
+            .check(&token(&json!({ "sub": "a" })), NOW_MS)
+            .unwrap_err()
+            .reason(),
+        "claim"
+    );
 }
 
 #[test]
 fn of_a_set_only_what_can_check_tokens_is_taken() {
-    let (good, short) = (p256(1), json!({ "kty": "OKP", "crv": "Ed25519", "x": "AAAA" }));
+    let (good, short) = (
+        p256(1),
+        json!({ "kty": "OKP", "crv": "Ed25519", "x": "AAAA" }),
+    );
     let mut for_encryption = ed25519(1).jwk;
     for_encryption["use"] = json!("enc");
     let mut off_curve = p256(2).jwk;
     off_curve["x"] = off_curve["y"].clone();
     let weak = json!({ "kty": "RSA", "e": "AQAB", "n": URL_SAFE_NO_PAD.encode([0xff; 128]) });
-    let unusable = vec![short, for_encryption, off_curve, weak, json!({ "kty": "AKP" }), json!(7)];
+    let unusable = vec![
+        short,
+        for_encryption,
+        off_curve,
+        weak,
+        json!({ "kty": "AKP" }),
+        json!(7),
+    ];
     let only_unusable = json!({ "keys": unusable }).to_string();
-    assert_eq!(KeySet::jwks(only_unusable.as_bytes(), false).unwrap_err(), KeyError::NoneUsable(6));
+    assert_eq!(
+        KeySet::jwks(only_unusable.as_bytes(), false).unwrap_err(),
+        KeyError::NoneUsable(6)
+    );
     let with_good = [unusable, vec![good.jwk.clone()]].concat();
     let set = json!({ "keys": with_good }).to_string();
     assert_eq!(KeySet::jwks(set.as_bytes(), false).unwrap().len(), 1);
     let many = json!({ "keys": vec![good.jwk; 33] }).to_string();
-    assert_eq!(KeySet::jwks(many.as_bytes(), false).unwrap_err(), KeyError::TooMany(33));
+    assert_eq!(
+        KeySet::jwks(many.as_bytes(), false).unwrap_err(),
+        KeyError::TooMany(33)
+    );
     assert!(matches!(KeySet::jwks(b"{", false), Err(KeyError::Jwks(_))));
 }
 
@@ -345,7 +580,10 @@ struct Issuer {
 
 impl Issuer {
     async fn start(set: String) -> Self {
-        let (set, asked) = (Arc::new(Mutex::new((StatusCode::OK, set))), Arc::new(Mutex::new(0)));
+        let (set, asked) = (
+            Arc::new(Mutex::new((StatusCode::OK, set))),
+            Arc::new(Mutex::new(0)),
+        );
         let (shown, counted) = (Arc::clone(&set), Arc::clone(&asked));
         let router = Router::new().route(
             "/jwks",
@@ -358,8 +596,21 @@ impl Issuer {
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/jwks", listener.address());
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move { serve(listener, router, ServeLimits::default(), CancellationToken::new()).await });
-        Self { url, set, asked, _tasks: tasks }
+        tasks.spawn(async move {
+            serve(
+                listener,
+                router,
+                ServeLimits::default(),
+                CancellationToken::new(),
+            )
+            .await
+        });
+        Self {
+            url,
+            set,
+            asked,
+            _tasks: tasks,
+        }
     }
 
     fn show(&self, status: StatusCode, set: String) {
@@ -374,7 +625,10 @@ impl Issuer {
     fn verifier(&self, pause_min: Duration, tasks: &mut JoinSet<()>) -> Arc<Verifier> {
         let mut settings = settings(KeySet::default());
         let at = JwksLocation::Url(self.url.clone());
-        settings.jwks = Some(JwksSource { at, refresh: Duration::from_secs(3600) });
+        settings.jwks = Some(JwksSource {
+            at,
+            refresh: Duration::from_secs(3600),
+        });
         let verifier = Arc::new(with(settings).pausing(pause_min));
         let keeper = Arc::clone(&verifier);
         tasks.spawn(async move { keeper.keep_keys().await });
@@ -383,8 +637,12 @@ impl Issuer {
 }
 
 fn signed(pair: &keys::TestKeyPair, id: &str) -> String {
-    let minter = Minter::private_pem(pair.private_pem.as_bytes(), None).unwrap().key_id(Some(id.to_owned()));
-    minter.mint(&claims(&json!({ "sub": "alice", "exp": clock::wall_ms() / 1000 + 60 })))
+    let minter = Minter::private_pem(pair.private_pem.as_bytes(), None)
+        .unwrap()
+        .key_id(Some(id.to_owned()));
+    minter.mint(&claims(
+        &json!({ "sub": "alice", "exp": clock::wall_ms() / 1000 + 60 }),
+    ))
 }
 
 /// Repeats the check until the outcome is as expected, within the time limit of tests.
@@ -404,8 +662,17 @@ async fn new_keys_are_found_by_tokens_that_name_them_and_old_ones_stay_while_the
     let mut tasks = JoinSet::new();
     let verifier = issuer.verifier(Duration::from_millis(20), &mut tasks);
     // The first check waits for the keys.
-    assert_eq!(verifier.verify(&signed(&old, "old")).await.map(|grant| grant.user), Ok("alice".into()));
-    until(&verifier, &signed(&new, "new"), |outcome| *outcome == Err(TokenError::UnknownKey)).await;
+    assert_eq!(
+        verifier
+            .verify(&signed(&old, "old"))
+            .await
+            .map(|grant| grant.user),
+        Ok("alice".into())
+    );
+    until(&verifier, &signed(&new, "new"), |outcome| {
+        *outcome == Err(TokenError::UnknownKey)
+    })
+    .await;
     issuer.show(StatusCode::OK, jwks(&[("old", &old), ("new", &new)]));
     until(&verifier, &signed(&new, "new"), Result::is_ok).await;
     // An invalid answer of the issuer does not remove the known keys.
@@ -417,13 +684,20 @@ async fn new_keys_are_found_by_tokens_that_name_them_and_old_ones_stay_while_the
     ] {
         issuer.show(status, nonsense);
         let before = issuer.asked();
-        until(&verifier, &signed(&new, "unknown"), |_| issuer.asked() > before).await;
+        until(&verifier, &signed(&new, "unknown"), |_| {
+            issuer.asked() > before
+        })
+        .await;
         assert!(verifier.verify(&signed(&new, "new")).await.is_ok());
     }
     // A key that was removed from the set is no longer accepted.
     issuer.show(StatusCode::OK, jwks(&[("new", &new)]));
-    until(&verifier, &signed(&new, "unknown"), |_| verifier.check(&signed(&old, "old"), clock::wall_ms()).is_err())
-        .await;
+    until(&verifier, &signed(&new, "unknown"), |_| {
+        verifier
+            .check(&signed(&old, "old"), clock::wall_ms())
+            .is_err()
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -434,7 +708,9 @@ async fn strangers_do_not_make_the_issuer_be_asked_all_the_time() {
     let verifier = issuer.verifier(Duration::from_secs(3600), &mut tasks);
     assert!(verifier.verify(&signed(&known, "known")).await.is_ok());
     for n in 0..100 {
-        let refused = verifier.verify(&signed(&unknown, &format!("guess-{n}"))).await;
+        let refused = verifier
+            .verify(&signed(&unknown, &format!("guess-{n}")))
+            .await;
         assert_eq!(refused, Err(TokenError::UnknownKey));
     }
     assert_eq!(issuer.asked(), 1);
@@ -459,7 +735,10 @@ async fn a_set_in_a_file_is_read_again_when_it_changes() {
     std::fs::write(file.path(), jwks(&[("old", &old)])).unwrap();
     let mut settings = settings(KeySet::default());
     let at = JwksLocation::File(file.path().to_owned());
-    settings.jwks = Some(JwksSource { at, refresh: Duration::from_secs(3600) });
+    settings.jwks = Some(JwksSource {
+        at,
+        refresh: Duration::from_secs(3600),
+    });
     let verifier = Arc::new(with(settings).pausing(Duration::from_millis(20)));
     let keeper = Arc::clone(&verifier);
     let mut tasks = JoinSet::new();

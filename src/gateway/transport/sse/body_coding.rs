@@ -15,13 +15,20 @@ pub(crate) enum BodyCoding {
 impl BodyCoding {
     /// Coding of the response to a request with this version.
     pub(crate) fn of(version: Version) -> Self {
-        if version == Version::HTTP_11 { Self::Chunked } else { Self::Identity }
+        if version == Version::HTTP_11 {
+            Self::Chunked
+        } else {
+            Self::Identity
+        }
     }
 
     /// Names the coding in the headers of a response, and encodes the first bytes of its body.
     pub(crate) fn begin(self, headers: &mut HeaderMap, start: &[u8]) -> Vec<u8> {
         if self == Self::Chunked {
-            headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+            headers.insert(
+                header::TRANSFER_ENCODING,
+                HeaderValue::from_static("chunked"),
+            );
         }
         let (head, tail) = self.around(start.len());
         [head.as_bytes(), start, tail].concat()

@@ -38,30 +38,48 @@ impl EventId {
     /// Reads the id that a client shows. Any other text is an id that has lost everything.
     pub(crate) fn read(text: &str) -> Self {
         let known = Self::parse(text.strip_prefix(FINAL_PREFIX).unwrap_or(text));
-        known.unwrap_or_else(|| Self { is_partial: true, ..Self::default() })
+        known.unwrap_or_else(|| Self {
+            is_partial: true,
+            ..Self::default()
+        })
     }
 
     fn parse(text: &str) -> Option<Self> {
         let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
         let mut parts = text.split('.');
-        let token = parts.next().filter(|token| token.len() <= TOKEN_BYTES_MAX && token.bytes().all(is_base64))?;
-        let mut id = Self { token: token.into(), seq: parts.next()?.parse().ok()?, ..Self::default() };
+        let token = parts
+            .next()
+            .filter(|token| token.len() <= TOKEN_BYTES_MAX && token.bytes().all(is_base64))?;
+        let mut id = Self {
+            token: token.into(),
+            seq: parts.next()?.parse().ok()?,
+            ..Self::default()
+        };
         for part in parts {
             match part.split_once('~')? {
                 ("", "") => id.is_partial = true,
-                (key, position) => id.set_position(StreamKey::read(key)?, Some(position.parse().ok()?)),
+                (key, position) => {
+                    id.set_position(StreamKey::read(key)?, Some(position.parse().ok()?))
+                }
             }
         }
         Some(id)
     }
 
     pub(crate) fn resume_from(&self) -> ResumeFrom {
-        ResumeFrom { token: self.token.to_string(), seq: self.seq }
+        ResumeFrom {
+            token: self.token.to_string(),
+            seq: self.seq,
+        }
     }
 
     /// Position of the client in a stream. The inner `None`: the position may be lost.
     pub(crate) fn position(&self, stream: StreamKey) -> Option<Option<Position>> {
-        let found = self.positions.iter().find(|(key, _)| *key == stream).map(|(_, position)| *position);
+        let found = self
+            .positions
+            .iter()
+            .find(|(key, _)| *key == stream)
+            .map(|(_, position)| *position);
         (found.is_some() || self.is_partial).then_some(found)
     }
 
@@ -80,9 +98,15 @@ impl EventId {
     /// Sets or removes a position. The topic that was quiet for the longest time makes room.
     pub(crate) fn set_position(&mut self, stream: StreamKey, position: Option<Position>) {
         self.positions.retain(|(key, _)| *key != stream);
-        self.positions.reserve_exact(usize::from(position.is_some()));
-        self.positions.extend(position.map(|position| (stream, position)));
-        let mut topics = self.positions.iter().enumerate().filter(|(_, (key, _))| *key != StreamKey::INBOX);
+        self.positions
+            .reserve_exact(usize::from(position.is_some()));
+        self.positions
+            .extend(position.map(|position| (stream, position)));
+        let mut topics = self
+            .positions
+            .iter()
+            .enumerate()
+            .filter(|(_, (key, _))| *key != StreamKey::INBOX);
         if let Some((oldest, _)) = topics.next()
             && topics.count() >= TOPICS_MAX
         {
@@ -95,7 +119,9 @@ impl EventId {
 impl fmt::Display for EventId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}.{}", self.token, self.seq)?;
-        self.positions.iter().try_for_each(|(key, position)| write!(f, ".{:x}~{position}", key.0))?;
+        self.positions
+            .iter()
+            .try_for_each(|(key, position)| write!(f, ".{:x}~{position}", key.0))?;
         f.write_str(if self.is_partial { ".~" } else { "" })
     }
 }
@@ -110,7 +136,13 @@ mod tests {
 
     fn check_form(id: &EventId) {
         let text = format!("{FINAL_PREFIX}{id}");
-        assert!(text.len() < 1024 && text.bytes().all(|b| b.is_ascii_alphanumeric() || b"._~-".contains(&b)), "{text}");
+        assert!(
+            text.len() < 1024
+                && text
+                    .bytes()
+                    .all(|b| b.is_ascii_alphanumeric() || b"._~-".contains(&b)),
+            "{text}"
+        );
         assert_eq!(&EventId::read(&text), id);
     }
 
@@ -146,9 +178,21 @@ mod tests {
     #[test]
     fn the_form_stays_the_same_between_releases() {
         let id = EventId::read("dG9r.41.0~a-00000001.dc4c860143ef~b-00000002");
-        assert_eq!(id.resume_from(), ResumeFrom { token: "dG9r".into(), seq: 41 });
-        assert_eq!(id.position(StreamKey::of(None)), Some(Some(Position { offset: 10, tag: 1 })));
-        assert_eq!(id.position(StreamKey::of(Some("a"))), Some(Some(Position { offset: 11, tag: 2 })));
+        assert_eq!(
+            id.resume_from(),
+            ResumeFrom {
+                token: "dG9r".into(),
+                seq: 41
+            }
+        );
+        assert_eq!(
+            id.position(StreamKey::of(None)),
+            Some(Some(Position { offset: 10, tag: 1 }))
+        );
+        assert_eq!(
+            id.position(StreamKey::of(Some("a"))),
+            Some(Some(Position { offset: 11, tag: 2 }))
+        );
         assert_eq!(id.position(StreamKey::of(Some("b"))), None);
         assert_eq!(EventId::read("41").position(StreamKey::INBOX), Some(None));
     }

@@ -50,39 +50,66 @@ struct Queue {
 
 impl Mailboxes {
     pub(crate) fn open(self: &Arc<Self>) -> Mailbox {
-        let key = *random::secret().first_chunk().expect("a secret is longer than a key");
+        let key = *random::secret()
+            .first_chunk()
+            .expect("a secret is longer than a key");
         let queue = Arc::default();
         self.0.lock().insert(key, Arc::clone(&queue));
-        Mailbox { all: Arc::clone(self), key, queue }
+        Mailbox {
+            all: Arc::clone(self),
+            key,
+            queue,
+        }
     }
 
     /// Queues all new frames of a post, or none.
     pub(crate) fn post(&self, post: ClientPost, limits: &ClientLimits) -> PostOutcome {
-        let Some(queue) = self.0.lock().get(&post.key).cloned() else { return PostOutcome::Gone };
+        let Some(queue) = self.0.lock().get(&post.key).cloned() else {
+            return PostOutcome::Gone;
+        };
         queue.lock().add(post, frame_bytes_max(limits))
     }
 }
 
 impl Queue {
-    fn add(&mut self, ClientPost { first, frames, close, .. }: ClientPost, bytes_max: usize) -> PostOutcome {
+    fn add(
+        &mut self,
+        ClientPost {
+            first,
+            frames,
+            close,
+            ..
+        }: ClientPost,
+        bytes_max: usize,
+    ) -> PostOutcome {
         let next = self.last + 1;
-        let Some(repeated) = next.checked_sub(first) else { return PostOutcome::Early { next } };
+        let Some(repeated) = next.checked_sub(first) else {
+            return PostOutcome::Early { next };
+        };
         if frames.iter().any(|frame| frame.len() > bytes_max) {
-            return PostOutcome::TooLarge { frame_bytes_max: bytes_max as u64 };
+            return PostOutcome::TooLarge {
+                frame_bytes_max: bytes_max as u64,
+            };
         }
         if self.events.len() >= FRAMES_MAX || self.bytes() >= bytes_max {
             return PostOutcome::Full;
         }
         let waiting = self.events.len();
-        let new = frames.into_iter().skip(usize::try_from(repeated).unwrap_or(usize::MAX));
-        self.events.extend(new.map(|frame| SocketEvent::Message(ClientMessage::Text(frame.into()))));
+        let new = frames
+            .into_iter()
+            .skip(usize::try_from(repeated).unwrap_or(usize::MAX));
+        self.events
+            .extend(new.map(|frame| SocketEvent::Message(ClientMessage::Text(frame.into()))));
         self.last += (self.events.len() - waiting) as u64;
-        self.events.extend(close.map(|code| SocketEvent::Closed(Some(code))));
+        self.events
+            .extend(close.map(|code| SocketEvent::Closed(Some(code))));
         if self.events.len() == waiting {
             self.events.push_back(SocketEvent::Life);
         }
         self.reader.take().into_iter().for_each(Waker::wake);
-        PostOutcome::Taken { next: self.last + 1 }
+        PostOutcome::Taken {
+            next: self.last + 1,
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -122,8 +149,19 @@ mod tests {
 
     fn post(mailbox: &Mailbox, first: u64, frames: &[&str]) -> PostOutcome {
         let frames = frames.iter().map(ToString::to_string).collect();
-        let limits = ClientLimits { frame_bytes_max: 1000, ..ClientLimits::default() };
-        mailbox.all.post(ClientPost { key: mailbox.key, first, frames, close: None }, &limits)
+        let limits = ClientLimits {
+            frame_bytes_max: 1000,
+            ..ClientLimits::default()
+        };
+        mailbox.all.post(
+            ClientPost {
+                key: mailbox.key,
+                first,
+                frames,
+                close: None,
+            },
+            &limits,
+        )
     }
 
     fn take_all(mailbox: &Mailbox) -> Vec<SocketEvent> {
@@ -138,11 +176,20 @@ mod tests {
     fn frames_take_effect_once_and_in_order() {
         let mailbox = Arc::<Mailboxes>::default().open();
         assert_eq!(post(&mailbox, 2, &["b"]), PostOutcome::Early { next: 1 });
-        assert_eq!(post(&mailbox, 1, &["a", "b"]), PostOutcome::Taken { next: 3 });
+        assert_eq!(
+            post(&mailbox, 1, &["a", "b"]),
+            PostOutcome::Taken { next: 3 }
+        );
         assert_eq!(post(&mailbox, 1, &["a"]), PostOutcome::Taken { next: 3 });
-        assert_eq!(post(&mailbox, 2, &["b", "c"]), PostOutcome::Taken { next: 4 });
+        assert_eq!(
+            post(&mailbox, 2, &["b", "c"]),
+            PostOutcome::Taken { next: 4 }
+        );
         let text = |text: &str| SocketEvent::Message(ClientMessage::Text(text.into()));
-        assert_eq!(take_all(&mailbox), [text("a"), text("b"), SocketEvent::Life, text("c")]);
+        assert_eq!(
+            take_all(&mailbox),
+            [text("a"), text("b"), SocketEvent::Life, text("c")]
+        );
         let all = Arc::clone(&mailbox.all);
         drop(mailbox);
         assert!(all.0.lock().is_empty());
@@ -151,11 +198,21 @@ mod tests {
     #[test]
     fn a_mailbox_that_is_not_read_fills_up() {
         let (mailbox, large) = (Arc::<Mailboxes>::default().open(), "x".repeat(1001));
-        assert_eq!(post(&mailbox, 1, &["a", &large]), PostOutcome::TooLarge { frame_bytes_max: 1000 });
-        assert_eq!(post(&mailbox, 1, &[&large[1..]]), PostOutcome::Taken { next: 2 });
+        assert_eq!(
+            post(&mailbox, 1, &["a", &large]),
+            PostOutcome::TooLarge {
+                frame_bytes_max: 1000
+            }
+        );
+        assert_eq!(
+            post(&mailbox, 1, &[&large[1..]]),
+            PostOutcome::Taken { next: 2 }
+        );
         assert_eq!(post(&mailbox, 2, &["a"]), PostOutcome::Full);
         assert_eq!(take_all(&mailbox).len(), 1);
-        let taken = (0..300).filter(|_| post(&mailbox, 0, &[]) != PostOutcome::Full).count();
+        let taken = (0..300)
+            .filter(|_| post(&mailbox, 0, &[]) != PostOutcome::Full)
+            .count();
         assert_eq!((taken, take_all(&mailbox).len()), (FRAMES_MAX, FRAMES_MAX));
     }
 }

@@ -53,15 +53,32 @@ pub(crate) struct SseTransport<S> {
 
 impl<S> SseTransport<S> {
     /// Creates the stream of a client that came with this id.
-    pub(crate) fn new(stream: S, coding: BodyCoding, mailbox: Option<Mailbox>, id: EventId, writes_ids: bool) -> Self {
-        Self { stream, coding, mailbox, id, writes_ids, is_torn: false }
+    pub(crate) fn new(
+        stream: S,
+        coding: BodyCoding,
+        mailbox: Option<Mailbox>,
+        id: EventId,
+        writes_ids: bool,
+    ) -> Self {
+        Self {
+            stream,
+            coding,
+            mailbox,
+            id,
+            writes_ids,
+            is_torn: false,
+        }
     }
 }
 
 impl<S: AsyncWrite + Unpin> SseTransport<S> {
     /// Marks the body as complete, unless it ends within an event.
     async fn end_body(&mut self) -> io::Result<()> {
-        if self.is_torn { Ok(()) } else { self.stream.write_all(self.coding.end()).await }
+        if self.is_torn {
+            Ok(())
+        } else {
+            self.stream.write_all(self.coding.end()).await
+        }
     }
 }
 
@@ -95,7 +112,9 @@ fn add_event(bytes: &mut Vec<u8>, parts: &[&[u8]]) {
             while let Some(end) = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n')) {
                 lines::append_json(bytes, &rest[..end]);
                 bytes.extend_from_slice(b"\ndata: ");
-                rest = rest[end..].strip_prefix(b"\r\n").unwrap_or(&rest[end + 1..]);
+                rest = rest[end..]
+                    .strip_prefix(b"\r\n")
+                    .unwrap_or(&rest[end + 1..]);
             }
         }
         lines::append_json(bytes, rest);
@@ -124,7 +143,11 @@ fn encode(frames: &Frames, id: &mut EventId, writes_ids: bool, coding: BodyCodin
 }
 
 /// Applies the labels of one event, and returns its fields.
-fn fields_of<'a>(labels: impl Iterator<Item = &'a FrameLabel>, id: &mut EventId, writes_ids: bool) -> String {
+fn fields_of<'a>(
+    labels: impl Iterator<Item = &'a FrameLabel>,
+    id: &mut EventId,
+    writes_ids: bool,
+) -> String {
     let mut prefix = "";
     for label in labels {
         match label {
@@ -133,13 +156,21 @@ fn fields_of<'a>(labels: impl Iterator<Item = &'a FrameLabel>, id: &mut EventId,
             FrameLabel::Position(stream, position) => id.set_position(*stream, *position),
             FrameLabel::Goodbye(code, after) if close::reconnect(*code) => {
                 let is_at_once = code / 100 == CloseCode::Drain.code() / 100;
-                let delay = if is_at_once { random::jittered(RETRY_AT_ONCE, 0.5) } else { retry_delay() };
+                let delay = if is_at_once {
+                    random::jittered(RETRY_AT_ONCE, 0.5)
+                } else {
+                    retry_delay()
+                };
                 return format!("retry: {}\n", (*after + delay).as_millis());
             }
             FrameLabel::Goodbye(..) => prefix = FINAL_PREFIX,
         }
     }
-    if writes_ids { format!("id: {prefix}{id}\n") } else { String::new() }
+    if writes_ids {
+        format!("id: {prefix}{id}\n")
+    } else {
+        String::new()
+    }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
@@ -150,9 +181,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
         FrameKind::Ping => add_event(bytes, &[br#"{"type":"probe"}"#]),
         FrameKind::Close => {
             let payload = parts.concat();
-            let (code, reason) = payload.split_first_chunk().expect("a close frame begins with its code");
-            let (code, reason) = (u16::from_be_bytes(*code), json!(String::from_utf8_lossy(reason)));
-            add_event(bytes, &[format!(r#"{{"type":"closed","code":{code},"reason":{reason}}}"#).as_bytes()]);
+            let (code, reason) = payload
+                .split_first_chunk()
+                .expect("a close frame begins with its code");
+            let (code, reason) = (
+                u16::from_be_bytes(*code),
+                json!(String::from_utf8_lossy(reason)),
+            );
+            add_event(
+                bytes,
+                &[format!(r#"{{"type":"closed","code":{code},"reason":{reason}}}"#).as_bytes()],
+            );
         }
     };
 
@@ -161,7 +200,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
     const READS_LABELS: bool = true;
 
     fn return_path(&self) -> ReturnPath {
-        if self.mailbox.is_some() { ReturnPath::Posts } else { ReturnPath::Absent }
+        if self.mailbox.is_some() {
+            ReturnPath::Posts
+        } else {
+            ReturnPath::Absent
+        }
     }
 
     fn event_id(&mut self) -> Option<&mut EventId> {
@@ -169,16 +212,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
     }
 
     fn receive(&mut self) -> impl Future<Output = SocketEvent> + Send {
-        poll_fn(|context| match self.mailbox.as_ref().map(|mailbox| mailbox.poll_next(context)) {
-            Some(Poll::Ready(event)) => Poll::Ready(event),
-            // A client sends nothing after its request, so any result is the end.
-            _ => Pin::new(&mut self.stream)
-                .poll_read(context, &mut ReadBuf::new(&mut [0]))
-                .map(|_| SocketEvent::Closed(None)),
+        poll_fn(|context| {
+            match self
+                .mailbox
+                .as_ref()
+                .map(|mailbox| mailbox.poll_next(context))
+            {
+                Some(Poll::Ready(event)) => Poll::Ready(event),
+                // A client sends nothing after its request, so any result is the end.
+                _ => Pin::new(&mut self.stream)
+                    .poll_read(context, &mut ReadBuf::new(&mut [0]))
+                    .map(|_| SocketEvent::Closed(None)),
+            }
         })
     }
 
-    fn poll_write(&mut self, frames: &mut Frames, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_write(
+        &mut self,
+        frames: &mut Frames,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
         // Frames that are begun have their final form.
         if frames.is_begun() {
             let written = frames.poll_write_to(Pin::new(&mut self.stream), context);
@@ -240,23 +293,36 @@ mod tests {
     fn every_kind_of_line_break_begins_a_data_line() {
         let mut bytes = Vec::new();
         add_event(&mut bytes, &[b"[1,", b"\r\n2,\r 3,\n\n4]"]);
-        assert_eq!(String::from_utf8(bytes).unwrap(), "data: [1,\ndata: 2,\ndata:  3,\ndata: \ndata: 4]\n\n");
+        assert_eq!(
+            String::from_utf8(bytes).unwrap(),
+            "data: [1,\ndata: 2,\ndata:  3,\ndata: \ndata: 4]\n\n"
+        );
     }
 
     #[tokio::test]
     async fn each_write_is_one_chunk_however_little_the_socket_takes() {
         let (stream, mut client) = duplex(3);
-        let mut events = SseTransport::new(stream, BodyCoding::Chunked, None, EventId::read("t.0"), true);
+        let mut events = SseTransport::new(
+            stream,
+            BodyCoding::Chunked,
+            None,
+            EventId::read("t.0"),
+            true,
+        );
         let mut probe = pushes(0..0);
         probe.ping();
         let write = async {
             for mut frames in [pushes(1..3), pushes(0..0), probe] {
-                poll_fn(|context| events.poll_write(&mut frames, context)).await.unwrap();
+                poll_fn(|context| events.poll_write(&mut frames, context))
+                    .await
+                    .unwrap();
             }
             events.answer_close(Duration::from_secs(60)).await;
         };
         let mut body = String::new();
-        tokio::join!(write, client.read_to_string(&mut body)).1.unwrap();
+        tokio::join!(write, client.read_to_string(&mut body))
+            .1
+            .unwrap();
         let chunks = "22\r\ndata: 1\nid: t.1\n\ndata: 2\nid: t.2\n\n\r\n18\r\ndata: {\"type\":\"probe\"}\n\n\r\n";
         assert_eq!(body, format!("{chunks}0\r\n\r\n"));
     }
@@ -265,8 +331,15 @@ mod tests {
     async fn frames_that_are_taken_back_leave_the_id_as_it_was() {
         let expected = "data: 1\nid: t.1\n\ndata: 2\nid: t.2\n\n";
         let (stream, mut client) = duplex(expected.len());
-        let mut events = SseTransport::new(stream, BodyCoding::Identity, None, EventId::read("t.0"), true);
-        let mut write = |mut frames| poll_fn(|context| events.poll_write(&mut frames, context)).now_or_never();
+        let mut events = SseTransport::new(
+            stream,
+            BodyCoding::Identity,
+            None,
+            EventId::read("t.0"),
+            true,
+        );
+        let mut write =
+            |mut frames| poll_fn(|context| events.poll_write(&mut frames, context)).now_or_never();
         assert!(write(pushes(1..3)).is_some() && write(pushes(3..5)).is_none());
         let mut read = vec![0; expected.len()];
         client.read_exact(&mut read).await.unwrap();
@@ -276,6 +349,9 @@ mod tests {
         goodbye.label(FrameLabel::Goodbye(4003, Duration::ZERO));
         assert!(write(goodbye).is_some());
         let count = client.read(&mut read).await.unwrap();
-        assert_eq!(String::from_utf8_lossy(&read[..count]), "data: 0\nid: end.t.2\n\n");
+        assert_eq!(
+            String::from_utf8_lossy(&read[..count]),
+            "data: 0\nid: end.t.2\n\n"
+        );
     }
 }

@@ -22,23 +22,37 @@ const PAUSE: Duration = Duration::from_millis(700);
 pub(in crate::feed) fn wall_ms() -> u64 {
     let (paused, running) = (Instant::now().into_std(), std::time::Instant::now());
     let ms = |duration: Duration| u64::try_from(duration.as_millis()).unwrap();
-    clock::wall_ms() + ms(paused.saturating_duration_since(running)) - ms(running.saturating_duration_since(paused))
+    clock::wall_ms() + ms(paused.saturating_duration_since(running))
+        - ms(running.saturating_duration_since(paused))
 }
 
 fn request(types: &[&str]) -> FeedRequest {
     let types = types.iter().map(|name| (*name).to_owned()).collect();
-    FeedRequest { types, offline_after: GRACE, ..FeedRequest::default() }
+    FeedRequest {
+        types,
+        offline_after: GRACE,
+        ..FeedRequest::default()
+    }
 }
 
 fn apply_now(node: &mut LoneNode, command: Command) -> Revision {
     let revision = node.directory.revision() + 1;
-    node.apply(revision, &Entry { at_ms: wall_ms(), commands: vec![command] });
+    node.apply(
+        revision,
+        &Entry {
+            at_ms: wall_ms(),
+            commands: vec![command],
+        },
+    );
     node.confirm();
     revision
 }
 
 fn leave(serial: u64) -> Op {
-    Op::Unregister { serial, reason: Reason::Closed }
+    Op::Unregister {
+        serial,
+        reason: Reason::Closed,
+    }
 }
 
 /// Test reader that collects the lines of its feed.
@@ -50,7 +64,11 @@ struct TestReader {
 
 impl TestReader {
     fn open(node: &LoneNode, request: FeedRequest) -> Self {
-        Self { feed: Some(node.feed(request.clone()).unwrap()), request, lines: Vec::new() }
+        Self {
+            feed: Some(node.feed(request.clone()).unwrap()),
+            request,
+            lines: Vec::new(),
+        }
     }
 
     /// Reads all lines that are there, and keeps the mark of the last one.
@@ -68,7 +86,9 @@ impl TestReader {
             assert_eq!(line["mark"], *resume);
             let (from, settled) = marks::read(&resume).unwrap();
             assert!(
-                self.request.from.is_none_or(|last| FeedPlace::after(from) >= FeedPlace::after(last)),
+                self.request
+                    .from
+                    .is_none_or(|last| FeedPlace::after(from) >= FeedPlace::after(last)),
                 "no mark leads back: {resume} after {:?}",
                 self.request.from
             );
@@ -82,12 +102,18 @@ impl TestReader {
 
     /// Resumes after the last mark, if the feed was cut off.
     fn resume(&mut self, node: &LoneNode) {
-        self.feed.get_or_insert_with(|| node.feed(self.request.clone()).unwrap());
+        self.feed
+            .get_or_insert_with(|| node.feed(self.request.clone()).unwrap());
     }
 
     fn told(&self) -> Vec<String> {
         let text = |line: &Value| {
-            format!("{} {} {}", line["revision"], line["type"].as_str().unwrap(), line["user"].as_str().unwrap())
+            format!(
+                "{} {} {}",
+                line["revision"],
+                line["type"].as_str().unwrap(),
+                line["user"].as_str().unwrap()
+            )
         };
         self.lines.iter().map(text).collect()
     }
@@ -95,7 +121,10 @@ impl TestReader {
     fn by_user(&self) -> BTreeMap<String, Vec<Value>> {
         let mut users = BTreeMap::<_, Vec<_>>::new();
         for line in &self.lines {
-            users.entry(line["user"].as_str().unwrap_or_default().to_owned()).or_default().push(line.clone());
+            users
+                .entry(line["user"].as_str().unwrap_or_default().to_owned())
+                .or_default()
+                .push(line.clone());
         }
         users
     }
@@ -138,11 +167,23 @@ async fn who_is_back_within_the_grace_is_not_told_of_and_who_is_not_is_told_once
 async fn a_reader_that_only_knows_a_revision_is_told_of_everybody_who_left_shortly_before() {
     let mut node = LoneNode::new(1000);
     let epoch = apply_now(&mut node, open("gw-1"));
-    apply_now(&mut node, batch(epoch, vec![register(1, "ann"), register(2, "bob"), register(3, "cat")]));
+    apply_now(
+        &mut node,
+        batch(
+            epoch,
+            vec![register(1, "ann"), register(2, "bob"), register(3, "cat")],
+        ),
+    );
     apply_now(&mut node, batch(epoch, vec![leave(3)]));
     advance(GRACE * 2).await;
     let left = apply_now(&mut node, batch(epoch, vec![leave(1), leave(2)]));
-    let mut reading = TestReader::open(&node, FeedRequest { from: Some((left, None)), ..request(&[]) });
+    let mut reading = TestReader::open(
+        &node,
+        FeedRequest {
+            from: Some((left, None)),
+            ..request(&[])
+        },
+    );
     let back = apply_now(&mut node, batch(epoch, vec![register(4, "bob")]));
     advance(GRACE + PAUSE).await;
     node.confirm();
@@ -161,7 +202,11 @@ async fn compare(seed: u64) -> usize {
     let (mut rng, mut node) = (Rng::with_seed(seed), LoneNode::new(100_000));
     let epoch = apply_now(&mut node, open("gw-1"));
     let from = Some((epoch, None));
-    let from_the_beginning = FeedRequest { from, settled: from, ..request(&[]) };
+    let from_the_beginning = FeedRequest {
+        from,
+        settled: from,
+        ..request(&[])
+    };
     let mut steady = TestReader::open(&node, from_the_beginning.clone());
     let mut cut = TestReader::open(&node, from_the_beginning);
     let (mut connected, mut serial) = (BTreeMap::<u64, u64>::new(), 0);
@@ -183,7 +228,11 @@ async fn compare(seed: u64) -> usize {
             cut.resume(&node);
             cut.read();
         }
-        let pause = if step % 50 == 0 { GRACE * 2 } else { PAUSE * rng.u32(0..12) };
+        let pause = if step % 50 == 0 {
+            GRACE * 2
+        } else {
+            PAUSE * rng.u32(0..12)
+        };
         advance(pause).await;
         node.confirm();
         steady.read();
@@ -194,7 +243,11 @@ async fn compare(seed: u64) -> usize {
     steady.read();
     cut.read();
     assert_eq!(cut.by_user(), steady.by_user(), "seed {seed}");
-    steady.lines.iter().filter(|line| line["type"] == "user.offline").count()
+    steady
+        .lines
+        .iter()
+        .filter(|line| line["type"] == "user.offline")
+        .count()
 }
 
 #[tokio::test(start_paused = true)]

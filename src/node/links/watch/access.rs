@@ -5,7 +5,9 @@
 use std::io;
 use std::sync::Arc;
 
-use switchboard_directory::{ApiKey, ApiKeys, Apps, MessageRules, Revision, Revocation, RevokedUsers, scope};
+use switchboard_directory::{
+    ApiKey, ApiKeys, Apps, MessageRules, Revision, Revocation, RevokedUsers, scope,
+};
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::versions::{APPS, KEYS, REVOKES, STORED_MESSAGES};
 use switchboard_wire::watch::{AppChanges, KeyChange, KeyChanges, Revocations, RuleChanges};
@@ -24,7 +26,10 @@ const APPS_CHUNK: usize = 32;
 const RULES_CHUNK: usize = 1;
 
 /// Revocation that is over.
-const NO_REVOCATION: Revocation = Revocation { issued_before_ms: 0, until_ms: 0 };
+const NO_REVOCATION: Revocation = Revocation {
+    issued_before_ms: 0,
+    until_ms: 0,
+};
 
 /// Revocations, keys, apps and rules that a watcher has.
 #[derive(Default)]
@@ -41,7 +46,10 @@ pub(super) struct SentAccess {
 
 impl SentAccess {
     pub(super) fn new(version: u8) -> Self {
-        Self { version, ..Self::default() }
+        Self {
+            version,
+            ..Self::default()
+        }
     }
 
     /// Brings the watcher's copy up to the state, as far as its version goes.
@@ -57,7 +65,11 @@ impl SentAccess {
         let apps = has_apps.then(|| secrets.plain_apps());
         let (revoked, keys, rules) = {
             let directory = state.read();
-            (directory.revoked_users(), directory.api_keys(), Arc::clone(directory.message_rules()))
+            (
+                directory.revoked_users(),
+                directory.api_keys(),
+                Arc::clone(directory.message_rules()),
+            )
         };
         if self.version >= REVOKES {
             self.send_revocations(revoked, to).await?;
@@ -75,11 +87,23 @@ impl SentAccess {
         Ok(())
     }
 
-    async fn send_revocations(&mut self, revoked: RevokedUsers, to: &mut WatchWriter) -> io::Result<()> {
+    async fn send_revocations(
+        &mut self,
+        revoked: RevokedUsers,
+        to: &mut WatchWriter,
+    ) -> io::Result<()> {
         let changes = revoked.changes_since(&self.revoked);
-        let changes = changes.map(|(user, revocation)| (Arc::clone(user), revocation.unwrap_or(NO_REVOCATION)));
+        let changes = changes
+            .map(|(user, revocation)| (Arc::clone(user), revocation.unwrap_or(NO_REVOCATION)));
         let message = |anew, _, users| WatchMessage::Revocations(Revocations { anew, users });
-        send_chunks(changes.collect(), REVOCATIONS_CHUNK, !self.has_begun, message, to).await?;
+        send_chunks(
+            changes.collect(),
+            REVOCATIONS_CHUNK,
+            !self.has_begun,
+            message,
+            to,
+        )
+        .await?;
         self.revoked = revoked;
         Ok(())
     }
@@ -88,29 +112,70 @@ impl SentAccess {
         let change = |(name, key): (&Arc<str>, Option<&Arc<ApiKey>>)| {
             // A release without apps would give their keys the whole cluster.
             let is_understood = self.version >= APPS || scope::app_of(name).is_none();
-            is_understood.then(|| key.cloned().map_or_else(|| KeyChange::Removed(Arc::clone(name)), KeyChange::Put))
+            is_understood.then(|| {
+                key.cloned()
+                    .map_or_else(|| KeyChange::Removed(Arc::clone(name)), KeyChange::Put)
+            })
         };
         let changes = keys.changes_since(&self.keys).filter_map(change).collect();
-        let message = |anew, more, changes| WatchMessage::Keys(KeyChanges { anew, more, changes });
+        let message = |anew, more, changes| {
+            WatchMessage::Keys(KeyChanges {
+                anew,
+                more,
+                changes,
+            })
+        };
         send_chunks(changes, KEYS_CHUNK, !self.has_begun, message, to).await?;
         self.keys = keys;
         Ok(())
     }
 
-    async fn send_rules(&mut self, rules: Arc<MessageRules>, to: &mut WatchWriter) -> io::Result<()> {
-        let message = |anew, more, changes| WatchMessage::Rules(RuleChanges { anew, more, changes });
-        send_chunks(rules.changes_since(&self.rules), RULES_CHUNK, !self.has_begun, message, to).await?;
+    async fn send_rules(
+        &mut self,
+        rules: Arc<MessageRules>,
+        to: &mut WatchWriter,
+    ) -> io::Result<()> {
+        let message = |anew, more, changes| {
+            WatchMessage::Rules(RuleChanges {
+                anew,
+                more,
+                changes,
+            })
+        };
+        send_chunks(
+            rules.changes_since(&self.rules),
+            RULES_CHUNK,
+            !self.has_begun,
+            message,
+            to,
+        )
+        .await?;
         self.rules = rules;
         Ok(())
     }
 
-    async fn send_apps(&mut self, apps: Option<(Apps, Revision)>, to: &mut WatchWriter) -> io::Result<()> {
+    async fn send_apps(
+        &mut self,
+        apps: Option<(Apps, Revision)>,
+        to: &mut WatchWriter,
+    ) -> io::Result<()> {
         let anew = !self.has_begun || (self.apps.is_none() && apps.is_some());
         let (apps, revision) = apps.unzip();
         let former = std::mem::replace(&mut self.apps, apps).unwrap_or_default();
-        let changes = self.apps.as_ref().map(|apps| apps.changes_since(&former)).unwrap_or_default();
+        let changes = self
+            .apps
+            .as_ref()
+            .map(|apps| apps.changes_since(&former))
+            .unwrap_or_default();
         let revision = revision.unwrap_or(0);
-        let message = |anew, more, changes| WatchMessage::Apps(AppChanges { anew, more, revision, changes });
+        let message = |anew, more, changes| {
+            WatchMessage::Apps(AppChanges {
+                anew,
+                more,
+                revision,
+                changes,
+            })
+        };
         send_chunks(changes, APPS_CHUNK, anew, message, to).await
     }
 }

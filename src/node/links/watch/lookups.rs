@@ -31,17 +31,26 @@ pub(crate) fn answer(
             *who = Who::User(user);
         }
     }
-    let Ok(users) = find(state, &whom) else { return (WatchAnswer::TooMany, None) };
+    let Ok(users) = find(state, &whom) else {
+        return (WatchAnswer::TooMany, None);
+    };
     let names = || users.users.iter().filter_map(|found| found.user.as_ref());
     if let Some(interest) = keep {
         interest.keep(names());
     }
     let mut all = names().flat_map(|user| {
         let latest_first = departed.of_user(user).into_iter().rev();
-        latest_first.map(|of| EndedConnection { id: of.id, user: Arc::clone(user), gateway: of.gateway })
+        latest_first.map(|of| EndedConnection {
+            id: of.id,
+            user: Arc::clone(user),
+            gateway: of.gateway,
+        })
     });
     let former = all.by_ref().take(FORMER_MAX.get()).collect();
-    let gap = all.next().map(|_| users.revision).or_else(|| departed.gap());
+    let gap = all
+        .next()
+        .map(|_| users.revision)
+        .or_else(|| departed.gap());
     drop(all);
     (WatchAnswer::Found { users, former }, gap)
 }
@@ -57,12 +66,27 @@ pub(crate) fn topics(
     if let Some(interest) = keep {
         interest.keep(names);
     }
-    let mut just_left: Vec<_> = names.iter().filter(|topic| reachability.was_just_left(topic)).cloned().collect();
-    let (mut found, mut parts) = (names.iter().flat_map(|topic| state.topic_and_members(topic)).peekable(), Vec::new());
+    let mut just_left: Vec<_> = names
+        .iter()
+        .filter(|topic| reachability.was_just_left(topic))
+        .cloned()
+        .collect();
+    let (mut found, mut parts) = (
+        names
+            .iter()
+            .flat_map(|topic| state.topic_and_members(topic))
+            .peekable(),
+        Vec::new(),
+    );
     loop {
         let (topics, just_left) = (snapshot::topics(&mut found), std::mem::take(&mut just_left));
         let more = found.peek().is_some();
-        parts.push(WatchAnswer::FoundTopics { revision: state.revision(), topics, just_left, more });
+        parts.push(WatchAnswer::FoundTopics {
+            revision: state.revision(),
+            topics,
+            just_left,
+            more,
+        });
         if !more {
             return parts;
         }

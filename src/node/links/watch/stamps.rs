@@ -27,16 +27,22 @@ impl PendingStamps {
     pub(super) fn add(&mut self, stamp: u64, is_urgent: bool) {
         let is_urgent = is_urgent || self.next.is_some_and(|next| next.is_urgent);
         self.next = Some(PendingStamp { stamp, is_urgent });
-        self.read.take_if(|(reading, _)| is_urgent && !reading.is_urgent);
+        self.read
+            .take_if(|(reading, _)| is_urgent && !reading.is_urgent);
     }
 
     /// Waits for a stamp whose read is confirmed and applied. Cancel-safe.
     pub(super) async fn confirmed(&mut self, of: &Watches) -> u64 {
         loop {
             if self.read.is_none() {
-                self.read = self.next.take().map(|next| (next, read(of, next.is_urgent)));
+                self.read = self
+                    .next
+                    .take()
+                    .map(|next| (next, read(of, next.is_urgent)));
             }
-            let Some((reading, read)) = &mut self.read else { return std::future::pending().await };
+            let Some((reading, read)) = &mut self.read else {
+                return std::future::pending().await;
+            };
             let (stamp, is_confirmed) = (reading.stamp, read.await);
             self.read = None;
             if is_confirmed {

@@ -27,7 +27,11 @@ pub(super) struct WatchWriter {
 
 impl WatchWriter {
     pub(super) fn new(to: WriteHalf) -> Self {
-        Self { to, gathered: BytesMut::new(), written_at: Instant::now() }
+        Self {
+            to,
+            gathered: BytesMut::new(),
+            written_at: Instant::now(),
+        }
     }
 
     /// Time of the latest write.
@@ -41,7 +45,11 @@ impl WatchWriter {
 
     pub(super) async fn send_frame(&mut self, frame: &Encoded<WatchMessage>) -> io::Result<()> {
         self.gathered.extend_from_slice(frame);
-        if self.gathered.len() < GATHER_BYTES { Ok(()) } else { self.flush().await }
+        if self.gathered.len() < GATHER_BYTES {
+            Ok(())
+        } else {
+            self.flush().await
+        }
     }
 
     /// Ends the watch with this frame. Returns the error that ends the link.
@@ -53,7 +61,13 @@ impl WatchWriter {
 
     /// Ends the watch and tells the watcher the reason.
     pub(super) async fn end<T>(&mut self, why: &str) -> io::Result<T> {
-        self.end_with(WatchFrame::Ended { why: why.to_owned() }, why).await
+        self.end_with(
+            WatchFrame::Ended {
+                why: why.to_owned(),
+            },
+            why,
+        )
+        .await
     }
 
     /// Writes the gathered frames.
@@ -62,7 +76,9 @@ impl WatchWriter {
             return Ok(());
         }
         let mut bytes = std::mem::take(&mut self.gathered);
-        let written = Deadline::after(WRITE_STALL).limit(framed::write_out(&mut self.to, &mut bytes)).await;
+        let written = Deadline::after(WRITE_STALL)
+            .limit(framed::write_out(&mut self.to, &mut bytes))
+            .await;
         self.written_at = Instant::now();
         written.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the watcher does not read"))?
     }

@@ -29,14 +29,32 @@ async fn what_is_recorded_never_passes_an_absence_that_waits() {
     let mut node = LoneNode::new(1000);
     let apply = |node: &mut LoneNode, command| {
         let revision = node.directory.revision() + 1;
-        node.apply(revision, &Entry { at_ms: clock::wall_ms(), commands: vec![command] });
+        node.apply(
+            revision,
+            &Entry {
+                at_ms: clock::wall_ms(),
+                commands: vec![command],
+            },
+        );
         node.confirm();
         revision
     };
     let epoch = apply(&mut node, open("gw-1"));
-    let batch = |ops| Command::Batch(Batch { epoch, seq: None, ops });
+    let batch = |ops| {
+        Command::Batch(Batch {
+            epoch,
+            seq: None,
+            ops,
+        })
+    };
     apply(&mut node, batch(vec![register(1, "ann")]));
-    let left = apply(&mut node, batch(vec![Op::Unregister { serial: 1, reason: Reason::Closed }]));
+    let left = apply(
+        &mut node,
+        batch(vec![Op::Unregister {
+            serial: 1,
+            reason: Reason::Closed,
+        }]),
+    );
     let other = apply(&mut node, batch(vec![register(2, "bob")]));
     let webhook = Webhook {
         key: 1,
@@ -46,13 +64,39 @@ async fn what_is_recorded_never_passes_an_absence_that_waits() {
         user: None,
         prefix: None,
     };
-    let mut source = Source::new(node.feeds(), &webhook, GRACE, FeedPlace { revision: left, n: 0 });
-    assert_eq!(line(&mut source).await, (FeedPlace { revision: other, n: 1 }, "user.online".into()));
-    let absence = FeedPlace { revision: left, n: 1 };
+    let mut source = Source::new(
+        node.feeds(),
+        &webhook,
+        GRACE,
+        FeedPlace {
+            revision: left,
+            n: 0,
+        },
+    );
+    assert_eq!(
+        line(&mut source).await,
+        (
+            FeedPlace {
+                revision: other,
+                n: 1
+            },
+            "user.online".into()
+        )
+    );
+    let absence = FeedPlace {
+        revision: left,
+        n: 1,
+    };
     assert_eq!(source.settled(), absence, "another leader begins there");
     source.rest();
     advance(GRACE + Duration::from_secs(1)).await;
     node.confirm();
     assert_eq!(line(&mut source).await, (absence, "user.offline".into()));
-    assert!(source.settled() > FeedPlace { revision: other, n: 1 });
+    assert!(
+        source.settled()
+            > FeedPlace {
+                revision: other,
+                n: 1
+            }
+    );
 }

@@ -79,15 +79,35 @@ impl Ring {
             self.rebuild((self.buckets.len() * GROWTH).max(BUCKETS.0));
         }
         if self.back.is_multiple_of(CHUNK) {
-            self.chunks.back_mut().into_iter().for_each(|full| full.users.shrink_to_fit());
+            self.chunks
+                .back_mut()
+                .into_iter()
+                .for_each(|full| full.users.shrink_to_fit());
             self.chunks.push_back(Chunk::default());
         }
         let chunk = self.chunks.back_mut().expect("the last chunk has room");
         chunk.users.push_str(end.user);
-        chunk.gateways.entry(end.id.epoch).or_insert_with(|| Arc::clone(end.gateway));
+        chunk
+            .gateways
+            .entry(end.id.epoch)
+            .or_insert_with(|| Arc::clone(end.gateway));
         chunk.revision = chunk.revision.max(end.revision);
-        let (End { id, notified_from, expiry_s, .. }, user_end) = (end, chunk.users.len() as u32);
-        chunk.rows.push(Row { id, notified_from, previous: [0; 2], user_end, expiry_s });
+        let (
+            End {
+                id,
+                notified_from,
+                expiry_s,
+                ..
+            },
+            user_end,
+        ) = (end, chunk.users.len() as u32);
+        chunk.rows.push(Row {
+            id,
+            notified_from,
+            previous: [0; 2],
+            user_end,
+            expiry_s,
+        });
         self.back += 1;
         self.link(self.back - 1);
     }
@@ -109,7 +129,9 @@ impl Ring {
 
     /// Ends of a user, the newest first.
     pub(super) fn of_user(&self, user: &str) -> impl Iterator<Item = End<'_>> {
-        self.chain(BY_USER, self.hashing.hash_one(user)).map(|at| self.end(at)).filter(move |end| end.user == user)
+        self.chain(BY_USER, self.hashing.hash_one(user))
+            .map(|at| self.end(at))
+            .filter(move |end| end.user == user)
     }
 
     pub(super) fn get(&self, id: ConnectionId) -> Option<End<'_>> {
@@ -123,15 +145,21 @@ impl Ring {
     }
 
     fn position(&self, id: ConnectionId) -> Option<u64> {
-        self.chain(BY_ID, self.hashing.hash_one(id)).find(|at| self.row(*at).id == id)
+        self.chain(BY_ID, self.hashing.hash_one(id))
+            .find(|at| self.row(*at).id == id)
     }
 
     fn chain(&self, index: usize, hash: u64) -> impl Iterator<Item = u64> {
         let is_held = |at: &u64| *at >= self.front;
-        let latest = self.buckets.get(self.bucket(hash)).and_then(|bucket| bucket[index].checked_sub(1));
-        std::iter::successors(latest.filter(is_held), move |at| match self.row(*at).previous[index] {
-            0 => None,
-            distance => Some(at - u64::from(distance)).filter(is_held),
+        let latest = self
+            .buckets
+            .get(self.bucket(hash))
+            .and_then(|bucket| bucket[index].checked_sub(1));
+        std::iter::successors(latest.filter(is_held), move |at| {
+            match self.row(*at).previous[index] {
+                0 => None,
+                distance => Some(at - u64::from(distance)).filter(is_held),
+            }
         })
     }
 
@@ -141,12 +169,19 @@ impl Ring {
 
     /// Makes an end the latest one of its buckets.
     fn link(&mut self, at: u64) {
-        let hashes = [self.hashing.hash_one(self.user(at)), self.hashing.hash_one(self.row(at).id)];
+        let hashes = [
+            self.hashing.hash_one(self.user(at)),
+            self.hashing.hash_one(self.row(at).id),
+        ];
         for (index, hash) in hashes.into_iter().enumerate() {
             let bucket = self.bucket(hash);
-            let previous = std::mem::replace(&mut self.buckets[bucket][index], at + 1).checked_sub(1);
-            let distance = previous.filter(|previous| *previous >= self.front).map_or(0, |previous| at - previous);
-            self.row_mut(at).previous[index] = u32::try_from(distance).expect("the ring has fewer than 2^32 ends");
+            let previous =
+                std::mem::replace(&mut self.buckets[bucket][index], at + 1).checked_sub(1);
+            let distance = previous
+                .filter(|previous| *previous >= self.front)
+                .map_or(0, |previous| at - previous);
+            self.row_mut(at).previous[index] =
+                u32::try_from(distance).expect("the ring has fewer than 2^32 ends");
         }
     }
 
@@ -157,7 +192,10 @@ impl Ring {
 
     /// Indexes of the chunk and of the row at a position.
     fn place(&self, at: u64) -> (usize, usize) {
-        ((at / CHUNK - self.front / CHUNK) as usize, (at % CHUNK) as usize)
+        (
+            (at / CHUNK - self.front / CHUNK) as usize,
+            (at % CHUNK) as usize,
+        )
     }
 
     fn row(&self, at: u64) -> &Row {
@@ -178,9 +216,24 @@ impl Ring {
     }
 
     fn end(&self, at: u64) -> End<'_> {
-        let (chunk, &Row { id, notified_from, expiry_s, .. }) = (&self.chunks[self.place(at).0], self.row(at));
+        let (
+            chunk,
+            &Row {
+                id,
+                notified_from,
+                expiry_s,
+                ..
+            },
+        ) = (&self.chunks[self.place(at).0], self.row(at));
         let (user, gateway) = (self.user(at), &chunk.gateways[&id.epoch]);
-        End { id, user, gateway, notified_from, revision: chunk.revision, expiry_s }
+        End {
+            id,
+            user,
+            gateway,
+            notified_from,
+            revision: chunk.revision,
+            expiry_s,
+        }
     }
 }
 
@@ -191,13 +244,32 @@ mod tests {
     #[test]
     fn the_indexes_follow_the_queue_while_it_grows_and_shrinks() {
         let (mut ring, gateway) = (Ring::default(), Arc::from("gw-1"));
-        let (id, user) =
-            (|serial| ConnectionId { epoch: serial % 3, serial }, |serial: u64| format!("ü{}", serial % 701));
+        let (id, user) = (
+            |serial| ConnectionId {
+                epoch: serial % 3,
+                serial,
+            },
+            |serial: u64| format!("ü{}", serial % 701),
+        );
         let mut held = 0..0;
-        for (more, left) in [(5000, 4000), (9000, 10), (3000, 0), (2407, 2407), (0, 0), (1, 1)] {
+        for (more, left) in [
+            (5000, 4000),
+            (9000, 10),
+            (3000, 0),
+            (2407, 2407),
+            (0, 0),
+            (1, 1),
+        ] {
             for serial in held.end..held.end + more {
                 let user = &user(serial);
-                ring.push(End { id: id(serial), user, gateway: &gateway, notified_from: 0, revision: 1, expiry_s: 1 });
+                ring.push(End {
+                    id: id(serial),
+                    user,
+                    gateway: &gateway,
+                    notified_from: 0,
+                    revision: 1,
+                    expiry_s: 1,
+                });
             }
             held = held.end + more - left..held.end + more;
             (left as usize..ring.len()).for_each(|_| ring.pop());
@@ -206,7 +278,10 @@ mod tests {
                 assert_eq!(found, held.contains(&serial).then(|| user(serial)));
             }
             let found: Vec<u64> = ring.of_user(&user(5)).map(|end| end.id.serial).collect();
-            assert_eq!(found, Vec::from_iter(held.clone().rev().filter(|serial| serial % 701 == 5)));
+            assert_eq!(
+                found,
+                Vec::from_iter(held.clone().rev().filter(|serial| serial % 701 == 5))
+            );
             assert!(ring.chunks.len() as u64 <= left / CHUNK + 2);
         }
         assert_eq!((size_of::<Row>(), ring.buckets.len()), (40, BUCKETS.0));

@@ -18,7 +18,8 @@ pub(super) const HEARTBEAT: Bytes = Bytes::from_static(&[0; 4]);
 const FRAME_BYTES_USUAL: usize = 256;
 
 /// Limit for the warnings about undecodable frames. The streams are opened again and fail again.
-static WARNINGS: LazyLock<LogThrottle> = LazyLock::new(|| LogThrottle::every(Duration::from_secs(30)));
+static WARNINGS: LazyLock<LogThrottle> =
+    LazyLock::new(|| LogThrottle::every(Duration::from_secs(30)));
 
 /// All messages of one direction of a stream.
 pub trait Frame: Sized {
@@ -89,7 +90,9 @@ impl<T> Deref for Encoded<T> {
 pub fn encode<T: Frame>(value: &T) -> Encoded<T> {
     let mut frame = Vec::with_capacity(FRAME_BYTES_USUAL);
     frame.extend([0; 4]);
-    let mut frame = value.append_to(frame).expect("wire types have a binary form");
+    let mut frame = value
+        .append_to(frame)
+        .expect("wire types have a binary form");
     let length = u32::try_from(frame.len() - 4).expect("a frame is far shorter than 4 GiB");
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Encoded(frame.into(), PhantomData)
@@ -103,7 +106,11 @@ pub fn encode<T: Frame>(value: &T) -> Encoded<T> {
 pub fn decode<T: Frame>(frame: &[u8]) -> Result<T, String> {
     match T::take_from(frame) {
         Ok((value, [])) => Ok(value),
-        Ok((_, rest)) => Err(format!("{} of its {} bytes are left over", rest.len(), frame.len())),
+        Ok((_, rest)) => Err(format!(
+            "{} of its {} bytes are left over",
+            rest.len(),
+            frame.len()
+        )),
         Err(error) => Err(error.to_string()),
     }
 }

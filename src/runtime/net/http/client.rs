@@ -21,7 +21,8 @@ use crate::net::attempts::{AttemptLimit, HeldBack};
 use crate::secrets::ClusterSecrets;
 
 /// User agent of all requests. Some firewalls refuse requests without one.
-const SENDER: HeaderValue = HeaderValue::from_static(concat!("Switchboard/", env!("CARGO_PKG_VERSION")));
+const SENDER: HeaderValue =
+    HeaderValue::from_static(concat!("Switchboard/", env!("CARGO_PKG_VERSION")));
 
 /// Lifetime of an idle connection in the pool. Shorter than in servers (5 s in Node.js), so that a
 /// pooled connection is rarely closed already.
@@ -137,13 +138,18 @@ impl ClientError {
     /// Whether the server can't have received the request, so that it is safe to send it again,
     /// also to another server.
     pub fn not_sent(&self) -> bool {
-        matches!(self, Self::Url { .. } | Self::Forbidden { .. } | Self::Connect { .. })
+        matches!(
+            self,
+            Self::Url { .. } | Self::Forbidden { .. } | Self::Connect { .. }
+        )
     }
 }
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("answer_bytes_max", &self.answer_bytes_max).finish_non_exhaustive()
+        f.debug_struct("Client")
+            .field("answer_bytes_max", &self.answer_bytes_max)
+            .finish_non_exhaustive()
     }
 }
 
@@ -171,7 +177,8 @@ impl Client {
     /// Creates a client for URLs that callers name. It connects only where the rule allows, and
     /// limits its attempts at a failing [`PeerKind::Receiver`].
     pub fn to_callers(destinations: Arc<Destinations>) -> Self {
-        Self::encrypting(Tls::of_process(), Dialer::Limited(destinations)).limit_attempts(PeerKind::Receiver)
+        Self::encrypting(Tls::of_process(), Dialer::Limited(destinations))
+            .limit_attempts(PeerKind::Receiver)
     }
 
     /// Creates a client that opens its connections with a function.
@@ -188,28 +195,43 @@ impl Client {
     pub(super) fn encrypting(tls: Arc<Tls>, dialer: Dialer) -> Self {
         let connector = Connector::new(tls, dialer);
         let pool = pool(&connector, false);
-        Self { pool, connector, answer_bytes_max: ANSWER_BYTES_MAX, attempts: None, secrets: None }
+        Self {
+            pool,
+            connector,
+            answer_bytes_max: ANSWER_BYTES_MAX,
+            attempts: None,
+            secrets: None,
+        }
     }
 
     /// Writes the names of headers as in `X-Pusher-Key`. PHP keeps their case, and some of its
     /// libraries look them up in that form.
     #[must_use]
     pub fn title_case_headers(self) -> Self {
-        Self { pool: pool(&self.connector, true), ..self }
+        Self {
+            pool: pool(&self.connector, true),
+            ..self
+        }
     }
 
     /// Limits the attempts at a peer that keeps failing, for this client and its clones together. A
     /// request that is held back fails with [`ClientError::Connect`].
     #[must_use]
     pub fn limit_attempts(self, kind: PeerKind) -> Self {
-        Self { attempts: Some((kind, Arc::default())), ..self }
+        Self {
+            attempts: Some((kind, Arc::default())),
+            ..self
+        }
     }
 
     /// Takes no part in a limit of attempts. Requests that may last for minutes, or be given up,
     /// say nothing about their peer, and would hold others back.
     #[must_use]
     pub fn without_attempt_limit(self) -> Self {
-        Self { attempts: None, ..self }
+        Self {
+            attempts: None,
+            ..self
+        }
     }
 
     /// Decrypts the credentials in URLs with these secrets.
@@ -227,7 +249,8 @@ impl Client {
 
     /// Whether the credentials of a URL, which may be encrypted, list this header.
     pub fn has_header(&self, url: &str, name: &str) -> bool {
-        credentials::open_url(self.secrets.as_deref(), url).is_some_and(|plain| credentials::has_header(&plain, name))
+        credentials::open_url(self.secrets.as_deref(), url)
+            .is_some_and(|plain| credentials::has_header(&plain, name))
     }
 
     /// Sends a request and reads the complete answer, both in the time `within`.
@@ -240,7 +263,9 @@ impl Client {
         within: Duration,
     ) -> Result<Response, ClientError> {
         let deadline = Deadline::after(within);
-        let answer = self.send(method, url, headers, body, deadline, within).await?;
+        let answer = self
+            .send(method, url, headers, body, deadline, within)
+            .await?;
         let (head, body) = answer.into_parts();
         let address = address_of(&parse(url)?);
         let limit = self.answer_bytes_max;
@@ -249,10 +274,19 @@ impl Client {
             Ok(Err(error)) if error.is::<LengthLimitError>() => {
                 return Err(ClientError::TooLarge { address, limit });
             }
-            Ok(Err(error)) => return Err(ClientError::Broken { address, why: error.to_string() }),
+            Ok(Err(error)) => {
+                return Err(ClientError::Broken {
+                    address,
+                    why: error.to_string(),
+                });
+            }
             Err(_) => return Err(ClientError::Timeout { address, within }),
         };
-        Ok(Response { status: head.status, headers: head.headers, body: collected.to_bytes() })
+        Ok(Response {
+            status: head.status,
+            headers: head.headers,
+            body: collected.to_bytes(),
+        })
     }
 
     /// Sends a `GET` and returns the answer as a stream. `within` limits the wait for its head, and
@@ -265,7 +299,9 @@ impl Client {
         idle: Duration,
     ) -> Result<ResponseStream, ClientError> {
         let deadline = Deadline::after(within);
-        let answer = self.send(Method::GET, url, headers, Bytes::new(), deadline, within).await?;
+        let answer = self
+            .send(Method::GET, url, headers, Bytes::new(), deadline, within)
+            .await?;
         let (head, body) = answer.into_parts();
         let address = address_of(&parse(url)?);
         Ok(ResponseStream {
@@ -300,28 +336,52 @@ impl Client {
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
         for (name, value) in &credentials {
-            request.headers_mut().entry(name).or_insert_with(|| value.clone());
+            request
+                .headers_mut()
+                .entry(name)
+                .or_insert_with(|| value.clone());
         }
         request.headers_mut().entry(USER_AGENT).or_insert(SENDER);
         let exchange = async {
             match deadline.limit(self.pool.request(request)).await {
                 Ok(Ok(answer)) => Ok(answer),
                 Ok(Err(error)) => Err(classify(&error, address.clone())),
-                Err(_) => Err(ClientError::Timeout { address: address.clone(), within }),
+                Err(_) => Err(ClientError::Timeout {
+                    address: address.clone(),
+                    within,
+                }),
             }
         };
-        let Some((kind, limit)) = &self.attempts else { return exchange.await };
-        let peer = if *kind == PeerKind::Process { &address } else { url };
-        let attempt = match deadline.limit(limit.begin(peer)).await.unwrap_or(Err(HeldBack(None))) {
+        let Some((kind, limit)) = &self.attempts else {
+            return exchange.await;
+        };
+        let peer = if *kind == PeerKind::Process {
+            &address
+        } else {
+            url
+        };
+        let attempt = match deadline
+            .limit(limit.begin(peer))
+            .await
+            .unwrap_or(Err(HeldBack(None)))
+        {
             Ok(attempt) => attempt,
             Err(HeldBack(why)) => {
-                let why = format!("it keeps failing ({})", why.as_deref().unwrap_or("no answer"));
-                return Err(ClientError::Connect { address: address.clone(), why });
+                let why = format!(
+                    "it keeps failing ({})",
+                    why.as_deref().unwrap_or("no answer")
+                );
+                return Err(ClientError::Connect {
+                    address: address.clone(),
+                    why,
+                });
             }
         };
         let answered = exchange.await;
         attempt.end(match &answered {
-            Ok(answer) => kind.fails_with(answer.status()).then(|| format!("it answered {}", answer.status())),
+            Ok(answer) => kind
+                .fails_with(answer.status())
+                .then(|| format!("it answered {}", answer.status())),
             Err(error) => Some(error.to_string()),
         });
         answered
@@ -339,23 +399,38 @@ pub fn check_url(url: &str) -> Result<(), ClientError> {
 fn parse(url: &str) -> Result<Uri, ClientError> {
     let uri: Option<Uri> = url.parse().ok();
     let is_usable = |uri: &Uri| {
-        matches!(uri.scheme_str(), Some("http" | "https")) && uri.host().is_some_and(|host| !host.is_empty())
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.host().is_some_and(|host| !host.is_empty())
     };
     uri.filter(is_usable).ok_or_else(|| {
         let why = "it must begin with http:// or https:// and name a host";
-        ClientError::Url { url: credentials::without_secrets(url), why }
+        ClientError::Url {
+            url: credentials::without_secrets(url),
+            why,
+        }
     })
 }
 
 /// Address of the server, `host:port`.
 pub(super) fn address_of(uri: &Uri) -> String {
-    let usual = if uri.scheme() == Some(&Scheme::HTTPS) { 443 } else { 80 };
-    format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(usual))
+    let usual = if uri.scheme() == Some(&Scheme::HTTPS) {
+        443
+    } else {
+        80
+    };
+    format!(
+        "{}:{}",
+        uri.host().unwrap_or_default(),
+        uri.port_u16().unwrap_or(usual)
+    )
 }
 
 fn classify(error: &PoolError, address: String) -> ClientError {
     if let Some(why) = cause_of::<ForbiddenDestination>(error) {
-        return ClientError::Forbidden { address, why: why.clone() };
+        return ClientError::Forbidden {
+            address,
+            why: why.clone(),
+        };
     }
     let mut why = error.to_string();
     let mut cause = std::error::Error::source(error);
@@ -363,7 +438,11 @@ fn classify(error: &PoolError, address: String) -> ClientError {
         why = inner.to_string();
         cause = inner.source();
     }
-    if error.is_connect() { ClientError::Connect { address, why } } else { ClientError::Broken { address, why } }
+    if error.is_connect() {
+        ClientError::Connect { address, why }
+    } else {
+        ClientError::Broken { address, why }
+    }
 }
 
 /// Answer whose body is still arriving.
@@ -394,14 +473,20 @@ impl ResponseStream {
     pub async fn line(&mut self) -> Result<Option<Bytes>, ClientError> {
         let mut searched = 0;
         loop {
-            if let Some(at) = self.buffer[searched..].iter().position(|byte| *byte == b'\n') {
+            if let Some(at) = self.buffer[searched..]
+                .iter()
+                .position(|byte| *byte == b'\n')
+            {
                 let line = self.buffer.split_to(searched + at).freeze();
                 self.buffer.advance(1);
                 return Ok(Some(line));
             }
             searched = self.buffer.len();
             if searched > LINE_BYTES_MAX {
-                return Err(ClientError::TooLarge { address: self.address.clone(), limit: LINE_BYTES_MAX });
+                return Err(ClientError::TooLarge {
+                    address: self.address.clone(),
+                    limit: LINE_BYTES_MAX,
+                });
             }
             match self.next_data().await? {
                 Some(data) => self.buffer.extend_from_slice(&data),
@@ -414,14 +499,20 @@ impl ResponseStream {
     /// Reads a refusal completely: its body is short.
     pub async fn refusal(self) -> Result<Response, ClientError> {
         let (status, headers) = (self.status, self.headers.clone());
-        Ok(Response { status, headers, body: self.rest(LINE_BYTES_MAX).await? })
+        Ok(Response {
+            status,
+            headers,
+            body: self.rest(LINE_BYTES_MAX).await?,
+        })
     }
 
     /// Reads the rest of the body, at most `limit` bytes. For the body of an error.
     pub async fn rest(mut self, limit: usize) -> Result<Bytes, ClientError> {
         let mut body = BytesMut::new();
         while body.len() < limit {
-            let Some(part) = self.chunk().await? else { break };
+            let Some(part) = self.chunk().await? else {
+                break;
+            };
             body.extend_from_slice(&part);
         }
         body.truncate(limit);
@@ -430,7 +521,9 @@ impl ResponseStream {
 
     async fn next_data(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
-            let silence = *self.silence.get_or_insert_with(|| Deadline::after(self.idle));
+            let silence = *self
+                .silence
+                .get_or_insert_with(|| Deadline::after(self.idle));
             let frame = silence.limit(self.body.frame()).await;
             if frame.is_ok() {
                 self.silence = None;
@@ -442,10 +535,18 @@ impl ResponseStream {
                     }
                 }
                 Ok(Some(Err(error))) => {
-                    return Err(ClientError::Broken { address: self.address.clone(), why: error.to_string() });
+                    return Err(ClientError::Broken {
+                        address: self.address.clone(),
+                        why: error.to_string(),
+                    });
                 }
                 Ok(None) => return Ok(None),
-                Err(_) => return Err(ClientError::Timeout { address: self.address.clone(), within: self.idle }),
+                Err(_) => {
+                    return Err(ClientError::Timeout {
+                        address: self.address.clone(),
+                        within: self.idle,
+                    });
+                }
             }
         }
     }

@@ -31,7 +31,10 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_millis(500);
 const RESOLVED_AT_ONCE: usize = 16;
 
 /// Addresses that belong to no machine, because they are reserved for documentation.
-const NOWHERE: (Ipv4Addr, Ipv6Addr) = (Ipv4Addr::new(192, 0, 2, 1), Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1));
+const NOWHERE: (Ipv4Addr, Ipv6Addr) = (
+    Ipv4Addr::new(192, 0, 2, 1),
+    Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1),
+);
 
 /// Listeners of this process and of all others.
 pub(super) struct ClusterListeners {
@@ -51,7 +54,10 @@ struct CachedValue<T> {
 
 impl<T: Clone> CachedValue<T> {
     fn new(value: T) -> Self {
-        Self { value, since: Instant::now() }
+        Self {
+            value,
+            since: Instant::now(),
+        }
     }
 
     fn younger_than(&self, age_max: Duration) -> Option<T> {
@@ -61,31 +67,52 @@ impl<T: Clone> CachedValue<T> {
 
 impl ClusterListeners {
     pub(super) fn new(bound: Vec<SocketAddr>, list: ListAddresses, resolve: ResolveFn) -> Self {
-        Self { bound, list, listed: Mutex::default(), resolve, names: Lock::default() }
+        Self {
+            bound,
+            list,
+            listed: Mutex::default(),
+            resolve,
+            names: Lock::default(),
+        }
     }
 
     /// Whether a connection to `address` would reach a process of the cluster.
     pub(super) async fn include(&self, address: SocketAddr) -> bool {
-        if self.bound.iter().any(|listener| reaches(address, *listener)) {
+        if self
+            .bound
+            .iter()
+            .any(|listener| reaches(address, *listener))
+        {
             return true;
         }
         let listed = self.listed().await;
         // Hardly any receiver has the port of a listener, so names are rarely resolved.
-        let on_port = listed.iter().filter(|listener| port_of(listener) == Some(address.port()));
+        let on_port = listed
+            .iter()
+            .filter(|listener| port_of(listener) == Some(address.port()));
         let lookups: Vec<_> = on_port.map(|listener| self.resolved(listener)).collect();
         let listeners = stream::iter(lookups).buffer_unordered(RESOLVED_AT_ONCE);
-        let is_reached = |listeners: Arc<[SocketAddr]>| listeners.iter().any(|listener| reaches(address, *listener));
-        listeners.any(|listeners| ready(is_reached(listeners))).await
+        let is_reached = |listeners: Arc<[SocketAddr]>| {
+            listeners.iter().any(|listener| reaches(address, *listener))
+        };
+        listeners
+            .any(|listeners| ready(is_reached(listeners)))
+            .await
     }
 
     async fn listed(&self) -> Arc<[String]> {
         let mut listed = self.listed.lock().await;
-        if let Some(known) = listed.as_ref().and_then(|known| known.younger_than(LIST_AGE_MAX)) {
+        if let Some(known) = listed
+            .as_ref()
+            .and_then(|known| known.younger_than(LIST_AGE_MAX))
+        {
             return known;
         }
         let fresh: Arc<[String]> = (self.list)().await.into();
         *listed = Some(CachedValue::new(Arc::clone(&fresh)));
-        self.names.lock().retain(|_, known| known.since.elapsed() < 2 * NAME_AGE_MAX);
+        self.names
+            .lock()
+            .retain(|_, known| known.since.elapsed() < 2 * NAME_AGE_MAX);
         fresh
     }
 
@@ -94,16 +121,29 @@ impl ClusterListeners {
         if let Ok(address) = listener.parse() {
             return [address].into();
         }
-        if let Some(known) = self.names.lock().get(listener).and_then(|known| known.younger_than(NAME_AGE_MAX)) {
+        if let Some(known) = self
+            .names
+            .lock()
+            .get(listener)
+            .and_then(|known| known.younger_than(NAME_AGE_MAX))
+        {
             return known;
         }
-        let found = Deadline::after(RESOLVE_TIMEOUT).limit((self.resolve)(listener.to_owned())).await;
+        let found = Deadline::after(RESOLVE_TIMEOUT)
+            .limit((self.resolve)(listener.to_owned()))
+            .await;
         let mut names = self.names.lock();
         let addresses = match found {
             Ok(Ok(addresses)) => addresses.into(),
-            _ => names.get(listener).map(|known| Arc::clone(&known.value)).unwrap_or_default(),
+            _ => names
+                .get(listener)
+                .map(|known| Arc::clone(&known.value))
+                .unwrap_or_default(),
         };
-        names.insert(listener.to_owned(), CachedValue::new(Arc::clone(&addresses)));
+        names.insert(
+            listener.to_owned(),
+            CachedValue::new(Arc::clone(&addresses)),
+        );
         addresses
     }
 }
@@ -130,7 +170,11 @@ fn is_of_this_machine(ip: IpAddr) -> bool {
     if crate::simulation::world().is_some() {
         return false;
     }
-    let nowhere: IpAddr = if ip.is_ipv4() { NOWHERE.0.into() } else { NOWHERE.1.into() };
+    let nowhere: IpAddr = if ip.is_ipv4() {
+        NOWHERE.0.into()
+    } else {
+        NOWHERE.1.into()
+    };
     let binds = |ip: IpAddr| UdpSocket::bind((ip, 0)).is_ok();
     ip.is_loopback() || (binds(ip) && !binds(nowhere))
 }
@@ -160,7 +204,11 @@ mod tests {
             ("192.0.2.7:7101", "192.0.2.7:7101", true),
             ("127.0.0.1:7101", "192.0.2.7:7101", false),
         ] {
-            assert_eq!(reaches(at(address), at(listener)), is_reached, "{address} {listener}");
+            assert_eq!(
+                reaches(at(address), at(listener)),
+                is_reached,
+                "{address} {listener}"
+            );
         }
     }
 
@@ -170,13 +218,21 @@ mod tests {
         let (listing, resolving) = (Arc::clone(&lists), Arc::clone(&lookups));
         let list: ListAddresses = Arc::new(move || {
             listing.fetch_add(1, Ordering::Relaxed);
-            Box::pin(ready(vec!["node-1:7101".to_owned(), "gw-1:8201".to_owned(), "127.0.0.9:8101".to_owned()]))
+            Box::pin(ready(vec![
+                "node-1:7101".to_owned(),
+                "gw-1:8201".to_owned(),
+                "127.0.0.9:8101".to_owned(),
+            ]))
         });
         // The name resolves only the first time.
         let resolve: ResolveFn = Arc::new(move |name| {
             assert_eq!(name, "node-1:7101");
             let is_first = resolving.fetch_add(1, Ordering::Relaxed) == 0;
-            Box::pin(ready(if is_first { Ok(vec![at("127.0.0.8:7101")]) } else { Err(io::ErrorKind::NotFound.into()) }))
+            Box::pin(ready(if is_first {
+                Ok(vec![at("127.0.0.8:7101")])
+            } else {
+                Err(io::ErrorKind::NotFound.into())
+            }))
         });
         let cluster = ClusterListeners::new(vec![at("127.0.0.7:8001")], list, resolve);
         for (address, is_listener) in [
@@ -189,9 +245,24 @@ mod tests {
         ] {
             assert_eq!(cluster.include(at(address)).await, is_listener, "{address}");
         }
-        assert_eq!((lists.load(Ordering::Relaxed), lookups.load(Ordering::Relaxed)), (1, 1));
+        assert_eq!(
+            (
+                lists.load(Ordering::Relaxed),
+                lookups.load(Ordering::Relaxed)
+            ),
+            (1, 1)
+        );
         tokio::time::advance(NAME_AGE_MAX).await;
-        assert!(cluster.include(at("127.0.0.8:7101")).await, "the former address counts");
-        assert_eq!((lists.load(Ordering::Relaxed), lookups.load(Ordering::Relaxed)), (2, 2));
+        assert!(
+            cluster.include(at("127.0.0.8:7101")).await,
+            "the former address counts"
+        );
+        assert_eq!(
+            (
+                lists.load(Ordering::Relaxed),
+                lookups.load(Ordering::Relaxed)
+            ),
+            (2, 2)
+        );
     }
 }

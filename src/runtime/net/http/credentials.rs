@@ -24,7 +24,14 @@ const HEADERS: &str = "swheaders1:";
 const HEADER_BYTES_MAX: usize = 1500;
 
 /// Headers that describe the connection or the length of the body.
-const RESERVED: [&str; 6] = ["connection", "content-length", "expect", "host", "transfer-encoding", "upgrade"];
+const RESERVED: [&str; 6] = [
+    "connection",
+    "content-length",
+    "expect",
+    "host",
+    "transfer-encoding",
+    "upgrade",
+];
 
 /// Header among the credentials of a URL that is never sent: the text of the [`SigningKeys`] with
 /// which each request is signed.
@@ -32,31 +39,50 @@ pub const SIGNING_KEYS: &str = "switchboard-signing-keys";
 
 /// Replaces the [`SIGNING_KEYS`] among the headers of a URL by the signature of this body.
 pub(super) fn sign(headers: &mut HeaderMap, body: &[u8]) {
-    let keys = headers.remove(SIGNING_KEYS).and_then(|text| SigningKeys::from_text(text.to_str().ok()?));
+    let keys = headers
+        .remove(SIGNING_KEYS)
+        .and_then(|text| SigningKeys::from_text(text.to_str().ok()?));
     let id = || format!("msg_{}", random::nonce());
-    headers.extend(keys.map(|keys| Signer::with(&keys).sign(&id(), clock::wall_ms() / 1000, body)).unwrap_or_default());
+    headers.extend(
+        keys.map(|keys| Signer::with(&keys).sign(&id(), clock::wall_ms() / 1000, body))
+            .unwrap_or_default(),
+    );
 }
 
 /// Whether the plain credentials of a URL list this header.
 pub(super) fn has_header(url: &str, name: &str) -> bool {
-    split(url).and_then(|(_, credentials, _)| listed(credentials)).is_some_and(|headers| headers.contains_key(name))
+    split(url)
+        .and_then(|(_, credentials, _)| listed(credentials))
+        .is_some_and(|headers| headers.contains_key(name))
 }
 
 /// Host, path and query of a URL.
 pub fn location_of(url: &str) -> &str {
-    split(url).map(|(.., rest)| rest).or_else(|| Some(url.split_once("://")?.1)).unwrap_or(url)
+    split(url)
+        .map(|(.., rest)| rest)
+        .or_else(|| Some(url.split_once("://")?.1))
+        .unwrap_or(url)
 }
 
 /// Splits a URL into the URL without credentials and the equivalent headers.
 pub(super) fn take(uri: Uri) -> (Uri, HeaderMap) {
-    let Some((credentials, host)) = uri.authority().and_then(|authority| authority.as_str().rsplit_once('@')) else {
+    let Some((credentials, host)) = uri
+        .authority()
+        .and_then(|authority| authority.as_str().rsplit_once('@'))
+    else {
         return (uri, HeaderMap::new());
     };
-    let headers = listed(credentials).unwrap_or_else(|| HeaderMap::from_iter([(AUTHORIZATION, basic(credentials))]));
-    let host = host.parse().expect("what follows the credentials of an authority is one");
+    let headers = listed(credentials)
+        .unwrap_or_else(|| HeaderMap::from_iter([(AUTHORIZATION, basic(credentials))]));
+    let host = host
+        .parse()
+        .expect("what follows the credentials of an authority is one");
     let mut parts = uri.into_parts();
     parts.authority = Some(host);
-    (Uri::from_parts(parts).expect("only the authority is another one"), headers)
+    (
+        Uri::from_parts(parts).expect("only the authority is another one"),
+        headers,
+    )
 }
 
 fn basic(credentials: &str) -> HeaderValue {
@@ -64,23 +90,37 @@ fn basic(credentials: &str) -> HeaderValue {
     let mut plain: Vec<u8> = percent_decode_str(user).collect();
     plain.push(b':');
     plain.extend(percent_decode_str(password));
-    let mut header = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(plain))).expect("base64 is one line");
+    let mut header = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(plain)))
+        .expect("base64 is one line");
     header.set_sensitive(true);
     header
 }
 
 fn listed(credentials: &str) -> Option<HeaderMap> {
-    let lines = String::from_utf8(URL_SAFE_NO_PAD.decode(credentials.strip_prefix(HEADERS)?).ok()?).ok()?;
-    lines.lines().map(|line| line.split_once(':').and_then(|(name, value)| header(name, value).ok())).collect()
+    let lines = String::from_utf8(
+        URL_SAFE_NO_PAD
+            .decode(credentials.strip_prefix(HEADERS)?)
+            .ok()?,
+    )
+    .ok()?;
+    lines
+        .lines()
+        .map(|line| {
+            line.split_once(':')
+                .and_then(|(name, value)| header(name, value).ok())
+        })
+        .collect()
 }
 
 /// Checks a header. The error does not contain its value.
 fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), String> {
-    let parsed = HeaderName::try_from(name.trim()).map_err(|_| String::from("a name is not that of a header"))?;
+    let parsed = HeaderName::try_from(name.trim())
+        .map_err(|_| String::from("a name is not that of a header"))?;
     if RESERVED.contains(&parsed.as_str()) {
         return Err(format!("{parsed} belongs to the connection"));
     }
-    let mut value = HeaderValue::try_from(value.trim()).map_err(|_| format!("{parsed} has a control character"))?;
+    let mut value = HeaderValue::try_from(value.trim())
+        .map_err(|_| format!("{parsed} has a control character"))?;
     value.set_sensitive(true);
     Ok((parsed, value))
 }
@@ -91,21 +131,38 @@ fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), String> 
 /// # Errors
 /// A sentence about an invalid header.
 pub fn with_headers(url: &str, headers: &BTreeMap<String, String>) -> Result<String, String> {
-    let Some((scheme, rest)) = url.split_once("://").filter(|_| !headers.is_empty()) else { return Ok(url.to_owned()) };
-    let (credentials, rest) = split(url).map_or((None, rest), |(_, credentials, rest)| (Some(credentials), rest));
+    let Some((scheme, rest)) = url.split_once("://").filter(|_| !headers.is_empty()) else {
+        return Ok(url.to_owned());
+    };
+    let (credentials, rest) = split(url).map_or((None, rest), |(_, credentials, rest)| {
+        (Some(credentials), rest)
+    });
     if credentials == Some(MASK) {
-        return Err(format!("they replace all credentials, so give the URL without {MASK}@, or with its password"));
+        return Err(format!(
+            "they replace all credentials, so give the URL without {MASK}@, or with its password"
+        ));
     }
-    let mut all: HeaderMap = headers.iter().map(|(name, value)| header(name, value)).collect::<Result<_, _>>()?;
+    let mut all: HeaderMap = headers
+        .iter()
+        .map(|(name, value)| header(name, value))
+        .collect::<Result<_, _>>()?;
     if let Some(credentials) = credentials {
         all.entry(AUTHORIZATION).or_insert(basic(credentials));
     }
-    let lines: Vec<u8> =
-        all.iter().flat_map(|(name, value)| [name.as_ref(), &b":"[..], value.as_bytes(), b"\n"].concat()).collect();
+    let lines: Vec<u8> = all
+        .iter()
+        .flat_map(|(name, value)| [name.as_ref(), &b":"[..], value.as_bytes(), b"\n"].concat())
+        .collect();
     if lines.len() > HEADER_BYTES_MAX {
-        return Err(format!("they have {} bytes; at most {HEADER_BYTES_MAX}", lines.len()));
+        return Err(format!(
+            "they have {} bytes; at most {HEADER_BYTES_MAX}",
+            lines.len()
+        ));
     }
-    Ok(format!("{scheme}://{HEADERS}{}@{rest}", URL_SAFE_NO_PAD.encode(lines)))
+    Ok(format!(
+        "{scheme}://{HEADERS}{}@{rest}",
+        URL_SAFE_NO_PAD.encode(lines)
+    ))
 }
 
 /// Scheme, credentials and rest of a URL that has credentials.
@@ -132,16 +189,26 @@ pub fn seal_url(secrets: &ClusterSecrets, url: &str) -> Option<String> {
     let (scheme, credentials, rest) = split(url)?;
     let purpose = purpose(scheme, rest);
     let plain = match is_sealed(credentials) {
-        true => secrets.open(&purpose, &credentials.replace('_', "/")).filter(|opened| !opened.is_current)?.text,
+        true => {
+            secrets
+                .open(&purpose, &credentials.replace('_', "/"))
+                .filter(|opened| !opened.is_current)?
+                .text
+        }
         false => credentials.to_owned(),
     };
     // A slash would end the authority.
-    Some(format!("{scheme}://{}@{rest}", secrets.seal(&purpose, &plain).replace('/', "_")))
+    Some(format!(
+        "{scheme}://{}@{rest}",
+        secrets.seal(&purpose, &plain).replace('/', "_")
+    ))
 }
 
 /// URL with plain credentials; `None` if no secret decrypts them.
 pub fn open_url<'a>(secrets: Option<&ClusterSecrets>, url: &'a str) -> Option<Cow<'a, str>> {
-    let Some((scheme, credentials, rest)) = split(url).filter(|(_, credentials, _)| is_sealed(credentials)) else {
+    let Some((scheme, credentials, rest)) =
+        split(url).filter(|(_, credentials, _)| is_sealed(credentials))
+    else {
         return Some(url.into());
     };
     let opened = secrets?.open(&purpose(scheme, rest), &credentials.replace('_', "/"))?;
@@ -151,7 +218,9 @@ pub fn open_url<'a>(secrets: Option<&ClusterSecrets>, url: &'a str) -> Option<Co
 /// URL for API answers and settings, without user and password. A text that is no URL stays
 /// unchanged.
 pub fn without_password(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
+    let Some((scheme, rest)) = url.split_once("://") else {
+        return url.to_owned();
+    };
     let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
     let (authority, path) = rest.split_at(end);
     if let Some((_, host)) = authority.rsplit_once('@') {
@@ -159,7 +228,10 @@ pub fn without_password(url: &str) -> String {
     }
     // A password that contains a slash makes the URL invalid, but the error must not show the
     // password either.
-    let port = authority.rsplit_once(':').filter(|_| !authority.ends_with(']')).map_or("", |(_, port)| port);
+    let port = authority
+        .rsplit_once(':')
+        .filter(|_| !authority.ends_with(']'))
+        .map_or("", |(_, port)| port);
     let has_odd_port = !port.chars().all(|c| c.is_ascii_digit());
     match rest.rsplit_once('@').filter(|_| has_odd_port) {
         Some((_, host)) => format!("{scheme}://{MASK}@{host}"),
@@ -170,7 +242,9 @@ pub fn without_password(url: &str) -> String {
 /// URL for logs and errors, without user, password and the values of its query, which may be keys.
 pub fn without_secrets(url: &str) -> String {
     let url = without_password(url);
-    let Some((path, query)) = url.split_once('?') else { return url };
+    let Some((path, query)) = url.split_once('?') else {
+        return url;
+    };
     let masked = query.split('&').map(|pair| match pair.split_once('=') {
         Some((name, _)) => format!("{name}={MASK}"),
         None => MASK.to_owned(),
@@ -184,16 +258,29 @@ mod tests {
 
     #[test]
     fn headers_travel_as_hidden_credentials() {
-        let with =
-            |url: &str, name: &str, value: &str| with_headers(url, &BTreeMap::from([(name.into(), value.into())]));
+        let with = |url: &str, name: &str, value: &str| {
+            with_headers(url, &BTreeMap::from([(name.into(), value.into())]))
+        };
         let url = with("https://user:secret@host/a?b=@", " X-Token", "hush: 1\n").unwrap();
         assert_eq!(without_password(&url), "https://***@host/a?b=@");
         let (uri, sent) = take(url.parse().unwrap());
         assert_eq!(uri, "https://host/a?b=@");
-        assert_eq!([&sent["x-token"], &sent["authorization"]], ["hush: 1", "Basic dXNlcjpzZWNyZXQ="]);
+        assert_eq!(
+            [&sent["x-token"], &sent["authorization"]],
+            ["hush: 1", "Basic dXNlcjpzZWNyZXQ="]
+        );
         let long = "hush".repeat(400);
-        for (name, value) in [("Host", "hush"), ("a b", "hush"), ("a", "hush\r\nb: c"), ("a", &long)] {
-            assert!(!with("http://host/", name, value).unwrap_err().contains("hush"));
+        for (name, value) in [
+            ("Host", "hush"),
+            ("a b", "hush"),
+            ("a", "hush\r\nb: c"),
+            ("a", &long),
+        ] {
+            assert!(
+                !with("http://host/", name, value)
+                    .unwrap_err()
+                    .contains("hush")
+            );
         }
         assert!(with("http://***@host/", "a", "b").is_err());
     }
@@ -201,14 +288,29 @@ mod tests {
     #[test]
     fn credentials_become_a_header_and_leave_the_url() {
         for (url, plain, header) in [
-            ("http://user:secret@host/path?a=b", "http://host/path?a=b", Some("Basic dXNlcjpzZWNyZXQ=")),
-            ("https://us%40er:s%3Acret@[::1]:8/", "https://[::1]:8/", Some("Basic dXNAZXI6czpjcmV0")),
-            ("http://token@host:80/", "http://host:80/", Some("Basic dG9rZW46")),
+            (
+                "http://user:secret@host/path?a=b",
+                "http://host/path?a=b",
+                Some("Basic dXNlcjpzZWNyZXQ="),
+            ),
+            (
+                "https://us%40er:s%3Acret@[::1]:8/",
+                "https://[::1]:8/",
+                Some("Basic dXNAZXI6czpjcmV0"),
+            ),
+            (
+                "http://token@host:80/",
+                "http://host:80/",
+                Some("Basic dG9rZW46"),
+            ),
             ("http://host/@path", "http://host/@path", None),
         ] {
             let (uri, sent) = take(url.parse().unwrap());
             assert_eq!(
-                (uri.to_string().as_str(), sent.get(AUTHORIZATION).map(|it| it.to_str().unwrap())),
+                (
+                    uri.to_string().as_str(),
+                    sent.get(AUTHORIZATION).map(|it| it.to_str().unwrap())
+                ),
                 (plain, header)
             );
         }
@@ -220,34 +322,63 @@ mod tests {
             ("http://user:secret@host/path", "http://***@host/path"),
             ("http://user:ab/cret@host/path", "http://***@host/path"),
             ("http://[::1]/a@b", "http://[::1]/a@b"),
-            ("https://host/@path?key=secret&b", "https://host/@path?key=***&***"),
+            (
+                "https://host/@path?key=secret&b",
+                "https://host/@path?key=***&***",
+            ),
             ("http://[::1]:80/a@b", "http://[::1]:80/a@b"),
             ("ftp://user:secret@host", "ftp://***@host"),
             ("a word", "a word"),
         ] {
             assert_eq!(without_secrets(url), shown, "{url}");
         }
-        assert_eq!(without_password("http://a:b@host/?c=d"), "http://***@host/?c=d");
+        assert_eq!(
+            without_password("http://a:b@host/?c=d"),
+            "http://***@host/?c=d"
+        );
     }
 
     #[test]
     fn credentials_are_encrypted_for_their_url_and_follow_the_cluster_secret() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let secrets = |letters: &[&str]| {
-            std::fs::write(file.path(), letters.iter().map(|letter| letter.repeat(32) + "\n").collect::<String>())
-                .unwrap();
+            std::fs::write(
+                file.path(),
+                letters
+                    .iter()
+                    .map(|letter| letter.repeat(32) + "\n")
+                    .collect::<String>(),
+            )
+            .unwrap();
             ClusterSecrets::read(&[file.path().to_owned()]).unwrap()
         };
         let (old, both, new) = (secrets(&["a"]), secrets(&["b", "a"]), secrets(&["b"]));
         let long = format!("http://ann:hunter{}@shop.test", "_2".repeat(300));
-        for url in ["https://ann:hunter%2F@shop.test:8443/a@b?c", "http://hunter@shop.test/", &long] {
+        for url in [
+            "https://ann:hunter%2F@shop.test:8443/a@b?c",
+            "http://hunter@shop.test/",
+            &long,
+        ] {
             let sealed = seal_url(&old, url).unwrap();
-            assert!(!sealed.contains("hunter") && has_plain_credentials(url) && !has_plain_credentials(&sealed));
+            assert!(
+                !sealed.contains("hunter")
+                    && has_plain_credentials(url)
+                    && !has_plain_credentials(&sealed)
+            );
             assert_eq!(without_password(&sealed), without_password(url));
             assert_eq!(seal_url(&old, &sealed), None, "it is done");
-            assert_eq!((open_url(Some(&new), &sealed), open_url(None, &sealed)), (None, None));
-            assert_eq!(open_url(Some(&new), &seal_url(&both, &sealed).unwrap()).unwrap(), url);
-            assert_eq!(open_url(Some(&old), &sealed.replace("shop.test", "thief.test")), None);
+            assert_eq!(
+                (open_url(Some(&new), &sealed), open_url(None, &sealed)),
+                (None, None)
+            );
+            assert_eq!(
+                open_url(Some(&new), &seal_url(&both, &sealed).unwrap()).unwrap(),
+                url
+            );
+            assert_eq!(
+                open_url(Some(&old), &sealed.replace("shop.test", "thief.test")),
+                None
+            );
         }
         assert_eq!(seal_url(&old, "http://shop.test/a@b"), None);
     }

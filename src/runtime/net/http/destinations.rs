@@ -46,7 +46,8 @@ const AWS_SERVICES: [u16; 2] = [0xfd00, 0xec2];
 const NAT64: [u16; 2] = [0x64, 0xff9b];
 
 /// Function that resolves `host:port`.
-pub(super) type ResolveFn = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync>;
+pub(super) type ResolveFn =
+    Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<Vec<SocketAddr>>> + Send + Sync>;
 
 /// Destination that an operator allows: a network such as `10.0.0.0/8`, an address, a host name, or
 /// all hosts of a domain as `*.example.com`.
@@ -84,8 +85,15 @@ impl FromStr for AllowedDestination {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-        let address = || bare.parse::<IpAddr>().ok().map(|ip| IpNet::from(ip.to_canonical()));
+        let bare = text
+            .strip_prefix('[')
+            .and_then(|text| text.strip_suffix(']'))
+            .unwrap_or(text);
+        let address = || {
+            bare.parse::<IpAddr>()
+                .ok()
+                .map(|ip| IpNet::from(ip.to_canonical()))
+        };
         if let Some(network) = bare.parse().ok().or_else(address) {
             return Ok(Self(DestinationPattern::Network(network)));
         }
@@ -106,7 +114,9 @@ impl FromStr for AllowedDestination {
 impl fmt::Display for AllowedDestination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            DestinationPattern::Network(network) if network.prefix_len() == network.max_prefix_len() => {
+            DestinationPattern::Network(network)
+                if network.prefix_len() == network.max_prefix_len() =>
+            {
                 network.addr().fmt(f)
             }
             DestinationPattern::Network(network) => network.fmt(f),
@@ -120,7 +130,10 @@ impl fmt::Display for AllowedDestination {
 /// address is.
 fn is_host_name(text: &str) -> bool {
     let is_part = |part: &str| {
-        !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+        !part.is_empty()
+            && part
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
     };
     let last = text.rsplit('.').next().unwrap_or_default();
     text.split('.').all(is_part) && !last.bytes().all(|byte| byte.is_ascii_digit())
@@ -130,7 +143,9 @@ fn is_host_name(text: &str) -> bool {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ForbiddenDestination {
     /// Link-local address, or metadata service of a cloud.
-    #[error("{0} is link-local or serves the metadata of a cloud, and only --callback-allow can allow it")]
+    #[error(
+        "{0} is link-local or serves the metadata of a cloud, and only --callback-allow can allow it"
+    )]
     LinkLocal(IpAddr),
     /// Unspecified, multicast or broadcast address.
     #[error("{0} is no address of one machine")]
@@ -158,7 +173,9 @@ pub struct Destinations {
 
 impl fmt::Debug for Destinations {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Destinations").field("allowed", &self.allowed).finish_non_exhaustive()
+        f.debug_struct("Destinations")
+            .field("allowed", &self.allowed)
+            .finish_non_exhaustive()
     }
 }
 
@@ -171,7 +188,11 @@ impl Default for Destinations {
 impl Destinations {
     /// Creates a rule that allows only these destinations, or the default rule if there are none.
     pub fn allowing(allowed: Vec<AllowedDestination>) -> Self {
-        Self::new(allowed.into(), None, Arc::new(|address| Box::pin(resolve(address))))
+        Self::new(
+            allowed.into(),
+            None,
+            Arc::new(|address| Box::pin(resolve(address))),
+        )
     }
 
     pub(super) fn new(
@@ -179,7 +200,12 @@ impl Destinations {
         cluster: Option<ClusterListeners>,
         resolve: ResolveFn,
     ) -> Self {
-        Self { allowed, cluster, resolve, refusals: LogThrottle::default() }
+        Self {
+            allowed,
+            cluster,
+            resolve,
+            refusals: LogThrottle::default(),
+        }
     }
 
     /// The same rule without the listeners of the cluster: those that this process has `bound`, and
@@ -197,7 +223,9 @@ impl Destinations {
     /// The reason why no request can ever be sent there. A URL with a name may still be refused
     /// later.
     pub async fn check_url(&self, url: &str) -> Result<(), ForbiddenDestination> {
-        let Some(uri) = url.parse::<Uri>().ok().filter(|uri| uri.host().is_some()) else { return Ok(()) };
+        let Some(uri) = url.parse::<Uri>().ok().filter(|uri| uri.host().is_some()) else {
+            return Ok(());
+        };
         let address = address_of(&uri);
         match address.parse() {
             Ok(address) => self.check(host_of(&uri), address).await,
@@ -207,7 +235,8 @@ impl Destinations {
 
     /// Checks a host name. Without an allowed network, only allowed names can lead anywhere.
     fn check_name(&self, host: &str) -> Result<(), ForbiddenDestination> {
-        let may_lead_on = |allowed: &AllowedDestination| allowed.is_network() || allowed.names(host);
+        let may_lead_on =
+            |allowed: &AllowedDestination| allowed.is_network() || allowed.names(host);
         match self.allowed.is_empty() || self.allowed.iter().any(may_lead_on) {
             true => Ok(()),
             false => Err(ForbiddenDestination::NotAllowed(host.to_owned())),
@@ -218,7 +247,9 @@ impl Destinations {
     async fn check(&self, host: &str, address: SocketAddr) -> Result<(), ForbiddenDestination> {
         self.check_ip(host, address.ip())?;
         match &self.cluster {
-            Some(cluster) if cluster.include(address).await => Err(ForbiddenDestination::Cluster(address)),
+            Some(cluster) if cluster.include(address).await => {
+                Err(ForbiddenDestination::Cluster(address))
+            }
             _ => Ok(()),
         }
     }
@@ -236,7 +267,11 @@ impl Destinations {
             return Err(ForbiddenDestination::NotAllowed(ip.to_string()));
         }
         // An allowed name allows no link-local address: others may control the name.
-        if is_link_local(ip) { Err(ForbiddenDestination::LinkLocal(ip)) } else { Ok(()) }
+        if is_link_local(ip) {
+            Err(ForbiddenDestination::LinkLocal(ip))
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks `host:port` before a proxy connects to it. The proxy chooses the address, so the rule
@@ -244,9 +279,14 @@ impl Destinations {
     pub(super) async fn check_for_proxy(&self, address: &str) -> io::Result<()> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let refused = |forbidden| io::Error::new(io::ErrorKind::PermissionDenied, forbidden);
-        let found = Deadline::after(net::CONNECT_TIMEOUT).limit((self.resolve)(address.to_owned())).await;
+        let found = Deadline::after(net::CONNECT_TIMEOUT)
+            .limit((self.resolve)(address.to_owned()))
+            .await;
         let found = found.ok().and_then(Result::ok).unwrap_or_default();
-        if found.is_empty() && !self.allowed.is_empty() && !self.allowed.iter().any(|allowed| allowed.names(host)) {
+        if found.is_empty()
+            && !self.allowed.is_empty()
+            && !self.allowed.iter().any(|allowed| allowed.names(host))
+        {
             return Err(refused(ForbiddenDestination::NotAllowed(host.to_owned())));
         }
         for address in found {
@@ -262,7 +302,8 @@ impl Destinations {
     /// [`ForbiddenDestination`].
     pub(super) async fn connect(&self, address: &str) -> io::Result<Stream> {
         let attempt = async {
-            let mut failure = io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
+            let mut failure =
+                io::Error::new(io::ErrorKind::InvalidInput, "the name has no address");
             for address in self.allowed_addresses(address).await? {
                 match net::connect(&address.to_string()).await {
                     Ok(stream) => return Ok(stream),
@@ -272,7 +313,9 @@ impl Destinations {
             Err(failure)
         };
         let attempt = Deadline::after(net::CONNECT_TIMEOUT).limit(attempt);
-        attempt.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+        attempt
+            .await
+            .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
     }
 
     /// Resolves `host:port` to the addresses that the rule allows.
@@ -306,7 +349,10 @@ fn host_of(uri: &Uri) -> &str {
 async fn resolve(address: String) -> io::Result<Vec<SocketAddr>> {
     #[cfg(feature = "simulation")]
     if crate::simulation::world().is_some() {
-        return address.parse().map(|address| vec![address]).map_err(io::Error::other);
+        return address
+            .parse()
+            .map(|address| vec![address])
+            .map_err(io::Error::other);
     }
     Ok(tokio::net::lookup_host(address).await?.collect())
 }
@@ -316,7 +362,11 @@ pub(super) fn translated(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V6(v6) => {
             let [.., a, b, c, d] = v6.octets();
-            if v6.segments().starts_with(&NAT64) { Ipv4Addr::new(a, b, c, d).into() } else { v6.into() }
+            if v6.segments().starts_with(&NAT64) {
+                Ipv4Addr::new(a, b, c, d).into()
+            } else {
+                v6.into()
+            }
         }
         v4 => v4,
     }
@@ -353,10 +403,24 @@ mod tests {
     #[test]
     fn by_default_everything_is_allowed_but_link_local_addresses_and_metadata_services() {
         let rule = Destinations::default();
-        for ip in ["127.0.0.1", "10.0.0.1", "100.100.100.201", "192.168.1.1", "169.253.0.1", "203.0.113.1"] {
+        for ip in [
+            "127.0.0.1",
+            "10.0.0.1",
+            "100.100.100.201",
+            "192.168.1.1",
+            "169.253.0.1",
+            "203.0.113.1",
+        ] {
             assert_eq!(refusal(&rule, ip), "", "{ip}");
         }
-        for ip in ["::1", "fd00::1", "fd00:ec3::254", "2001:db8::1", "::ffff:10.0.0.1", "64:ff9b::10.0.0.1"] {
+        for ip in [
+            "::1",
+            "fd00::1",
+            "fd00:ec3::254",
+            "2001:db8::1",
+            "::ffff:10.0.0.1",
+            "64:ff9b::10.0.0.1",
+        ] {
             assert_eq!(refusal(&rule, ip), "", "{ip}");
         }
         for ip in [
@@ -379,7 +443,14 @@ mod tests {
         ] {
             assert_eq!(refusal(&rule, ip), "link-local", "{ip}");
         }
-        for ip in ["0.0.0.0", "::", "::ffff:0.0.0.0", "224.0.0.1", "255.255.255.255", "ff02::1"] {
+        for ip in [
+            "0.0.0.0",
+            "::",
+            "::ffff:0.0.0.0",
+            "224.0.0.1",
+            "255.255.255.255",
+            "ff02::1",
+        ] {
             assert_eq!(refusal(&rule, ip), "no machine", "{ip}");
         }
     }
@@ -411,8 +482,19 @@ mod tests {
 
     #[test]
     fn an_entry_is_a_network_an_address_or_a_host() {
-        for text in ["10.0.0.0/8", "10.0.0.1", "2001:db8::/32", "::1", "localhost", "*.example.com", "hook_1.svc"] {
-            assert_eq!(text.parse::<AllowedDestination>().unwrap().to_string(), text);
+        for text in [
+            "10.0.0.0/8",
+            "10.0.0.1",
+            "2001:db8::/32",
+            "::1",
+            "localhost",
+            "*.example.com",
+            "hook_1.svc",
+        ] {
+            assert_eq!(
+                text.parse::<AllowedDestination>().unwrap().to_string(),
+                text
+            );
         }
         for text in [
             "",
@@ -429,13 +511,17 @@ mod tests {
             "a b",
         ] {
             let refused = text.parse::<AllowedDestination>().unwrap_err();
-            assert!(refused.contains(&format!("{text:?} is neither a network")), "{refused}");
+            assert!(
+                refused.contains(&format!("{text:?} is neither a network")),
+                "{refused}"
+            );
         }
     }
 
     #[tokio::test]
     async fn a_url_is_checked_without_resolving_its_name() {
-        let refused = async |allowed: &[&str], url: &str| rule(allowed).check_url(url).await.is_err();
+        let refused =
+            async |allowed: &[&str], url: &str| rule(allowed).check_url(url).await.is_err();
         for (allowed, url, is_refused) in [
             (&[][..], "http://169.254.169.254/latest", true),
             (&[], "http://user:password@169.254.169.254/latest", true),
@@ -445,10 +531,18 @@ mod tests {
             (&[], "http://no-such-name.invalid/", false),
             (&["hooks.example.com"], "https://hooks.example.com/", false),
             (&["hooks.example.com"], "https://other.example.com/", true),
-            (&["hooks.example.com", "10.0.0.0/8"], "https://other.example.com/", false),
+            (
+                &["hooks.example.com", "10.0.0.0/8"],
+                "https://other.example.com/",
+                false,
+            ),
             (&["10.0.0.0/8"], "http://127.0.0.1/", true),
         ] {
-            assert_eq!(refused(allowed, url).await, is_refused, "{allowed:?}: {url}");
+            assert_eq!(
+                refused(allowed, url).await,
+                is_refused,
+                "{allowed:?}: {url}"
+            );
         }
     }
 }

@@ -25,8 +25,8 @@ mod tunnel;
 pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;
 pub use credentials::{
-    SIGNING_KEYS, has_plain_credentials, location_of, open_url, seal_url, with_headers, without_password,
-    without_secrets,
+    SIGNING_KEYS, has_plain_credentials, location_of, open_url, seal_url, with_headers,
+    without_password, without_secrets,
 };
 pub use destinations::{AllowedDestination, Destinations, ForbiddenDestination};
 pub use proxies::{Network, Proxies, begins_header as begins_proxy_header};

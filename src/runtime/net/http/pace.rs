@@ -97,7 +97,9 @@ impl ActivityTracker {
     }
 
     fn phase(&self) -> MutexGuard<'_, Phase> {
-        self.0.lock().expect("no code panics while holding this lock")
+        self.0
+            .lock()
+            .expect("no code panics while holding this lock")
     }
 }
 
@@ -111,7 +113,10 @@ impl HttpBody for TrackedBody {
     type Data = Bytes;
     type Error = axum::Error;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
         Pin::new(&mut self.body).poll_frame(cx)
     }
 
@@ -147,7 +152,11 @@ mod tests {
         pace.received();
         assert_eq!(exceeds(HEAD / 2).await, None);
         pace.received();
-        assert_eq!(exceeds(HEAD / 2).await, Some(ExceededTimeout::Head), "more bytes buy no time");
+        assert_eq!(
+            exceeds(HEAD / 2).await,
+            Some(ExceededTimeout::Head),
+            "more bytes buy no time"
+        );
         pace.begin_request();
         assert_eq!(exceeds(10 * IDLE).await, None);
         pace.rest();
@@ -168,6 +177,9 @@ mod tests {
             },
             pace.exceeded(HEAD, IDLE),
         );
-        assert_eq!((late, began.elapsed()), (ExceededTimeout::Head, IDLE / 2 + HEAD));
+        assert_eq!(
+            (late, began.elapsed()),
+            (ExceededTimeout::Head, IDLE / 2 + HEAD)
+        );
     }
 }

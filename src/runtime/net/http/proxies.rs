@@ -53,7 +53,9 @@ impl FromStr for Network {
     fn from_str(text: &str) -> Result<Self, String> {
         let one = || text.parse::<IpAddr>().ok().map(IpNet::from);
         let network = text.parse::<IpNet>().ok().or_else(one);
-        network.map(Self).ok_or_else(|| format!("{text:?} is neither a network such as 10.0.0.0/8 nor an address"))
+        network.map(Self).ok_or_else(|| {
+            format!("{text:?} is neither a network such as 10.0.0.0/8 nor an address")
+        })
     }
 }
 
@@ -61,7 +63,9 @@ impl Proxies {
     /// Whether this address belongs to a trusted load balancer.
     pub fn trusts(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
-        self.trusted.iter().any(|network| network.0.contains(&address))
+        self.trusted
+            .iter()
+            .any(|network| network.0.contains(&address))
     }
 
     /// Address of the client behind a request that came from `from`.
@@ -87,13 +91,21 @@ impl Proxies {
     /// Reason why a request counts as that of `client` although its headers name another one;
     /// `None` if there is no such conflict.
     pub fn unheard(&self, client: IpAddr, headers: &HeaderMap) -> Option<String> {
-        let is_heard = hops(headers).flatten().any(|hop| hop.ip().to_canonical() == client);
-        if is_heard || ![X_FORWARDED_FOR, FORWARDED].iter().any(|name| headers.contains_key(*name)) {
+        let is_heard = hops(headers)
+            .flatten()
+            .any(|hop| hop.ip().to_canonical() == client);
+        if is_heard
+            || ![X_FORWARDED_FOR, FORWARDED]
+                .iter()
+                .any(|name| headers.contains_key(*name))
+        {
             return None;
         }
         Some(match self.trusts(client) {
             true => format!("the proxy {client} names no client in X-Forwarded-For"),
-            false => format!("{client} is not among --trusted-proxies, so all clients behind it count as one"),
+            false => format!(
+                "{client} is not among --trusted-proxies, so all clients behind it count as one"
+            ),
         })
     }
 
@@ -102,7 +114,11 @@ impl Proxies {
     ///
     /// # Errors
     /// Those of `stream`, and for bytes that are no such header.
-    pub async fn connection(&self, stream: &mut (impl AsyncRead + Unpin), from: SocketAddr) -> io::Result<SocketAddr> {
+    pub async fn connection(
+        &self,
+        stream: &mut (impl AsyncRead + Unpin),
+        from: SocketAddr,
+    ) -> io::Result<SocketAddr> {
         if self.proxy_protocol && self.trusts(from.ip()) {
             Ok(read_header(stream).await?.unwrap_or(from))
         } else {
@@ -114,14 +130,24 @@ impl Proxies {
 /// Entries of `X-Forwarded-For`, the last one first; `None` for an invalid one.
 fn hops(headers: &HeaderMap) -> impl Iterator<Item = Option<SocketAddr>> {
     let lines = headers.get_all(X_FORWARDED_FOR).iter().rev();
-    lines.map_while(|line| line.to_str().ok()).flat_map(|line| line.rsplit(',')).map(hop)
+    lines
+        .map_while(|line| line.to_str().ok())
+        .flat_map(|line| line.rsplit(','))
+        .map(hop)
 }
 
 /// Parses an entry of `X-Forwarded-For`: an address, with or without a port.
 fn hop(text: &str) -> Option<SocketAddr> {
     let text = text.trim();
-    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-    let one = || bare.parse::<IpAddr>().ok().map(|address| SocketAddr::new(address, 0));
+    let bare = text
+        .strip_prefix('[')
+        .and_then(|text| text.strip_suffix(']'))
+        .unwrap_or(text);
+    let one = || {
+        bare.parse::<IpAddr>()
+            .ok()
+            .map(|address| SocketAddr::new(address, 0))
+    };
     text.parse().ok().or_else(one)
 }
 
@@ -131,7 +157,10 @@ pub fn begins_header(bytes: &[u8]) -> bool {
 }
 
 fn wrong(why: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("no header of the PROXY protocol: {why}"))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("no header of the PROXY protocol: {why}"),
+    )
 }
 
 /// Reads a PROXY protocol header, and nothing after it. `None` if the load balancer sends for
@@ -150,10 +179,14 @@ async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option
         stream.take(length as u64).read_to_end(&mut header).await?;
     }
     // A line does not contain its length, and the bytes after it belong to the request.
-    while header.starts_with(LINE_START) && !header.ends_with(b"\r\n") && header.len() < LINE_BYTES_MAX {
+    while header.starts_with(LINE_START)
+        && !header.ends_with(b"\r\n")
+        && header.len() < LINE_BYTES_MAX
+    {
         header.push(stream.read_u8().await?);
     }
-    let (parsed, _) = ProxyHeader::parse(&header, ParseConfig::default()).map_err(|error| wrong(&error.to_string()))?;
+    let (parsed, _) = ProxyHeader::parse(&header, ParseConfig::default())
+        .map_err(|error| wrong(&error.to_string()))?;
     Ok(parsed.proxied_address().map(|addresses| addresses.source))
 }
 
@@ -162,7 +195,13 @@ mod tests {
     use super::*;
 
     fn behind(trusted: &[&str]) -> Proxies {
-        Proxies { trusted: trusted.iter().map(|network| network.parse().unwrap()).collect(), proxy_protocol: true }
+        Proxies {
+            trusted: trusted
+                .iter()
+                .map(|network| network.parse().unwrap())
+                .collect(),
+            proxy_protocol: true,
+        }
     }
 
     fn at(text: &str) -> SocketAddr {
@@ -176,8 +215,16 @@ mod tests {
             ("203.0.113.9:5", &["198.51.100.1"][..], "203.0.113.9:5"),
             ("10.0.0.1:5", &[], "10.0.0.1:5"),
             ("10.0.0.1:5", &["198.51.100.1"], "198.51.100.1:0"),
-            ("10.0.0.1:5", &["1.2.3.4, 198.51.100.1 ,10.9.9.9"], "198.51.100.1:0"),
-            ("10.0.0.1:5", &["1.2.3.4, 198.51.100.1", "10.9.9.9", "192.0.2.1"], "198.51.100.1:0"),
+            (
+                "10.0.0.1:5",
+                &["1.2.3.4, 198.51.100.1 ,10.9.9.9"],
+                "198.51.100.1:0",
+            ),
+            (
+                "10.0.0.1:5",
+                &["1.2.3.4, 198.51.100.1", "10.9.9.9", "192.0.2.1"],
+                "198.51.100.1:0",
+            ),
             ("10.0.0.1:5", &["10.1.1.1,10.2.2.2"], "10.1.1.1:0"),
             ("10.0.0.1:5", &["1.2.3.4, unknown, 10.2.2.2"], "10.2.2.2:0"),
             ("10.0.0.1:5", &["198.51.100.1:4711"], "198.51.100.1:4711"),
@@ -187,11 +234,24 @@ mod tests {
             ("[fd00::1]:5", &["", "198.51.100.1"], "198.51.100.1:0"),
             ("10.0.0.1:5", &[""], "10.0.0.1:5"),
         ] {
-            let headers = lines.iter().map(|line| ("x-forwarded-for".parse().unwrap(), line.parse().unwrap()));
-            assert_eq!(proxies.client(at(from), &headers.collect()), at(client), "{from} {lines:?}");
+            let headers = lines
+                .iter()
+                .map(|line| ("x-forwarded-for".parse().unwrap(), line.parse().unwrap()));
+            assert_eq!(
+                proxies.client(at(from), &headers.collect()),
+                at(client),
+                "{from} {lines:?}"
+            );
         }
-        let headers = HeaderMap::from_iter([("x-forwarded-for".parse().unwrap(), "198.51.100.1".parse().unwrap())]);
-        assert_eq!(Proxies::default().client(at("10.0.0.1:5"), &headers), at("10.0.0.1:5"), "nobody is trusted");
+        let headers = HeaderMap::from_iter([(
+            "x-forwarded-for".parse().unwrap(),
+            "198.51.100.1".parse().unwrap(),
+        )]);
+        assert_eq!(
+            Proxies::default().client(at("10.0.0.1:5"), &headers),
+            at("10.0.0.1:5"),
+            "nobody is trusted"
+        );
         for wrong in ["", "10.0.0.0/33", "10.0.0", "balancer"] {
             assert!(wrong.parse::<Network>().is_err(), "{wrong}");
         }
@@ -206,10 +266,21 @@ mod tests {
         };
         for header in ["x-forwarded-for", "forwarded"] {
             let why = unheard("192.0.2.1", header, "198.51.100.1").unwrap();
-            assert!(why.contains("192.0.2.1 is not among --trusted-proxies"), "{why}");
+            assert!(
+                why.contains("192.0.2.1 is not among --trusted-proxies"),
+                "{why}"
+            );
         }
-        assert!(unheard("10.0.0.1", "forwarded", "for=198.51.100.1").unwrap().contains("X-Forwarded-For"));
-        assert_eq!(unheard("198.51.100.1", "x-forwarded-for", "1.2.3.4, 198.51.100.1"), None, "it was heard");
+        assert!(
+            unheard("10.0.0.1", "forwarded", "for=198.51.100.1")
+                .unwrap()
+                .contains("X-Forwarded-For")
+        );
+        assert_eq!(
+            unheard("198.51.100.1", "x-forwarded-for", "1.2.3.4, 198.51.100.1"),
+            None,
+            "it was heard"
+        );
         assert_eq!(unheard("192.0.2.1", "accept", "*/*"), None);
     }
 
@@ -220,15 +291,28 @@ mod tests {
 
     #[tokio::test]
     async fn a_header_of_the_proxy_protocol_is_read_and_nothing_after_it() {
-        let v4 = [&[198, 51, 100, 1, 10, 0, 0, 1][..], &[0x12, 0x67, 0, 80], &[4, 0, 1, 0]].concat();
-        let v6 = [&std::net::Ipv6Addr::LOCALHOST.octets()[..], &[0; 16], &[0, 7, 0, 80]].concat();
+        let v4 = [
+            &[198, 51, 100, 1, 10, 0, 0, 1][..],
+            &[0x12, 0x67, 0, 80],
+            &[4, 0, 1, 0],
+        ]
+        .concat();
+        let v6 = [
+            &std::net::Ipv6Addr::LOCALHOST.octets()[..],
+            &[0; 16],
+            &[0, 7, 0, 80],
+        ]
+        .concat();
         for (bytes, client) in [
             (header(1, 0x11, &v4), Some("198.51.100.1:4711")),
             (header(1, 0x21, &v6), Some("[::1]:7")),
             (header(0, 0x11, &v4), None),
             (header(0, 0, &[]), None),
             (header(1, 0x31, &[0; 216]), None),
-            (b"PROXY TCP4 198.51.100.1 10.0.0.1 4711 80\r\n".to_vec(), Some("198.51.100.1:4711")),
+            (
+                b"PROXY TCP4 198.51.100.1 10.0.0.1 4711 80\r\n".to_vec(),
+                Some("198.51.100.1:4711"),
+            ),
             (b"PROXY TCP6 ::1 ::1 7 80\r\n".to_vec(), Some("[::1]:7")),
             (b"PROXY UNKNOWN\r\n".to_vec(), None),
             (b"PROXY UNKNOWN ffff:: ffff:: 1 2\r\n".to_vec(), None),
@@ -247,7 +331,12 @@ mod tests {
         ];
         let lines = lines.map(|line| format!("PROXY {line}").into_bytes());
         let endless = [LINE_START, &[b' '; 200]].concat();
-        let others = [header(2, 0x11, &v4), header(1, 0x11, &v4)[..20].to_vec(), b"GET".to_vec(), endless];
+        let others = [
+            header(2, 0x11, &v4),
+            header(1, 0x11, &v4)[..20].to_vec(),
+            b"GET".to_vec(),
+            endless,
+        ];
         for wrong in [long, short].into_iter().chain(lines).chain(others) {
             assert!(read_header(&mut &wrong[..]).await.is_err(), "{wrong:?}");
         }
@@ -255,11 +344,26 @@ mod tests {
 
     #[tokio::test]
     async fn only_the_trusted_speak_for_others() {
-        let (proxies, bytes) = (behind(&["10.0.0.0/8"]), header(1, 0x11, &[198, 51, 100, 1, 10, 0, 0, 1, 0, 5, 0, 80]));
+        let (proxies, bytes) = (
+            behind(&["10.0.0.0/8"]),
+            header(1, 0x11, &[198, 51, 100, 1, 10, 0, 0, 1, 0, 5, 0, 80]),
+        );
         let mut stream = &bytes[..];
         let stranger = at("203.0.113.9:5");
-        assert_eq!(proxies.connection(&mut stream, stranger).await.unwrap(), stranger);
-        assert_eq!(stream, bytes, "a stranger's bytes are a request like any other, and no good one");
-        assert_eq!(proxies.connection(&mut stream, at("10.0.0.1:5")).await.unwrap(), at("198.51.100.1:5"));
+        assert_eq!(
+            proxies.connection(&mut stream, stranger).await.unwrap(),
+            stranger
+        );
+        assert_eq!(
+            stream, bytes,
+            "a stranger's bytes are a request like any other, and no good one"
+        );
+        assert_eq!(
+            proxies
+                .connection(&mut stream, at("10.0.0.1:5"))
+                .await
+                .unwrap(),
+            at("198.51.100.1:5")
+        );
     }
 }

@@ -116,15 +116,24 @@ pub struct LongTargets {
 impl ServeLimits {
     /// Bytes that the target of a request may have beyond `uri_bytes_max`.
     fn additional_uri_bytes(&self, path: &str) -> usize {
-        let exception = self.long_targets.filter(|long| path.starts_with(long.prefix));
+        let exception = self
+            .long_targets
+            .filter(|long| path.starts_with(long.prefix));
         exception.map_or(0, |long| long.bytes_max.saturating_sub(self.uri_bytes_max))
     }
 
     /// Waits until a connection is idle while the listener drains.
     async fn idle_in_drain(&self, pace: &ActivityTracker) {
-        let Some(mut is_draining) = self.is_draining.clone() else { return pending().await };
-        while is_draining.wait_for(|is_draining| *is_draining).await.is_ok() {
-            pace.exceeded(self.header_timeout, DRAINING_IDLE_TIMEOUT).await;
+        let Some(mut is_draining) = self.is_draining.clone() else {
+            return pending().await;
+        };
+        while is_draining
+            .wait_for(|is_draining| *is_draining)
+            .await
+            .is_ok()
+        {
+            pace.exceeded(self.header_timeout, DRAINING_IDLE_TIMEOUT)
+                .await;
             if *is_draining.borrow() {
                 return;
             }
@@ -151,7 +160,9 @@ pub struct ListenerInfo {
 impl ListenerInfo {
     /// Token that ends the answer to a request with these extensions.
     pub fn stop_of(extensions: &Extensions) -> CancellationToken {
-        extensions.get::<Arc<Self>>().map_or_else(CancellationToken::new, |listener| listener.stop.clone())
+        extensions
+            .get::<Arc<Self>>()
+            .map_or_else(CancellationToken::new, |listener| listener.stop.clone())
     }
 }
 
@@ -173,9 +184,16 @@ impl Responder for Router {
 /// Every request carries [`ConnectInfo<SocketAddr>`], with the address of the client if a trusted
 /// load balancer names it, and [`ListenerInfo`]. Sockets that a handler has upgraded or taken over
 /// are no longer part of the server: the handler must close them.
-pub async fn serve(listener: Listener, router: impl Responder, limits: ServeLimits, stop: CancellationToken) {
+pub async fn serve(
+    listener: Listener,
+    router: impl Responder,
+    limits: ServeLimits,
+    stop: CancellationToken,
+) {
     let open = Arc::new(Semaphore::new(limits.connections_max));
-    let places = Arc::new(AddressLimit::new(u32::try_from(limits.per_address_max).unwrap_or(u32::MAX)));
+    let places = Arc::new(AddressLimit::new(
+        u32::try_from(limits.per_address_max).unwrap_or(u32::MAX),
+    ));
     let limits = Arc::new(limits);
     let mut connections = JoinSet::new();
     loop {
@@ -212,7 +230,10 @@ pub async fn serve(listener: Listener, router: impl Responder, limits: ServeLimi
         }
     });
     if ended.await.is_err() {
-        tracing::warn!(open = connections.len(), "requests were still running at the deadline; closing them");
+        tracing::warn!(
+            open = connections.len(),
+            "requests were still running at the deadline; closing them"
+        );
         connections.shutdown().await;
     }
 }
@@ -226,7 +247,8 @@ pub fn serve_stream(
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
     let pace = ActivityTracker::new();
-    let permit = SocketPermit::take(&Arc::new(Semaphore::new(1)), None).expect("nobody else has the permit");
+    let permit =
+        SocketPermit::take(&Arc::new(Semaphore::new(1)), None).expect("nobody else has the permit");
     let socket = Socket::new(stream, limits.write_stall, Arc::clone(&pace), permit);
     Box::pin(connection(socket, pace, from, None, router, limits, stop))
 }
@@ -249,12 +271,16 @@ enum ReachedLimit {
 /// Sends a refusal without waiting, so that refused connections cost almost nothing.
 fn refuse_connection(stream: &Stream, from: SocketAddr, full: &ReachedLimit, limits: &ServeLimits) {
     let (status, code, message) = match full {
-        ReachedLimit::Listener => {
-            (StatusCode::SERVICE_UNAVAILABLE, "unavailable", "too many connections are open; try again")
-        }
-        ReachedLimit::Address => {
-            (StatusCode::TOO_MANY_REQUESTS, "rate_limited", "too many connections of this address are open")
-        }
+        ReachedLimit::Listener => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "unavailable",
+            "too many connections are open; try again",
+        ),
+        ReachedLimit::Address => (
+            StatusCode::TOO_MANY_REQUESTS,
+            "rate_limited",
+            "too many connections of this address are open",
+        ),
     };
     // A client that begins with TLS could not read the refusal.
     if limits.tls.is_none() {
@@ -273,8 +299,13 @@ async fn connection(
     limits: Arc<ServeLimits>,
     stop: CancellationToken,
 ) {
-    let listener = Arc::new(ListenerInfo { address: to, stop: stop.clone() });
-    let Some(from) = client_address(&mut socket, from, &limits, &stop).await else { return };
+    let listener = Arc::new(ListenerInfo {
+        address: to,
+        stop: stop.clone(),
+    });
+    let Some(from) = client_address(&mut socket, from, &limits, &stop).await else {
+        return;
+    };
     if let Some(tls) = &limits.tls
         && !encrypted(&mut socket, tls, from, &limits, &stop).await
     {
@@ -283,13 +314,18 @@ async fn connection(
     socket.begin_http();
     // Enough for the largest head and a part of the body. The buffer grows only when a request
     // needs it.
-    let buffer_bytes_max =
-        (2 * limits.header_bytes_max).max(16 << 10) + limits.long_targets.map_or(0, |long| long.bytes_max);
+    let buffer_bytes_max = (2 * limits.header_bytes_max).max(16 << 10)
+        + limits.long_targets.map_or(0, |long| long.bytes_max);
     let (asked, takeover) = (AtomicBool::new(false), Lock::new(None));
     let service = service_fn(|request: Request<Incoming>| {
         asked.store(true, Ordering::Relaxed);
         pace.begin_request();
-        track(answer(request, &router, from, &listener, &limits), Arc::clone(&pace), &takeover, &limits)
+        track(
+            answer(request, &router, from, &listener, &limits),
+            Arc::clone(&pace),
+            &takeover,
+            &limits,
+        )
     });
     let mut served = http1::Builder::new()
         .header_read_timeout(None::<Duration>)
@@ -340,9 +376,16 @@ async fn track(
         *slot.lock() = Some(takeover);
         return pending().await;
     }
-    if limits.is_draining.as_ref().is_some_and(|is_draining| *is_draining.borrow()) {
+    if limits
+        .is_draining
+        .as_ref()
+        .is_some_and(|is_draining| *is_draining.borrow())
+    {
         // An upgrade has a value of its own.
-        answer.headers_mut().entry(header::CONNECTION).or_insert(HeaderValue::from_static("close"));
+        answer
+            .headers_mut()
+            .entry(header::CONNECTION)
+            .or_insert(HeaderValue::from_static("close"));
     }
     Ok(answer.map(|body| TrackedBody { body, pace }))
 }
@@ -354,12 +397,15 @@ async fn client_address(
     limits: &ServeLimits,
     stop: &CancellationToken,
 ) -> Option<SocketAddr> {
-    let named = Deadline::after(limits.header_timeout).limit(limits.proxies.connection(socket, from));
+    let named =
+        Deadline::after(limits.header_timeout).limit(limits.proxies.connection(socket, from));
     match stop.run_until_cancelled(named).await? {
         Ok(Ok(client)) => return Some(client),
         // Load balancers open and close connections without data as a health check.
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
-        Ok(Err(error)) => tracing::info!(%from, %error, "a connection of a trusted proxy was refused"),
+        Ok(Err(error)) => {
+            tracing::info!(%from, %error, "a connection of a trusted proxy was refused")
+        }
         Err(_) => tracing::info!(%from, "a trusted proxy sent no PROXY protocol header in time"),
     }
     None
@@ -408,19 +454,33 @@ fn answer<'r, R: Responder>(
 /// can disagree about the target of a request.
 fn refuse(request: &Request<Incoming>, limits: &ServeLimits) -> Option<Response<Body>> {
     let uri = request.uri();
-    let uri_bytes = uri.path_and_query().map_or(0, |target| target.as_str().len());
+    let uri_bytes = uri
+        .path_and_query()
+        .map_or(0, |target| target.as_str().len());
     let additional_bytes = limits.additional_uri_bytes(uri.path());
     let uri_bytes_max = limits.uri_bytes_max + additional_bytes;
     if uri_bytes > uri_bytes_max {
         limits.exceeded("uri_bytes");
-        let message = format!("the request target has {uri_bytes} bytes; the limit is {uri_bytes_max}");
+        let message =
+            format!("the request target has {uri_bytes} bytes; the limit is {uri_bytes_max}");
         return Some(refusal(StatusCode::URI_TOO_LONG, "too_large", &message));
     }
-    let header_bytes: usize = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 4).sum();
+    let header_bytes: usize = request
+        .headers()
+        .iter()
+        .map(|(name, value)| name.as_str().len() + value.len() + 4)
+        .sum();
     if header_bytes + uri_bytes > limits.header_bytes_max + additional_bytes {
         limits.exceeded("header_bytes_max");
-        let message = format!("the headers have {header_bytes} bytes; the limit is {}", limits.header_bytes_max);
-        return Some(refusal(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "too_large", &message));
+        let message = format!(
+            "the headers have {header_bytes} bytes; the limit is {}",
+            limits.header_bytes_max
+        );
+        return Some(refusal(
+            StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
+            "too_large",
+            &message,
+        ));
     }
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
@@ -433,7 +493,12 @@ fn refuse(request: &Request<Incoming>, limits: &ServeLimits) -> Option<Response<
 fn refusal(status: StatusCode, code: &str, message: &str) -> Response<Body> {
     let mut response = Response::new(Body::from(refusals::body(code, message, false)));
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    response.headers_mut().insert(
+        header::CONTENT_TYPE,
+        HeaderValue::from_static("application/json"),
+    );
+    response
+        .headers_mut()
+        .insert(header::CONNECTION, HeaderValue::from_static("close"));
     response
 }

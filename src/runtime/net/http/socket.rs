@@ -42,21 +42,41 @@ pub(super) struct SocketPermit {
 }
 
 impl SocketPermit {
-    pub(super) fn take(connections: &Arc<Semaphore>, files: Option<&Arc<FileShare>>) -> Option<Self> {
+    pub(super) fn take(
+        connections: &Arc<Semaphore>,
+        files: Option<&Arc<FileShare>>,
+    ) -> Option<Self> {
         let connection = Arc::clone(connections).try_acquire_owned().ok()?;
         let file = match files {
             Some(files) => Some(files.take()?),
             None => None,
         };
 
-        Some(Self { _connection: connection, _file: file })
+        Some(Self {
+            _connection: connection,
+            _file: file,
+        })
     }
 }
 
 impl Socket {
     /// Wraps a stream. The socket reports all traffic to `pace`, and releases `open` when dropped.
-    pub(super) fn new(stream: Stream, write_stall: Duration, pace: Arc<ActivityTracker>, open: SocketPermit) -> Self {
-        Self { stream, first: None, opening: None, refusal: None, write_stall, stalled: None, pace, _open: open }
+    pub(super) fn new(
+        stream: Stream,
+        write_stall: Duration,
+        pace: Arc<ActivityTracker>,
+        open: SocketPermit,
+    ) -> Self {
+        Self {
+            stream,
+            first: None,
+            opening: None,
+            refusal: None,
+            write_stall,
+            stalled: None,
+            pace,
+            _open: open,
+        }
     }
 
     /// Encrypts the connection, if its first byte begins TLS. Plain HTTP goes on as it is, or gets
@@ -73,9 +93,14 @@ impl Socket {
             OpeningByte::Refused => {
                 let mut start = [first; 16];
                 let read = self.stream.read(&mut start[1..]).await?;
-                self.stream.write_all(refusals::without_tls(Opening::of(&start[..=read])).as_bytes()).await?;
+                self.stream
+                    .write_all(refusals::without_tls(Opening::of(&start[..=read])).as_bytes())
+                    .await?;
                 self.stream.shutdown().await?;
-                return Err(io::Error::new(io::ErrorKind::InvalidData, "plain HTTP on a listener with TLS"));
+                return Err(io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    "plain HTTP on a listener with TLS",
+                ));
             }
         }
         Ok(())
@@ -113,22 +138,33 @@ impl Socket {
     }
 
     /// Ends a write or flush that waits too long for the other side to read.
-    fn limit_stall<T>(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn limit_stall<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if written.is_ready() {
             self.stalled = None;
             return written;
         }
         let write_stall = self.write_stall;
-        let stalled = self.stalled.get_or_insert_with(|| Box::pin(tokio::time::sleep(write_stall)));
+        let stalled = self
+            .stalled
+            .get_or_insert_with(|| Box::pin(tokio::time::sleep(write_stall)));
         match stalled.as_mut().poll(cx) {
-            Poll::Ready(()) => {
-                Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the other side does not read")))
-            }
+            Poll::Ready(()) => Poll::Ready(Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the other side does not read",
+            ))),
             Poll::Pending => Poll::Pending,
         }
     }
 
-    fn after_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+    fn after_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             self.pace.sent();
         }
@@ -138,12 +174,18 @@ impl Socket {
 
 impl fmt::Debug for Socket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Socket").field("stream", &self.stream).finish_non_exhaustive()
+        f.debug_struct("Socket")
+            .field("stream", &self.stream)
+            .finish_non_exhaustive()
     }
 }
 
 impl AsyncRead for Socket {
-    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         if buf.remaining() > 0
             && let Some(first) = self.first.take()
@@ -154,7 +196,8 @@ impl AsyncRead for Socket {
         }
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         if buf.filled().len() > before {
-            self.opening.get_or_insert_with(|| Opening::of(&buf.filled()[before..]));
+            self.opening
+                .get_or_insert_with(|| Opening::of(&buf.filled()[before..]));
             self.pace.received();
         }
         read
@@ -162,7 +205,11 @@ impl AsyncRead for Socket {
 }
 
 impl AsyncWrite for Socket {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         if self.explains(buf) {
             return Poll::Ready(Ok(buf.len()));
         }

@@ -26,8 +26,13 @@ struct Slot(Arc<Lock<Option<Continuation>>>);
 /// `start` are written, `writer` gets the socket, which is no longer part of the server then.
 pub fn taking_over(start: Vec<u8>, writer: impl FnOnce(Socket) + Send + 'static) -> Response<Body> {
     let mut response = Response::new(Body::empty());
-    let continuation = Continuation { start, writer: Box::new(writer) };
-    response.extensions_mut().insert(Slot(Arc::new(Lock::new(Some(continuation)))));
+    let continuation = Continuation {
+        start,
+        writer: Box::new(writer),
+    };
+    response
+        .extensions_mut()
+        .insert(Slot(Arc::new(Lock::new(Some(continuation)))));
     response
 }
 
@@ -37,14 +42,23 @@ pub(super) struct Takeover(Continuation);
 impl Takeover {
     /// Encodes a response of [`taking_over`]; `None` for any other.
     pub(super) fn of(response: &Response<Body>) -> Option<Self> {
-        let Continuation { start, writer } = response.extensions().get::<Slot>()?.0.lock().take()?;
-        let mut bytes = format!("HTTP/1.1 {}\r\nconnection: close\r\n", response.status()).into_bytes();
+        let Continuation { start, writer } =
+            response.extensions().get::<Slot>()?.0.lock().take()?;
+        let mut bytes =
+            format!("HTTP/1.1 {}\r\nconnection: close\r\n", response.status()).into_bytes();
         // A router has added the length of the empty body.
-        for (name, value) in response.headers().iter().filter(|(name, _)| *name != "content-length") {
+        for (name, value) in response
+            .headers()
+            .iter()
+            .filter(|(name, _)| *name != "content-length")
+        {
             bytes.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
         }
         bytes.extend([b"\r\n", &start[..]].concat());
-        Some(Self(Continuation { start: bytes, writer }))
+        Some(Self(Continuation {
+            start: bytes,
+            writer,
+        }))
     }
 
     /// Writes the response, and hands the socket over unless the client has left.

@@ -79,18 +79,25 @@ impl Authorities {
     /// If the file contains no certificate, or an invalid one: an operator who names a file relies
     /// on all of it.
     pub fn read(path: &Path) -> Result<Self, AuthoritiesError> {
-        let unread = |why: String| AuthoritiesError::Read { path: path.to_owned(), why };
+        let unread = |why: String| AuthoritiesError::Read {
+            path: path.to_owned(),
+            why,
+        };
         let bytes = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
         let certificates = certificates(&bytes).map_err(|error| unread(error.to_string()))?;
         if certificates.is_empty() {
-            return Err(AuthoritiesError::Empty { path: path.to_owned() });
+            return Err(AuthoritiesError::Empty {
+                path: path.to_owned(),
+            });
         }
         for (position, certificate) in certificates.iter().enumerate() {
-            RootCertStore::empty().add(certificate.clone()).map_err(|error| AuthoritiesError::Certificate {
-                path: path.to_owned(),
-                nth: position + 1,
-                why: error.to_string(),
-            })?;
+            RootCertStore::empty()
+                .add(certificate.clone())
+                .map_err(|error| AuthoritiesError::Certificate {
+                    path: path.to_owned(),
+                    nth: position + 1,
+                    why: error.to_string(),
+                })?;
         }
         Ok(Self(certificates))
     }
@@ -119,14 +126,19 @@ impl Tls {
     }
 
     pub(super) fn trusting(authorities: Authorities) -> Self {
-        Self { authorities, config: OnceCell::new() }
+        Self {
+            authorities,
+            config: OnceCell::new(),
+        }
     }
 
     /// Returns the configuration. The first call loads the authorities of the system.
     async fn config(&self) -> io::Result<Arc<ClientConfig>> {
         let read = || async {
             let authorities = self.authorities.clone();
-            threads::apart(move || configure(authorities)).await.map_err(io::Error::other)?
+            threads::apart(move || configure(authorities))
+                .await
+                .map_err(io::Error::other)?
         };
         self.config.get_or_try_init(read).await.map(Arc::clone)
     }
@@ -139,18 +151,29 @@ fn configure(Authorities(named): Authorities) -> io::Result<Arc<ClientConfig>> {
     let trusted = [system.certs, named].concat();
     roots.add_parsable_certificates(trusted.iter().cloned());
     if roots.is_empty() {
-        let why = system.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
+        let why = system
+            .errors
+            .first()
+            .map(|error| format!(" ({error})"))
+            .unwrap_or_default();
         return Err(io::Error::other(format!(
             "no authority is trusted here, so no certificate can be checked{why}; install the certificates of the system \
              (ca-certificates), or name some with --ca-file"
         )));
     }
-    with_verifier(ServerVerifier::new(Arc::new(roots), ServerRule::Host(trusted)))
+    with_verifier(ServerVerifier::new(
+        Arc::new(roots),
+        ServerRule::Host(trusted),
+    ))
 }
 
 fn with_verifier(verifier: Arc<ServerVerifier>) -> io::Result<Arc<ClientConfig>> {
-    let versions = ClientConfig::builder_with_provider(client_provider()).with_safe_default_protocol_versions();
-    let builder = versions.map_err(io::Error::other)?.dangerous().with_custom_certificate_verifier(verifier);
+    let versions = ClientConfig::builder_with_provider(client_provider())
+        .with_safe_default_protocol_versions();
+    let builder = versions
+        .map_err(io::Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
     let mut config = builder.with_no_client_auth();
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     Ok(Arc::new(config))
@@ -172,7 +195,8 @@ pub async fn connect_encrypted(
     let mut config = ClientConfig::clone(&*Tls::of_process().config().await?);
     config.alpn_protocols.clear();
     if let Some(own) = own {
-        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
+        config.client_auth_cert_resolver =
+            Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
     }
     connect_with(Arc::new(config), address, name).await
 }
@@ -183,12 +207,24 @@ pub async fn connect_encrypted(
 /// # Errors
 /// When the server is not reached, or speaks no TLS.
 pub async fn connect_unverified(address: &str) -> io::Result<net::Stream> {
-    let config = with_verifier(ServerVerifier::new(Arc::new(RootCertStore::empty()), ServerRule::Unverified))?;
+    let config = with_verifier(ServerVerifier::new(
+        Arc::new(RootCertStore::empty()),
+        ServerRule::Unverified,
+    ))?;
     // With an IP address as its name, the server presents its default certificate.
-    connect_with(config, address, ServerName::from(std::net::Ipv4Addr::LOCALHOST)).await
+    connect_with(
+        config,
+        address,
+        ServerName::from(std::net::Ipv4Addr::LOCALHOST),
+    )
+    .await
 }
 
-async fn connect_with(config: Arc<ClientConfig>, address: &str, name: ServerName<'static>) -> io::Result<net::Stream> {
+async fn connect_with(
+    config: Arc<ClientConfig>,
+    address: &str,
+    name: ServerName<'static>,
+) -> io::Result<net::Stream> {
     let plain = net::connect(address).await?;
     let handshake = TlsConnector::from(config).connect(name, plain);
     match Deadline::after(HANDSHAKE_TIMEOUT).limit(handshake).await {
@@ -208,7 +244,10 @@ pub(super) struct Connector {
 impl Connector {
     /// Creates a connector that opens connections in this way.
     pub(super) fn new(tls: Arc<Tls>, dialer: Dialer) -> Self {
-        Self { tls, tcp: TcpConnector(dialer) }
+        Self {
+            tls,
+            tcp: TcpConnector(dialer),
+        }
     }
 }
 
@@ -248,11 +287,16 @@ impl tower_service::Service<Uri> for Connector {
                 return tcp.call(uri).await.map(MaybeHttpsStream::Http);
             }
             let mut encrypted = HttpsConnector::from((tcp, tls.config().await?));
-            match Deadline::after(net::CONNECT_TIMEOUT + HANDSHAKE_TIMEOUT).limit(encrypted.call(uri)).await {
-                Ok(connected) => connected.map_err(|error| match cause_of::<ForbiddenDestination>(&*error) {
-                    Some(forbidden) => io::Error::other(forbidden.clone()),
-                    None => io::Error::other(in_words(&*error)),
-                }),
+            match Deadline::after(net::CONNECT_TIMEOUT + HANDSHAKE_TIMEOUT)
+                .limit(encrypted.call(uri))
+                .await
+            {
+                Ok(connected) => {
+                    connected.map_err(|error| match cause_of::<ForbiddenDestination>(&*error) {
+                        Some(forbidden) => io::Error::other(forbidden.clone()),
+                        None => io::Error::other(in_words(&*error)),
+                    })
+                }
                 Err(_) => Err(io::Error::other("the TLS handshake took too long")),
             }
         })
@@ -272,7 +316,8 @@ impl Dialer {
             Self::Limited(destinations) => destinations.connect(&address).await,
             Self::Custom(dial) => dial(address).await,
         };
-        let Some(proxy) = tunnel::proxy_for(uri).filter(|_| !matches!(self, Self::Custom(_))) else {
+        let Some(proxy) = tunnel::proxy_for(uri).filter(|_| !matches!(self, Self::Custom(_)))
+        else {
             return directly(address).await;
         };
         if let Self::Limited(destinations) = self {
@@ -281,9 +326,9 @@ impl Dialer {
         match tunnel::connect(&proxy, uri.clone()).await {
             Ok(stream) => Ok(stream),
             // The proxy of an environment may not reach the private network.
-            Err(refused) => {
-                directly(address).await.map_err(|error| io::Error::other(format!("{error}, and {refused}")))
-            }
+            Err(refused) => directly(address)
+                .await
+                .map_err(|error| io::Error::other(format!("{error}, and {refused}"))),
         }
     }
 }
@@ -316,7 +361,9 @@ fn in_words(error: &(dyn Error + 'static)) -> String {
 }
 
 /// Finds an error of this type inside its wrappers.
-pub(super) fn cause_of<'a, T: Error + 'static>(mut error: &'a (dyn Error + 'static)) -> Option<&'a T> {
+pub(super) fn cause_of<'a, T: Error + 'static>(
+    mut error: &'a (dyn Error + 'static),
+) -> Option<&'a T> {
     loop {
         if let Some(found) = error.downcast_ref() {
             return Some(found);
@@ -330,12 +377,22 @@ pub(super) fn cause_of<'a, T: Error + 'static>(mut error: &'a (dyn Error + 'stat
 
 fn of_certificate(why: &CertificateError) -> String {
     match why {
-        CertificateError::UnknownIssuer => {
-            String::from("its certificate has an untrusted issuer; a private authority is trusted with --ca-file")
-        }
-        CertificateError::NotValidForNameContext { expected, presented } => {
-            let names = if presented.is_empty() { String::from("nobody") } else { presented.join(", ") };
-            format!("its certificate is not for {}, but for {names}", expected.to_str())
+        CertificateError::UnknownIssuer => String::from(
+            "its certificate has an untrusted issuer; a private authority is trusted with --ca-file",
+        ),
+        CertificateError::NotValidForNameContext {
+            expected,
+            presented,
+        } => {
+            let names = if presented.is_empty() {
+                String::from("nobody")
+            } else {
+                presented.join(", ")
+            };
+            format!(
+                "its certificate is not for {}, but for {names}",
+                expected.to_str()
+            )
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
             String::from("its certificate has expired")
@@ -343,7 +400,9 @@ fn of_certificate(why: &CertificateError) -> String {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             String::from("its certificate is not valid yet, or the clock of this machine is wrong")
         }
-        CertificateError::BadSignature => String::from("its certificate was not signed by the authority that it names"),
+        CertificateError::BadSignature => {
+            String::from("its certificate was not signed by the authority that it names")
+        }
         other => format!("its certificate is not taken: {other}"),
     }
 }

@@ -21,11 +21,14 @@ static PROXIES: LazyLock<Matcher> = LazyLock::new(Matcher::from_env);
 /// Proxy for requests to this URL.
 pub(super) fn proxy_for(uri: &Uri) -> Option<Intercept> {
     let host = uri.host()?.trim_matches(['[', ']']);
-    let is_local = host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let is_local = host.eq_ignore_ascii_case("localhost")
+        || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
     if is_local || uri.scheme() != Some(&Scheme::HTTPS) {
         return None;
     }
-    PROXIES.intercept(uri).filter(|proxy| proxy.uri().scheme() == Some(&Scheme::HTTP))
+    PROXIES
+        .intercept(uri)
+        .filter(|proxy| proxy.uri().scheme() == Some(&Scheme::HTTP))
 }
 
 /// Asks a proxy for a connection to the server of a URL.
@@ -34,10 +37,16 @@ pub(super) async fn connect(proxy: &Intercept, uri: Uri) -> io::Result<net::Stre
     if let Some(credentials) = proxy.basic_auth() {
         tunnel = tunnel.with_auth(credentials.clone());
     }
-    let why = match Deadline::after(net::CONNECT_TIMEOUT).limit(tunnel.call(uri)).await {
+    let why = match Deadline::after(net::CONNECT_TIMEOUT)
+        .limit(tunnel.call(uri))
+        .await
+    {
         Ok(Ok(stream)) => return Ok(stream.into_inner()),
         Ok(Err(error)) => error.to_string(),
         Err(_) => String::from("no answer"),
     };
-    Err(io::Error::other(format!("the proxy {} of HTTPS_PROXY gives no connection ({why})", address_of(proxy.uri()))))
+    Err(io::Error::other(format!(
+        "the proxy {} of HTTPS_PROXY gives no connection ({why})",
+        address_of(proxy.uri())
+    )))
 }

@@ -80,7 +80,9 @@ pub enum AuthorityError {
     #[error("{0}")]
     Unusable(String),
     /// A name can't be part of a certificate.
-    #[error("{0:?} can't be part of a certificate: a host name has ASCII letters, digits, hyphens and dots")]
+    #[error(
+        "{0:?} can't be part of a certificate: a host name has ASCII letters, digits, hyphens and dots"
+    )]
     Name(String),
 }
 
@@ -111,10 +113,18 @@ impl Authority {
 
     fn of_key(subject: &str, key: &SecretKey, lifetime: Lifetime) -> Self {
         let key = SigningKey::from(key);
-        let public = SubjectPublicKeyInfoOwned::from_key(*key.verifying_key()).expect("the key has a public part");
+        let public = SubjectPublicKeyInfoOwned::from_key(*key.verifying_key())
+            .expect("the key has a public part");
         let subject = Name::from_str(subject).expect("the constant is a name");
-        let builder =
-            CertificateBuilder::new(Profile::Root, serial(), validity(lifetime), subject, public, &key).expect(SIGNS);
+        let builder = CertificateBuilder::new(
+            Profile::Root,
+            serial(),
+            validity(lifetime),
+            subject,
+            public,
+            &key,
+        )
+        .expect(SIGNS);
         let certificate = builder.build::<DerSignature>().expect(SIGNS);
         Self { certificate, key }
     }
@@ -124,18 +134,26 @@ impl Authority {
     /// # Errors
     /// If a file can't be read, or has another content.
     pub fn read(certificate: &Path, key: &Path) -> Result<Self, AuthorityError> {
-        let unusable = |path: &Path, why: &str| AuthorityError::Unusable(format!("{}: {why}", path.display()));
+        let unusable =
+            |path: &Path, why: &str| AuthorityError::Unusable(format!("{}: {why}", path.display()));
         let text = read_text(certificate)?;
-        let read =
-            x509_cert::Certificate::from_pem(text.trim()).map_err(|_| unusable(certificate, "no certificate"))?;
+        let read = x509_cert::Certificate::from_pem(text.trim())
+            .map_err(|_| unusable(certificate, "no certificate"))?;
         let signer = SecretKey::from_pkcs8_pem(read_text(key)?.trim())
             .map_err(|_| unusable(key, "no key of `switchboard cert init`"))?;
         let signer = SigningKey::from(signer);
-        let public = SubjectPublicKeyInfoOwned::from_key(*signer.verifying_key()).expect("the key has a public part");
+        let public = SubjectPublicKeyInfoOwned::from_key(*signer.verifying_key())
+            .expect("the key has a public part");
         if public != read.tbs_certificate.subject_public_key_info {
-            return Err(unusable(key, "this key does not belong to the certificate of the authority"));
+            return Err(unusable(
+                key,
+                "this key does not belong to the certificate of the authority",
+            ));
         }
-        Ok(Self { certificate: read, key: signer })
+        Ok(Self {
+            certificate: read,
+            key: signer,
+        })
     }
 
     /// Issues a certificate for servers and clients.
@@ -143,7 +161,8 @@ impl Authority {
     /// # Errors
     /// If a name can't be part of a certificate.
     pub fn issue(&self, order: &CertificateOrder) -> Result<IssuedCertificate, AuthorityError> {
-        let names: Result<Vec<GeneralName>, _> = order.hosts.iter().map(|host| host_name(host)).collect();
+        let names: Result<Vec<GeneralName>, _> =
+            order.hosts.iter().map(|host| host_name(host)).collect();
         let mut names = names?;
         for uri in &order.uris {
             let text = Ia5String::new(uri).map_err(|_| AuthorityError::Name(uri.clone()))?;
@@ -167,8 +186,16 @@ impl Authority {
         )
         .expect(SIGNS);
         builder.add_extension(&SubjectAltName(names)).expect(SIGNS);
-        builder.add_extension(&ExtendedKeyUsage(vec![ID_KP_SERVER_AUTH, ID_KP_CLIENT_AUTH])).expect(SIGNS);
-        Ok(IssuedCertificate { certificate: builder.build::<DerSignature>().expect(SIGNS), key })
+        builder
+            .add_extension(&ExtendedKeyUsage(vec![
+                ID_KP_SERVER_AUTH,
+                ID_KP_CLIENT_AUTH,
+            ]))
+            .expect(SIGNS);
+        Ok(IssuedCertificate {
+            certificate: builder.build::<DerSignature>().expect(SIGNS),
+            key,
+        })
     }
 
     /// Certificate of the authority, which others trust.
@@ -230,12 +257,15 @@ fn host_name(host: &str) -> Result<GeneralName, AuthorityError> {
             IpAddr::V4(address) => address.octets().to_vec(),
             IpAddr::V6(address) => address.octets().to_vec(),
         };
-        return Ok(GeneralName::IpAddress(OctetString::new(bytes).expect("an address is short")));
+        return Ok(GeneralName::IpAddress(
+            OctetString::new(bytes).expect("an address is short"),
+        ));
     }
     let is_part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | '*');
     let name = Some(host).filter(|host| !host.is_empty() && host.chars().all(is_part));
     let name = name.and_then(|host| Ia5String::new(host).ok());
-    name.map(GeneralName::DnsName).ok_or_else(|| AuthorityError::Name(host.to_owned()))
+    name.map(GeneralName::DnsName)
+        .ok_or_else(|| AuthorityError::Name(host.to_owned()))
 }
 
 fn validity(lifetime: Lifetime) -> Validity {
@@ -245,17 +275,25 @@ fn validity(lifetime: Lifetime) -> Validity {
         short.unwrap_or(Time::INFINITY)
     };
     match lifetime {
-        Lifetime::Unlimited => Validity { not_before: time(Duration::ZERO), not_after: Time::INFINITY },
+        Lifetime::Unlimited => Validity {
+            not_before: time(Duration::ZERO),
+            not_after: Time::INFINITY,
+        },
         Lifetime::Of(lifetime) => {
             let now = Duration::from_millis(clock::wall_ms());
-            Validity { not_before: time(now.saturating_sub(CLOCK_SLACK)), not_after: time(now + lifetime) }
+            Validity {
+                not_before: time(now.saturating_sub(CLOCK_SLACK)),
+                not_after: time(now + lifetime),
+            }
         }
     }
 }
 
 /// Random serial number. It begins with a bit that keeps the number positive and its length fixed.
 fn serial() -> SerialNumber {
-    let mut bytes: [u8; 16] = *random::secret().first_chunk().expect("a serial number is shorter than a secret");
+    let mut bytes: [u8; 16] = *random::secret()
+        .first_chunk()
+        .expect("a serial number is shorter than a secret");
     bytes[0] = bytes[0] & 0x3f | 0x40;
     SerialNumber::new(&bytes).expect("16 bytes are no more than 20")
 }
@@ -282,17 +320,35 @@ mod tests {
 
     fn order(hosts: &[&str], uris: &[&str]) -> CertificateOrder {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect();
-        CertificateOrder { hosts: owned(hosts), uris: owned(uris), lifetime: Lifetime::Of(Duration::from_secs(3600)) }
+        CertificateOrder {
+            hosts: owned(hosts),
+            uris: owned(uris),
+            lifetime: Lifetime::Of(Duration::from_secs(3600)),
+        }
     }
 
     #[test]
     fn the_same_key_gives_the_same_authority_everywhere() {
-        let (one, same, other) =
-            (Authority::derived(&[7; 32]), Authority::derived(&[7; 32]), Authority::derived(&[8; 32]));
-        let public = |authority: &Authority| authority.certificate.tbs_certificate.subject_public_key_info.clone();
+        let (one, same, other) = (
+            Authority::derived(&[7; 32]),
+            Authority::derived(&[7; 32]),
+            Authority::derived(&[8; 32]),
+        );
+        let public = |authority: &Authority| {
+            authority
+                .certificate
+                .tbs_certificate
+                .subject_public_key_info
+                .clone()
+        };
         assert_eq!(public(&one), public(&same));
         assert_ne!(public(&one), public(&other));
-        assert!(Authority::derived(&[0xff; 32]).key_pem().contains("PRIVATE KEY"), "a number beyond the curve");
+        assert!(
+            Authority::derived(&[0xff; 32])
+                .key_pem()
+                .contains("PRIVATE KEY"),
+            "a number beyond the curve"
+        );
     }
 
     #[test]
@@ -304,26 +360,53 @@ mod tests {
             path
         };
         let created = Authority::create(Lifetime::Of(Duration::from_secs(7200)));
-        let files = [file("ca.pem", created.certificate_pem()), file("ca.key", created.key_pem())];
+        let files = [
+            file("ca.pem", created.certificate_pem()),
+            file("ca.key", created.key_pem()),
+        ];
         let read = Authority::read(&files[0], &files[1]).unwrap();
-        let issued =
-            read.issue(&order(&["Chat.example.com", "*.example.org", "10.0.0.1", "::1"], &["spiffe://x/node/1"]));
+        let issued = read.issue(&order(
+            &["Chat.example.com", "*.example.org", "10.0.0.1", "::1"],
+            &["spiffe://x/node/1"],
+        ));
         let issued = issued.unwrap();
-        let paths = [file("a.pem", issued.certificate_pem()), file("a.key", issued.key_pem())];
+        let paths = [
+            file("a.pem", issued.certificate_pem()),
+            file("a.key", issued.key_pem()),
+        ];
         let certificate = Certificate::read(&paths[0], &paths[1]).unwrap();
-        let CertificateFacts { hosts, uris, from_s, until_s, .. } = &certificate.facts;
-        assert_eq!(*hosts, ["chat.example.com", "*.example.org", "10.0.0.1", "::1"]);
+        let CertificateFacts {
+            hosts,
+            uris,
+            from_s,
+            until_s,
+            ..
+        } = &certificate.facts;
+        assert_eq!(
+            *hosts,
+            ["chat.example.com", "*.example.org", "10.0.0.1", "::1"]
+        );
         assert_eq!(*uris, ["spiffe://x/node/1"]);
         let now_s = clock::wall_ms() / 1000;
-        assert!((now_s..=now_s + 3600).contains(until_s) && *from_s < now_s, "{from_s} to {until_s}");
-        for (host, covered) in
-            [("CHAT.example.com.", true), ("a.example.org", true), ("a.b.example.org", false), ("example.org", false)]
-        {
+        assert!(
+            (now_s..=now_s + 3600).contains(until_s) && *from_s < now_s,
+            "{from_s} to {until_s}"
+        );
+        for (host, covered) in [
+            ("CHAT.example.com.", true),
+            ("a.example.org", true),
+            ("a.b.example.org", false),
+            ("example.org", false),
+        ] {
             assert_eq!(certificate.covers(host), covered, "{host}");
         }
-        let refused = Certificate::read(&paths[0], &files[1]).unwrap_err().to_string();
+        let refused = Certificate::read(&paths[0], &files[1])
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("can't be used together"), "{refused}");
-        let refused = Authority::read(&files[0], &paths[1]).unwrap_err().to_string();
+        let refused = Authority::read(&files[0], &paths[1])
+            .unwrap_err()
+            .to_string();
         assert!(refused.contains("does not belong"), "{refused}");
     }
 
@@ -331,14 +414,29 @@ mod tests {
     fn a_host_name_has_no_characters_of_another_language() {
         let authority = Authority::derived(&[7; 32]);
         for host in ["", "büro.example", "a b", "a,b"] {
-            assert!(matches!(authority.issue(&order(&[host], &[])), Err(AuthorityError::Name(_))), "{host}");
+            assert!(
+                matches!(
+                    authority.issue(&order(&[host], &[])),
+                    Err(AuthorityError::Name(_))
+                ),
+                "{host}"
+            );
         }
     }
 
     #[test]
     fn an_authority_of_the_operator_keeps_its_name_in_what_it_issues() {
         let subject = "CN=Chat,DC=example,DC=org";
-        let issued = Authority::of_key(subject, &random_key(), Lifetime::Unlimited).issue(&order(&["a"], &[]));
-        assert_eq!(issued.unwrap().certificate.tbs_certificate.issuer.to_string(), subject);
+        let issued = Authority::of_key(subject, &random_key(), Lifetime::Unlimited)
+            .issue(&order(&["a"], &[]));
+        assert_eq!(
+            issued
+                .unwrap()
+                .certificate
+                .tbs_certificate
+                .issuer
+                .to_string(),
+            subject
+        );
     }
 }

@@ -118,7 +118,9 @@ pub enum CertificateError {
 impl fmt::Debug for Certificate {
     /// Omits the key.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Certificate").field("facts", &self.facts).finish_non_exhaustive()
+        f.debug_struct("Certificate")
+            .field("facts", &self.facts)
+            .finish_non_exhaustive()
     }
 }
 
@@ -130,7 +132,9 @@ impl Certificate {
     pub fn read(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
         let chain = chain(certificate)?;
         let private = encodings::private_key(&read_bytes(key)?);
-        let private = private.ok_or_else(|| CertificateError::NoKey { path: key.to_owned() })?;
+        let private = private.ok_or_else(|| CertificateError::NoKey {
+            path: key.to_owned(),
+        })?;
         Self::of(chain, private).map_err(|why| CertificateError::Unusable {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
@@ -142,13 +146,22 @@ impl Certificate {
     ///
     /// # Errors
     /// A sentence with the reason why they can't be used.
-    pub(super) fn of(mut chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<Self, String> {
+    pub(super) fn of(
+        mut chain: Vec<CertificateDer<'static>>,
+        key: PrivateKeyDer<'static>,
+    ) -> Result<Self, String> {
         let key_digest = KeyDigest::of(key.secret_der());
         let key = provider().key_provider.load_private_key(key);
-        let key = key.map_err(|_| "the key is none of RSA with 2048 to 4096 bits, P-256, P-384 and Ed25519")?;
-        let check = |der: &CertificateDer<'static>| CertifiedKey::new(vec![der.clone()], Arc::clone(&key)).keys_match();
+        let key = key.map_err(
+            |_| "the key is none of RSA with 2048 to 4096 bits, P-256, P-384 and Ed25519",
+        )?;
+        let check = |der: &CertificateDer<'static>| {
+            CertifiedKey::new(vec![der.clone()], Arc::clone(&key)).keys_match()
+        };
         let Some(own) = chain.iter().position(|der| check(der).is_ok()) else {
-            let is_other_key = chain.iter().any(|der| matches!(check(der), Err(rustls::Error::InconsistentKeys(_))));
+            let is_other_key = chain
+                .iter()
+                .any(|der| matches!(check(der), Err(rustls::Error::InconsistentKeys(_))));
             return Err(String::from(match is_other_key {
                 true => "the key belongs to another certificate",
                 false => "the certificate is damaged, or is not of X.509 version 3",
@@ -156,27 +169,49 @@ impl Certificate {
         };
         let own = chain.remove(own);
         let facts = CertificateFacts::of(&own).ok_or("the certificate is damaged")?;
-        Ok(Self { certified: Arc::new(CertifiedKey::new(ordered(own, chain), key)), key_digest, facts })
+        Ok(Self {
+            certified: Arc::new(CertifiedKey::new(ordered(own, chain), key)),
+            key_digest,
+            facts,
+        })
     }
 
     /// Checks that the certificate of this file is valid now, and returns the time for which that
     /// holds.
     pub(super) fn check_period(&self, path: &Path) -> Result<UnixTime, CertificateError> {
-        let (CertificateFacts { from_s, until_s, .. }, now_s) = (&self.facts, clock::wall_ms() / 1000);
+        let (
+            CertificateFacts {
+                from_s, until_s, ..
+            },
+            now_s,
+        ) = (&self.facts, clock::wall_ms() / 1000);
         let date = |s: &u64| clock::rfc3339(s.saturating_mul(1000));
         let why = if *until_s < now_s {
             format!("has expired at {}", date(until_s))
         } else if *from_s > now_s + EARLY_S {
-            format!("is not valid before {}, or the clock of this machine is wrong", date(from_s))
+            format!(
+                "is not valid before {}, or the clock of this machine is wrong",
+                date(from_s)
+            )
         } else {
-            return Ok(UnixTime::since_unix_epoch(Duration::from_secs(now_s.max(*from_s))));
+            return Ok(UnixTime::since_unix_epoch(Duration::from_secs(
+                now_s.max(*from_s),
+            )));
         };
-        Err(CertificateError::Period { path: path.to_owned(), why })
+        Err(CertificateError::Period {
+            path: path.to_owned(),
+            why,
+        })
     }
 
     /// Names and validity of the other certificates in the chain.
     pub(super) fn issuers(&self) -> Vec<CertificateFacts> {
-        self.certified.cert.iter().skip(1).filter_map(|der| CertificateFacts::of(der)).collect()
+        self.certified
+            .cert
+            .iter()
+            .skip(1)
+            .filter_map(|der| CertificateFacts::of(der))
+            .collect()
     }
 
     /// Whether the certificate is valid for this host name.
@@ -190,19 +225,30 @@ pub(in crate::net) fn name_covers(name: &str, host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
     match name.strip_prefix("*.") {
         // A wildcard stands for exactly one label.
-        Some(parent) => host.split_once('.').is_some_and(|(label, rest)| !label.is_empty() && rest == parent),
+        Some(parent) => host
+            .split_once('.')
+            .is_some_and(|(label, rest)| !label.is_empty() && rest == parent),
         None => name == host,
     }
 }
 
 /// Chain in which each certificate is followed by that of its issuer, as TLS 1.2 requires.
 /// Certificates outside this path come last.
-fn ordered(own: CertificateDer<'static>, mut rest: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
+fn ordered(
+    own: CertificateDer<'static>,
+    mut rest: Vec<CertificateDer<'static>>,
+) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![own];
-    while let Some(CertificateFacts { issuer, .. }) = chain.last().and_then(|last| CertificateFacts::of(last)) {
+    while let Some(CertificateFacts { issuer, .. }) =
+        chain.last().and_then(|last| CertificateFacts::of(last))
+    {
         rest.retain(|der| !chain.contains(der));
-        let is_issuer = |der: &CertificateDer<'_>| CertificateFacts::of(der).is_some_and(|it| it.subject == issuer);
-        let Some(next) = rest.iter().position(is_issuer) else { break };
+        let is_issuer = |der: &CertificateDer<'_>| {
+            CertificateFacts::of(der).is_some_and(|it| it.subject == issuer)
+        };
+        let Some(next) = rest.iter().position(is_issuer) else {
+            break;
+        };
         chain.push(rest.remove(next));
     }
     chain.extend(rest);
@@ -212,9 +258,13 @@ fn ordered(own: CertificateDer<'static>, mut rest: Vec<CertificateDer<'static>>)
 /// Reads all certificates of a file.
 pub(super) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
     match encodings::certificates(&read_bytes(path)?) {
-        Ok(chain) if chain.is_empty() => Err(CertificateError::NoCertificate { path: path.to_owned() }),
+        Ok(chain) if chain.is_empty() => Err(CertificateError::NoCertificate {
+            path: path.to_owned(),
+        }),
         Ok(chain) => Ok(chain),
-        Err(DamagedPem) => Err(CertificateError::Damaged { path: path.to_owned() }),
+        Err(DamagedPem) => Err(CertificateError::Damaged {
+            path: path.to_owned(),
+        }),
     }
 }
 
@@ -230,11 +280,16 @@ impl CertificateFacts {
             until_s: tbs.validity.not_after.to_unix_duration().as_secs(),
             ..Self::default()
         };
-        let names = tbs.get::<SubjectAltName>().ok()?.map(|(_, SubjectAltName(names))| names);
+        let names = tbs
+            .get::<SubjectAltName>()
+            .ok()?
+            .map(|(_, SubjectAltName(names))| names);
         for name in names.unwrap_or_default() {
             match name {
                 GeneralName::DnsName(host) => facts.hosts.push(host.as_str().to_ascii_lowercase()),
-                GeneralName::UniformResourceIdentifier(uri) => facts.uris.push(uri.as_str().to_owned()),
+                GeneralName::UniformResourceIdentifier(uri) => {
+                    facts.uris.push(uri.as_str().to_owned())
+                }
                 GeneralName::IpAddress(bytes) => facts.hosts.extend(address(bytes.as_bytes())),
                 _ => {}
             }
@@ -244,7 +299,10 @@ impl CertificateFacts {
 
     /// First name for people: a host, a URI or the subject.
     pub fn name(&self) -> &str {
-        self.hosts.first().or(self.uris.first()).unwrap_or(&self.subject)
+        self.hosts
+            .first()
+            .or(self.uris.first())
+            .unwrap_or(&self.subject)
     }
 }
 
@@ -255,5 +313,7 @@ pub fn read_facts(file: impl AsRef<[u8]>) -> Option<CertificateFacts> {
 
 fn address(bytes: &[u8]) -> Option<String> {
     let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
-    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok().map(|address| address.to_string())
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
+        .map(|address| address.to_string())
 }

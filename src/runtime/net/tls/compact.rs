@@ -67,10 +67,22 @@ enum Progress {
 
 impl CompactTls {
     /// Makes the handshake. `early` are the bytes that were read already.
-    pub(super) async fn accept(config: Arc<ServerConfig>, socket: Stream, early: &[u8]) -> io::Result<Self> {
+    pub(super) async fn accept(
+        config: Arc<ServerConfig>,
+        socket: Stream,
+        early: &[u8],
+    ) -> io::Result<Self> {
         let connection = UnbufferedServerConnection::new(config).map_err(invalid)?;
         let (incoming, outgoing, received) = (early.to_vec(), Vec::new(), Vec::new());
-        let mut this = Self { socket, connection, incoming, outgoing, received, has_ended: false, is_closing: false };
+        let mut this = Self {
+            socket,
+            connection,
+            incoming,
+            outgoing,
+            received,
+            has_ended: false,
+            is_closing: false,
+        };
         loop {
             let progress = this.process();
             // An alert that explains a failure, too, is sent before the connection ends.
@@ -92,7 +104,8 @@ impl CompactTls {
     fn process(&mut self) -> io::Result<Progress> {
         let mut failure = None;
         loop {
-            let UnbufferedStatus { mut discard, state } = self.connection.process_tls_records(&mut self.incoming);
+            let UnbufferedStatus { mut discard, state } =
+                self.connection.process_tls_records(&mut self.incoming);
             let progress = match state {
                 // After the first error, the connection may still have an alert to send.
                 Err(error) => match failure.replace(error) {
@@ -111,7 +124,9 @@ impl CompactTls {
                     append(&mut self.outgoing, 0, |free| match data.encode(free) {
                         Ok(written) => Ok(written),
                         Err(EncodeError::InsufficientSize(size)) => Err(size.required_size),
-                        Err(EncodeError::AlreadyEncoded) => unreachable!("each record is encoded once"),
+                        Err(EncodeError::AlreadyEncoded) => {
+                            unreachable!("each record is encoded once")
+                        }
                     });
                     None
                 }
@@ -126,7 +141,11 @@ impl CompactTls {
                 Ok(ConnectionState::Closed) => Some(Progress::Closed),
                 Ok(ConnectionState::WriteTraffic(_)) => Some(Progress::Open),
                 Ok(ConnectionState::BlockedHandshake) => Some(Progress::Handshake),
-                Ok(other) => return Err(io::Error::other(format!("an unexpected state of TLS: {other:?}"))),
+                Ok(other) => {
+                    return Err(io::Error::other(format!(
+                        "an unexpected state of TLS: {other:?}"
+                    )));
+                }
             };
             self.incoming.drain(..discard);
             match (progress, failure.take()) {
@@ -182,15 +201,21 @@ impl CompactTls {
         self.with_traffic(|traffic, outgoing| {
             let overhead = (bytes.len() / RECORD_BYTES + 1) * OVERHEAD_BYTES;
             let mut exhausted = false;
-            append(outgoing, bytes.len() + overhead, |free| match traffic.encrypt(bytes, free) {
-                Ok(written) => Ok(written),
-                Err(EncryptError::InsufficientSize(size)) => Err(size.required_size),
-                Err(EncryptError::EncryptExhausted) => {
-                    exhausted = true;
-                    Ok(0)
+            append(outgoing, bytes.len() + overhead, |free| {
+                match traffic.encrypt(bytes, free) {
+                    Ok(written) => Ok(written),
+                    Err(EncryptError::InsufficientSize(size)) => Err(size.required_size),
+                    Err(EncryptError::EncryptExhausted) => {
+                        exhausted = true;
+                        Ok(0)
+                    }
                 }
             });
-            if exhausted { Err(io::Error::other("the keys of this connection are used up")) } else { Ok(()) }
+            if exhausted {
+                Err(io::Error::other("the keys of this connection are used up"))
+            } else {
+                Ok(())
+            }
         })
     }
 
@@ -206,8 +231,14 @@ impl CompactTls {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
         // Nothing has arrived since, so the state is the same.
-        match self.connection.process_tls_records(&mut self.incoming).state {
-            Ok(ConnectionState::WriteTraffic(mut traffic)) => send(&mut traffic, &mut self.outgoing),
+        match self
+            .connection
+            .process_tls_records(&mut self.incoming)
+            .state
+        {
+            Ok(ConnectionState::WriteTraffic(mut traffic)) => {
+                send(&mut traffic, &mut self.outgoing)
+            }
             _ => Err(io::ErrorKind::BrokenPipe.into()),
         }
     }
@@ -215,7 +246,11 @@ impl CompactTls {
 
 /// Appends what `write` puts into free space of at least `size` bytes. `write` returns the written
 /// bytes, or the size that it needs.
-fn append(buffer: &mut Vec<u8>, mut size: usize, mut write: impl FnMut(&mut [u8]) -> Result<usize, usize>) {
+fn append(
+    buffer: &mut Vec<u8>,
+    mut size: usize,
+    mut write: impl FnMut(&mut [u8]) -> Result<usize, usize>,
+) {
     let start = buffer.len();
     loop {
         buffer.resize(start + size, 0);
@@ -231,7 +266,11 @@ fn invalid(error: Error) -> io::Error {
 }
 
 impl AsyncRead for CompactTls {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         loop {
             if !this.received.is_empty() {
@@ -259,7 +298,11 @@ impl AsyncRead for CompactTls {
 }
 
 impl AsyncWrite for CompactTls {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buf: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         if this.outgoing.len() >= UNSENT_MAX {
             ready!(this.poll_send(cx))?;
@@ -285,10 +328,12 @@ impl AsyncWrite for CompactTls {
             this.is_closing = true;
             // A connection that is broken already needs no goodbye.
             let _ = this.with_traffic(|traffic, outgoing| {
-                append(outgoing, OVERHEAD_BYTES, |free| match traffic.queue_close_notify(free) {
-                    Ok(written) => Ok(written),
-                    Err(EncryptError::InsufficientSize(size)) => Err(size.required_size),
-                    Err(EncryptError::EncryptExhausted) => Ok(0),
+                append(outgoing, OVERHEAD_BYTES, |free| {
+                    match traffic.queue_close_notify(free) {
+                        Ok(written) => Ok(written),
+                        Err(EncryptError::InsufficientSize(size)) => Err(size.required_size),
+                        Err(EncryptError::EncryptExhausted) => Ok(0),
+                    }
                 });
                 Ok(())
             });
@@ -320,18 +365,28 @@ mod tests {
         async fn new(version: &'static rustls::SupportedProtocolVersion) -> Self {
             let files = tempfile::tempdir().unwrap();
             let authority = Authority::create(Lifetime::Unlimited);
-            let order =
-                CertificateOrder { hosts: vec!["localhost".into()], uris: Vec::new(), lifetime: Lifetime::Unlimited };
+            let order = CertificateOrder {
+                hosts: vec!["localhost".into()],
+                uris: Vec::new(),
+                lifetime: Lifetime::Unlimited,
+            };
             let issued = authority.issue(&order).unwrap();
             let path = files.path().join("server.pem");
             std::fs::write(&path, issued.certificate_pem() + &issued.key_pem()).unwrap();
             let tls = ListenerTls::load(vec![(path.clone(), path)], false).unwrap();
             let mut roots = RootCertStore::empty();
             roots.add(authority.certificate()).unwrap();
-            let versions = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[version]).unwrap();
+            let versions = ClientConfig::builder_with_provider(provider())
+                .with_protocol_versions(&[version])
+                .unwrap();
             let config = versions.with_root_certificates(roots).with_no_client_auth();
             let listener = Listener::bind("127.0.0.1:0").await.unwrap();
-            Self { tls, connector: TlsConnector::from(Arc::new(config)), listener, _files: files }
+            Self {
+                tls,
+                connector: TlsConnector::from(Arc::new(config)),
+                listener,
+                _files: files,
+            }
         }
 
         async fn connect(&self) -> (Stream, tokio_rustls::client::TlsStream<Stream>) {
@@ -342,7 +397,10 @@ mod tests {
             };
             let call = async {
                 let stream = connect(&self.listener.address().to_string()).await.unwrap();
-                self.connector.connect(ServerName::try_from("localhost").unwrap(), stream).await.unwrap()
+                self.connector
+                    .connect(ServerName::try_from("localhost").unwrap(), stream)
+                    .await
+                    .unwrap()
             };
             tokio::join!(accept, call)
         }
@@ -356,7 +414,9 @@ mod tests {
             let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
                 (tokio::io::split(server), tokio::io::split(client));
             let echo = async {
-                tokio::io::copy(&mut from_client, &mut to_client).await.unwrap();
+                tokio::io::copy(&mut from_client, &mut to_client)
+                    .await
+                    .unwrap();
                 to_client.shutdown().await.unwrap();
             };
             let sent: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_le_bytes).collect();
@@ -369,7 +429,12 @@ mod tests {
             let mut received = Vec::new();
             let receive = async { from_server.read_to_end(&mut received).await.unwrap() };
             tokio::join!(echo, send, receive);
-            assert!(received == sent, "{} of {} bytes", received.len(), sent.len());
+            assert!(
+                received == sent,
+                "{} of {} bytes",
+                received.len(),
+                sent.len()
+            );
         }
     }
 

@@ -13,11 +13,16 @@ use crate::net::decode_text;
 pub(in crate::net) struct DamagedPem;
 
 /// All certificates in the bytes of a file, in their order.
-pub(in crate::net) fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, DamagedPem> {
+pub(in crate::net) fn certificates(
+    bytes: &[u8],
+) -> Result<Vec<CertificateDer<'static>>, DamagedPem> {
     match pem(bytes) {
-        Some(pem) => CertificateDer::pem_slice_iter(pem.as_bytes()).map(|read| read.map_err(|_| DamagedPem)).collect(),
+        Some(pem) => CertificateDer::pem_slice_iter(pem.as_bytes())
+            .map(|read| read.map_err(|_| DamagedPem))
+            .collect(),
         None => {
-            let certificates = der_values(bytes).filter(|der| super::CertificateFacts::of(der).is_some());
+            let certificates =
+                der_values(bytes).filter(|der| super::CertificateFacts::of(der).is_some());
             Ok(certificates.map(|der| der.to_vec().into()).collect())
         }
     }
@@ -36,7 +41,11 @@ pub(super) fn private_key(bytes: &[u8]) -> Option<PrivateKeyDer<'static>> {
 fn pem(bytes: &[u8]) -> Option<String> {
     let text = decode_text(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned());
     let lines: Vec<&str> = text.split(['\n', '\u{feff}']).map(str::trim).collect();
-    text.contains("-----BEGIN ").then(|| lines.join("\n").replace("----------BEGIN ", "-----\n-----BEGIN "))
+    text.contains("-----BEGIN ").then(|| {
+        lines
+            .join("\n")
+            .replace("----------BEGIN ", "-----\n-----BEGIN ")
+    })
 }
 
 fn der_values(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {

@@ -45,7 +45,9 @@ pub enum OpeningByte {
 impl fmt::Debug for ListenerTls {
     /// Omits the keys.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ListenerTls").field("files", &self.files).finish_non_exhaustive()
+        f.debug_struct("ListenerTls")
+            .field("files", &self.files)
+            .finish_non_exhaustive()
     }
 }
 
@@ -56,17 +58,31 @@ impl ListenerTls {
     /// # Errors
     /// If a file can't be used, or no client could connect. An expired certificate beside a valid
     /// one, or beside plain connections, is no error.
-    pub fn load(files: Vec<(PathBuf, PathBuf)>, accepts_plain: bool) -> Result<Self, CertificateError> {
-        let certificates = files.iter().map(|(chain, key)| Certificate::read(chain, key));
+    pub fn load(
+        files: Vec<(PathBuf, PathBuf)>,
+        accepts_plain: bool,
+    ) -> Result<Self, CertificateError> {
+        let certificates = files
+            .iter()
+            .map(|(chain, key)| Certificate::read(chain, key));
         let certificates = certificates.collect::<Result<Vec<_>, _>>()?;
-        let periods = certificates.iter().zip(&files).map(|(certificate, (chain, _))| certificate.check_period(chain));
+        let periods = certificates
+            .iter()
+            .zip(&files)
+            .map(|(certificate, (chain, _))| certificate.check_period(chain));
         let mut invalid: Vec<_> = periods.filter_map(Result::err).collect();
         if !accepts_plain && !invalid.is_empty() && invalid.len() == files.len() {
             return Err(invalid.swap_remove(0));
         }
         let store = Arc::new(CertificateStore(Lock::new(certificates.into())));
         let config = Arc::new(configure(Arc::clone(&store)).expect("the settings are constant"));
-        Ok(Self { files, store, config, secrets: None, accepts_plain })
+        Ok(Self {
+            files,
+            store,
+            config,
+            secrets: None,
+            accepts_plain,
+        })
     }
 
     /// Lets clients resume their sessions at all processes with these secrets and the same
@@ -103,7 +119,12 @@ impl ListenerTls {
 
     /// Names and validity of all certificates.
     pub fn facts(&self) -> Vec<CertificateFacts> {
-        self.store.0.lock().iter().map(|certificate| certificate.facts.clone()).collect()
+        self.store
+            .0
+            .lock()
+            .iter()
+            .map(|certificate| certificate.facts.clone())
+            .collect()
     }
 
     /// Names and validity of the certificates that follow these in their chains.
@@ -115,8 +136,15 @@ impl ListenerTls {
     /// Host name or address for URLs that lead to this listener: the first one without a wildcard.
     pub fn host(&self) -> Option<String> {
         let facts = self.facts();
-        let host = facts.iter().flat_map(|facts| &facts.hosts).find(|host| !host.contains('*'))?;
-        Some(if host.contains(':') { format!("[{host}]") } else { host.clone() })
+        let host = facts
+            .iter()
+            .flat_map(|facts| &facts.hosts)
+            .find(|host| !host.contains('*'))?;
+        Some(if host.contains(':') {
+            format!("[{host}]")
+        } else {
+            host.clone()
+        })
     }
 
     /// Classifies a connection by its first byte.
@@ -133,15 +161,22 @@ impl ListenerTls {
     /// # Errors
     /// Those of the handshake.
     pub async fn accept(&self, stream: Stream, first: u8) -> io::Result<Stream> {
-        CompactTls::accept(self.config_of_handshake(), stream, &[first]).await.map(Stream::compact)
+        CompactTls::accept(self.config_of_handshake(), stream, &[first])
+            .await
+            .map(Stream::compact)
     }
 
     /// Shared tickets depend on the certificate that a handshake chooses, and rustls does not tell
     /// its ticketer that choice. So each handshake has a resolver and a ticketer of its own.
     fn config_of_handshake(&self) -> Arc<ServerConfig> {
-        let Some(secrets) = &self.secrets else { return Arc::clone(&self.config) };
+        let Some(secrets) = &self.secrets else {
+            return Arc::clone(&self.config);
+        };
         let tickets = Arc::new(SharedTickets::new(Arc::clone(secrets)));
-        let resolver = TicketBinder { store: Arc::clone(&self.store), tickets: Arc::clone(&tickets) };
+        let resolver = TicketBinder {
+            store: Arc::clone(&self.store),
+            tickets: Arc::clone(&tickets),
+        };
 
         let mut config = ServerConfig::clone(&self.config);
         config.cert_resolver = Arc::new(resolver);
@@ -175,13 +210,23 @@ impl CertificateStore {
     /// Certificate for a client, with the digest of its private key.
     fn choose(&self, hello: &ClientHello<'_>) -> Option<(Arc<CertifiedKey>, KeyDigest)> {
         let certificates = Arc::clone(&self.0.lock());
-        let usable =
-            |certificate: &&Certificate| certificate.certified.key.choose_scheme(hello.signature_schemes()).is_some();
-        let named = hello
-            .server_name()
-            .and_then(|host| certificates.iter().filter(usable).find(|certificate| certificate.covers(host)));
+        let usable = |certificate: &&Certificate| {
+            certificate
+                .certified
+                .key
+                .choose_scheme(hello.signature_schemes())
+                .is_some()
+        };
+        let named = hello.server_name().and_then(|host| {
+            certificates
+                .iter()
+                .filter(usable)
+                .find(|certificate| certificate.covers(host))
+        });
         // Without a usable one, the handshake fails with an error that names the reason.
-        let chosen = named.or_else(|| certificates.iter().find(usable)).or(certificates.first());
+        let chosen = named
+            .or_else(|| certificates.iter().find(usable))
+            .or(certificates.first());
         chosen.map(|certificate| (Arc::clone(&certificate.certified), certificate.key_digest))
     }
 }

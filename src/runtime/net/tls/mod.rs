@@ -40,12 +40,18 @@ pub const TLS_RECORD: u8 = 0x16;
 
 /// Cryptography of listeners, and of streams between processes.
 pub(super) fn provider() -> Arc<CryptoProvider> {
-    #[expect(deprecated, reason = "the provider that is advised takes minutes to build")]
+    #[expect(
+        deprecated,
+        reason = "the provider that is advised takes minutes to build"
+    )]
     let provider = rustls::crypto::ring::default_provider();
     // rustls prefers P-384 to these two wherever it is offered, and a handshake takes several times
     // as long with it. Every TLS client supports one of these.
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
-    Arc::new(CryptoProvider { kx_groups, ..provider })
+    Arc::new(CryptoProvider {
+        kx_groups,
+        ..provider
+    })
 }
 
 /// Cryptography of connections to other servers, some of which have only P-384.

@@ -24,7 +24,12 @@ struct OpenStream {
 
 impl OpenStreams {
     /// Adds a stream that this version of the credentials has accepted.
-    pub(super) fn add(&mut self, peer: PeerName, chain: &[CertificateDer<'static>], version: u64) -> Arc<Cutoff> {
+    pub(super) fn add(
+        &mut self,
+        peer: PeerName,
+        chain: &[CertificateDer<'static>],
+        version: u64,
+    ) -> Arc<Cutoff> {
         if self.0.len() == self.0.capacity() {
             self.0.retain(|stream| stream.cutoff.strong_count() > 0);
             // The next search is as many streams away as are open.
@@ -51,7 +56,9 @@ impl OpenStreams {
     ) -> Vec<PeerName> {
         let mut closed = Vec::new();
         self.0.retain_mut(|stream| {
-            let Some(cutoff) = stream.cutoff.upgrade() else { return false };
+            let Some(cutoff) = stream.cutoff.upgrade() else {
+                return false;
+            };
             if stream.trusted_by == version || is_trusted(&stream.chain, stream.opened) {
                 (stream.trusted_by, stream.is_suspect) = (version, false);
             } else if std::mem::replace(&mut stream.is_suspect, true) {

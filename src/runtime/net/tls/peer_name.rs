@@ -48,17 +48,27 @@ impl fmt::Display for PeerName {
 impl PeerName {
     /// Name of directory node `id`.
     pub fn node(id: u64) -> Self {
-        Self { role: PeerRole::Node, id: id.to_string() }
+        Self {
+            role: PeerRole::Node,
+            id: id.to_string(),
+        }
     }
 
     /// Name of gateway `id`.
     pub fn gateway(id: impl Into<String>) -> Self {
-        Self { role: PeerRole::Gateway, id: id.into() }
+        Self {
+            role: PeerRole::Gateway,
+            id: id.into(),
+        }
     }
 
     /// URI for a certificate.
     pub fn uri(&self) -> String {
-        format!("{DOMAIN}/{}/{}", self.role.word(), utf8_percent_encode(&self.id, RESERVED))
+        format!(
+            "{DOMAIN}/{}/{}",
+            self.role.word(),
+            utf8_percent_encode(&self.id, RESERVED)
+        )
     }
 
     /// Reads the URI of a certificate; `None` if it names no process.
@@ -81,8 +91,17 @@ mod tests {
 
     #[test]
     fn a_name_survives_its_uri() {
-        for name in [PeerName::node(2), PeerName::gateway("gw-1"), PeerName::gateway("büro/1 %")] {
-            assert_eq!(PeerName::of_uri(&name.uri()).as_ref(), Some(&name), "{}", name.uri());
+        for name in [
+            PeerName::node(2),
+            PeerName::gateway("gw-1"),
+            PeerName::gateway("büro/1 %"),
+        ] {
+            assert_eq!(
+                PeerName::of_uri(&name.uri()).as_ref(),
+                Some(&name),
+                "{}",
+                name.uri()
+            );
         }
         assert_eq!(PeerName::node(2).uri(), "spiffe://switchboard/node/2");
         assert_eq!(PeerName::gateway("gw-1").to_string(), "gateway gw-1");
@@ -91,10 +110,17 @@ mod tests {
     #[test]
     fn an_id_of_another_trust_domain_names_a_process_by_the_end_of_its_path() {
         let of = |uri| PeerName::of_uri(uri).map(|name| name.to_string());
-        assert_eq!(of("spiffe://example.org/prod/chat/gateway/gw-1").as_deref(), Some("gateway gw-1"));
-        for no_name in
-            ["", "spiffe://example.org", "spiffe://example.org/node", "spiffe://x/ns/a/sa/b", "https://x/node/1"]
-        {
+        assert_eq!(
+            of("spiffe://example.org/prod/chat/gateway/gw-1").as_deref(),
+            Some("gateway gw-1")
+        );
+        for no_name in [
+            "",
+            "spiffe://example.org",
+            "spiffe://example.org/node",
+            "spiffe://x/ns/a/sa/b",
+            "https://x/node/1",
+        ] {
             assert_eq!(of(no_name), None, "{no_name}");
         }
         assert_eq!(of("spiffe://x/node/"), None);

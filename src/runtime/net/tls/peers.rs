@@ -108,7 +108,9 @@ struct Configs {
 impl fmt::Debug for PeerTls {
     /// Omits keys and secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PeerTls").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("PeerTls")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -118,9 +120,19 @@ impl PeerTls {
     ///
     /// # Errors
     /// If a file can't be used, or other processes would refuse the certificate.
-    pub fn load(credentials: PeerCredentials, name: PeerName, accepts_plain: bool) -> Result<Self, PeerTlsError> {
+    pub fn load(
+        credentials: PeerCredentials,
+        name: PeerName,
+        accepts_plain: bool,
+    ) -> Result<Self, PeerTlsError> {
         let configs = Lock::new(Arc::new(configure(&credentials, &name)?));
-        Ok(Self { name, credentials, accepts_plain, configs, streams: Lock::default() })
+        Ok(Self {
+            name,
+            credentials,
+            accepts_plain,
+            configs,
+            streams: Lock::default(),
+        })
     }
 
     /// Reads the credentials again, also the files of a shared secret. Returns whether they have
@@ -137,7 +149,10 @@ impl PeerTls {
         if configs.sources == fresh.sources {
             return Ok(false);
         }
-        *configs = Arc::new(Configs { version: configs.version + 1, ..fresh });
+        *configs = Arc::new(Configs {
+            version: configs.version + 1,
+            ..fresh
+        });
         Ok(true)
     }
 
@@ -169,13 +184,21 @@ impl PeerTls {
 
     /// Names and validity of the certificates that follow that of [`Self::facts`] in its chain.
     pub fn issuers(&self) -> Vec<CertificateFacts> {
-        self.issued().map(|configs| configs.own.issuers()).unwrap_or_default()
+        self.issued()
+            .map(|configs| configs.own.issuers())
+            .unwrap_or_default()
     }
 
     /// Names and validity of the operator's authorities.
     pub fn authorities(&self) -> Vec<CertificateFacts> {
-        let Some(configs) = self.issued() else { return Vec::new() };
-        configs.authorities.iter().filter_map(|der| CertificateFacts::of(der)).collect()
+        let Some(configs) = self.issued() else {
+            return Vec::new();
+        };
+        configs
+            .authorities
+            .iter()
+            .filter_map(|der| CertificateFacts::of(der))
+            .collect()
     }
 
     /// Shared secrets, if the certificates are made from these.
@@ -188,7 +211,9 @@ impl PeerTls {
 
     /// Current configuration, if it comes from the operator's files.
     fn issued(&self) -> Option<Arc<Configs>> {
-        self.secrets().is_none().then(|| Arc::clone(&self.configs.lock()))
+        self.secrets()
+            .is_none()
+            .then(|| Arc::clone(&self.configs.lock()))
     }
 
     /// Encrypts a new connection to another process, and returns its name.
@@ -198,7 +223,11 @@ impl PeerTls {
     /// the connection.
     pub async fn connect(&self, stream: Stream) -> io::Result<(Stream, PeerName)> {
         let configs = Arc::clone(&self.configs.lock());
-        let tls = configs.connector.connect(no_host(), stream).await.map_err(explain)?;
+        let tls = configs
+            .connector
+            .connect(no_host(), stream)
+            .await
+            .map_err(explain)?;
         self.opened(tls.into(), configs.version)
     }
 
@@ -211,7 +240,9 @@ impl PeerTls {
         let configs = Arc::clone(&self.configs.lock());
         let mut unread = early;
         let accepting = configs.acceptor.accept_with(stream, |connection| {
-            while !unread.is_empty() && connection.read_tls(&mut unread).is_ok_and(|read| read > 0) {}
+            while !unread.is_empty() && connection.read_tls(&mut unread).is_ok_and(|read| read > 0)
+            {
+            }
         });
         self.opened(accepting.await.map_err(explain)?.into(), configs.version)
     }
@@ -225,7 +256,10 @@ impl PeerTls {
 }
 
 fn name_of(chain: &[CertificateDer<'_>]) -> Option<PeerName> {
-    CertificateFacts::of(chain.first()?)?.uris.iter().find_map(|uri| PeerName::of_uri(uri))
+    CertificateFacts::of(chain.first()?)?
+        .uris
+        .iter()
+        .find_map(|uri| PeerName::of_uri(uri))
 }
 
 fn nameless() -> io::Error {
@@ -239,27 +273,57 @@ fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, 
             let mut keys = secrets.keys(PURPOSE);
             keys.extend(secrets.key_of_comment(PURPOSE));
             let authorities: Vec<Authority> = keys.iter().map(Authority::derived).collect();
-            let order = CertificateOrder { hosts: Vec::new(), uris: vec![name.uri()], lifetime: Lifetime::Unlimited };
-            let issued = authorities[0].issue(&order).expect("the URI of a process has only ASCII characters");
-            let own = Certificate::of(vec![issued.certificate()], issued.key()).expect("it was just issued");
+            let order = CertificateOrder {
+                hosts: Vec::new(),
+                uris: vec![name.uri()],
+                lifetime: Lifetime::Unlimited,
+            };
+            let issued = authorities[0]
+                .issue(&order)
+                .expect("the URI of a process has only ASCII characters");
+            let own = Certificate::of(vec![issued.certificate()], issued.key())
+                .expect("it was just issued");
             let authorities = authorities.iter().map(Authority::certificate).collect();
-            (authorities, own, keys.iter().map(|key| key.to_vec()).collect())
+            (
+                authorities,
+                own,
+                keys.iter().map(|key| key.to_vec()).collect(),
+            )
         }
-        PeerCredentials::Files { authorities, certificate, key } => {
+        PeerCredentials::Files {
+            authorities,
+            certificate,
+            key,
+        } => {
             let own = Certificate::read(certificate, key)?;
             check_name(&own, name, certificate)?;
             let authorities = chain(authorities)?;
-            let sources = authorities.iter().chain(&own.certified.cert).map(|der| der.to_vec()).collect();
+            let sources = authorities
+                .iter()
+                .chain(&own.certified.cert)
+                .map(|der| der.to_vec())
+                .collect();
             (authorities, own, sources)
         }
     };
-    let refused = |why: Error| PeerTlsError::Authorities { path: credentials.authorities(), why: why.to_string() };
+    let refused = |why: Error| PeerTlsError::Authorities {
+        path: credentials.authorities(),
+        why: why.to_string(),
+    };
     let trust = Trust::new(&authorities).map_err(refused)?;
     if let PeerCredentials::Files { certificate, .. } = credentials {
         check_trust(&own, &trust, certificate)?;
     }
     let (connector, acceptor) = tls(&trust, &own).map_err(refused)?;
-    Ok(Configs { connector, acceptor, trust, version: 0, sources, own, authorities })
+    Ok(Configs {
+        connector,
+        acceptor,
+        trust,
+        version: 0,
+        sources,
+        own,
+        authorities,
+    })
 }
 
 impl PeerCredentials {
@@ -273,26 +337,49 @@ impl PeerCredentials {
 
 /// Refuses the certificate of another process, which would be refused by all others.
 fn check_name(own: &Certificate, wanted: &PeerName, path: &Path) -> Result<(), PeerTlsError> {
-    let names: Vec<PeerName> = own.facts.uris.iter().filter_map(|uri| PeerName::of_uri(uri)).collect();
+    let names: Vec<PeerName> = own
+        .facts
+        .uris
+        .iter()
+        .filter_map(|uri| PeerName::of_uri(uri))
+        .collect();
     if names.first() == Some(wanted) {
         return Ok(());
     }
-    let found = names.first().map_or_else(|| String::from("no process"), ToString::to_string);
-    Err(PeerTlsError::OtherName { path: path.to_owned(), found, wanted: wanted.clone() })
+    let found = names
+        .first()
+        .map_or_else(|| String::from("no process"), ToString::to_string);
+    Err(PeerTlsError::OtherName {
+        path: path.to_owned(),
+        found,
+        wanted: wanted.clone(),
+    })
 }
 
 /// Checks the own certificate as other processes do, for both directions of a stream.
 fn check_trust(own: &Certificate, trust: &Trust, path: &Path) -> Result<(), PeerTlsError> {
-    let refused = |why: String| PeerTlsError::Untrusted { path: path.to_owned(), why };
-    let [as_server, as_client] = trust.check(&own.certified.cert, own.check_period(path)?).map(Result::err);
-    let Some((error, usage)) = as_server.zip(Some("serverAuth")).or(as_client.zip(Some("clientAuth"))) else {
+    let refused = |why: String| PeerTlsError::Untrusted {
+        path: path.to_owned(),
+        why,
+    };
+    let [as_server, as_client] = trust
+        .check(&own.certified.cert, own.check_period(path)?)
+        .map(Result::err);
+    let Some((error, usage)) = as_server
+        .zip(Some("serverAuth"))
+        .or(as_client.zip(Some("clientAuth")))
+    else {
         return Ok(());
     };
     Err(refused(match error {
         Error::InvalidCertificate(Untrusted::UnknownIssuer | Untrusted::BadSignature) => {
-            String::from("no authority of --peer-ca-file has issued it, or its file lacks an intermediate certificate")
+            String::from(
+                "no authority of --peer-ca-file has issued it, or its file lacks an intermediate certificate",
+            )
         }
-        Error::InvalidCertificate(Untrusted::InvalidPurpose | Untrusted::InvalidPurposeContext { .. }) => {
+        Error::InvalidCertificate(
+            Untrusted::InvalidPurpose | Untrusted::InvalidPurposeContext { .. },
+        ) => {
             format!("it lacks the extended key usage {usage}")
         }
         Error::InvalidCertificate(Untrusted::Expired | Untrusted::ExpiredContext { .. }) => {
@@ -303,7 +390,11 @@ fn check_trust(own: &Certificate, trust: &Trust, path: &Path) -> Result<(), Peer
 }
 
 fn tls(trust: &Trust, own: &Certificate) -> Result<(TlsConnector, TlsAcceptor), Error> {
-    let (provider, verifier, callers) = (provider(), Arc::clone(&trust.servers), Arc::clone(&trust.callers));
+    let (provider, verifier, callers) = (
+        provider(),
+        Arc::clone(&trust.servers),
+        Arc::clone(&trust.callers),
+    );
     let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
     let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
@@ -318,28 +409,36 @@ fn tls(trust: &Trust, own: &Certificate) -> Result<(TlsConnector, TlsAcceptor), 
         .with_client_cert_verifier(callers)
         .with_cert_resolver(resolver);
     server.send_tls13_tickets = 0;
-    Ok((TlsConnector::from(Arc::new(client)), TlsAcceptor::from(Arc::new(server))))
+    Ok((
+        TlsConnector::from(Arc::new(client)),
+        TlsAcceptor::from(Arc::new(server)),
+    ))
 }
 
 /// Error that helps an operator to find the wrong setting.
 fn explain(error: io::Error) -> io::Error {
     let refused = |why: String| io::Error::new(io::ErrorKind::PermissionDenied, why);
-    match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+    match error
+        .get_ref()
+        .and_then(|inner| inner.downcast_ref::<Error>())
+    {
         Some(Error::InvalidCertificate(why)) => refused(match why {
             Untrusted::UnknownIssuer | Untrusted::BadSignature => String::from(
                 "its certificate comes from another cluster secret or authority: give all processes the same \
                  --cluster-secret-file, or the same --peer-ca-file",
             ),
-            Untrusted::Expired | Untrusted::ExpiredContext { .. } => String::from("its certificate has expired"),
-            Untrusted::NotValidYet | Untrusted::NotValidYetContext { .. } => {
-                String::from("its certificate is not valid yet, or the clock of this machine is wrong")
+            Untrusted::Expired | Untrusted::ExpiredContext { .. } => {
+                String::from("its certificate has expired")
             }
+            Untrusted::NotValidYet | Untrusted::NotValidYetContext { .. } => String::from(
+                "its certificate is not valid yet, or the clock of this machine is wrong",
+            ),
             other => format!("its certificate is not accepted: {other}"),
         }),
         Some(Error::NoCertificatesPresented) => refused(String::from("it showed no certificate")),
-        Some(Error::AlertReceived(alert)) => {
-            refused(format!("it does not accept the certificate of this process ({alert:?})"))
-        }
+        Some(Error::AlertReceived(alert)) => refused(format!(
+            "it does not accept the certificate of this process ({alert:?})"
+        )),
         Some(other) => refused(format!("the TLS handshake failed: {other}")),
         None => error,
     }
@@ -352,7 +451,10 @@ mod tests {
     use super::*;
     use crate::net::{Listener, connect};
 
-    const SECRETS: [&str; 2] = ["first 0123456789abcdef0123456789abcdef", "second 0123456789abcdef0123456789abcdef"];
+    const SECRETS: [&str; 2] = [
+        "first 0123456789abcdef0123456789abcdef",
+        "second 0123456789abcdef0123456789abcdef",
+    ];
 
     struct Process {
         tls: PeerTls,
@@ -365,7 +467,10 @@ mod tests {
             std::fs::write(file.path(), secret).unwrap();
             let secrets = ClusterSecrets::read(&[file.path().to_owned()]).unwrap();
             let credentials = PeerCredentials::Secret(Arc::new(secrets));
-            Self { tls: PeerTls::load(credentials, name, false).unwrap(), secret: file }
+            Self {
+                tls: PeerTls::load(credentials, name, false).unwrap(),
+                secret: file,
+            }
         }
 
         fn replace_secret(&self, secret: &str) {
@@ -405,7 +510,10 @@ mod tests {
     async fn processes_with_one_secret_learn_the_names_of_each_other() {
         let node = Process::new(PeerName::node(2), SECRETS[0]);
         let gateway = Process::new(PeerName::gateway("gw-1"), SECRETS[0]);
-        assert_eq!(meet(&gateway.tls, &node.tls).await, Ok((PeerName::gateway("gw-1"), PeerName::node(2))));
+        assert_eq!(
+            meet(&gateway.tls, &node.tls).await,
+            Ok((PeerName::gateway("gw-1"), PeerName::node(2)))
+        );
         let stranger = Process::new(PeerName::gateway("gw-2"), SECRETS[1]);
         let refused = meet(&stranger.tls, &node.tls).await.unwrap_err();
         assert!(refused.contains("--cluster-secret-file"), "{refused}");
@@ -441,12 +549,18 @@ mod tests {
         node.replace_secret(&SECRETS.join("\n"));
         let honest = Process::new(PeerName::node(3), &[SECRETS[1], SECRETS[0]].join("\n"));
         let (mut trusted, mut caller) = open(&honest.tls).await;
-        assert_eq!([node.tls.close_untrusted(), node.tls.close_untrusted()], [[], []]);
+        assert_eq!(
+            [node.tls.close_untrusted(), node.tls.close_untrusted()],
+            [[], []]
+        );
 
         node.replace_secret(SECRETS[1]);
         assert_eq!(node.tls.close_untrusted(), []);
         assert_eq!(node.tls.close_untrusted(), [PeerName::node(2)]);
-        assert_eq!(reader.await.unwrap().unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
+        assert_eq!(
+            reader.await.unwrap().unwrap_err().kind(),
+            io::ErrorKind::ConnectionAborted
+        );
         assert!(write.write_all(b"news").await.is_err());
         caller.write_u8(7).await.unwrap();
         caller.flush().await.unwrap();
@@ -464,16 +578,32 @@ mod tests {
         let authority = Authority::create(Lifetime::Unlimited);
         let authorities = file("ca.pem", authority.certificate_pem());
         let credentials = |uri: String| {
-            let order = CertificateOrder { hosts: Vec::new(), uris: vec![uri], lifetime: Lifetime::Unlimited };
+            let order = CertificateOrder {
+                hosts: Vec::new(),
+                uris: vec![uri],
+                lifetime: Lifetime::Unlimited,
+            };
             let issued = authority.issue(&order).unwrap();
-            let (certificate, key) = (file("own.pem", issued.certificate_pem()), file("own.key", issued.key_pem()));
-            PeerCredentials::Files { authorities: authorities.clone(), certificate, key }
+            let (certificate, key) = (
+                file("own.pem", issued.certificate_pem()),
+                file("own.key", issued.key_pem()),
+            );
+            PeerCredentials::Files {
+                authorities: authorities.clone(),
+                certificate,
+                key,
+            }
         };
         let (node, gateway) = (PeerName::node(1), PeerName::gateway("gw-1"));
         let a = PeerTls::load(credentials(node.uri()), node.clone(), false).unwrap();
         let b = PeerTls::load(credentials(gateway.uri()), gateway.clone(), false).unwrap();
         assert_eq!(meet(&b, &a).await, Ok((gateway.clone(), node.clone())));
-        let refused = PeerTls::load(credentials(gateway.uri()), node, false).unwrap_err().to_string();
-        assert!(refused.contains("gateway gw-1") && refused.contains("spiffe://switchboard/node/1"), "{refused}");
+        let refused = PeerTls::load(credentials(gateway.uri()), node, false)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refused.contains("gateway gw-1") && refused.contains("spiffe://switchboard/node/1"),
+            "{refused}"
+        );
     }
 }

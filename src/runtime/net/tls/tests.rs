@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, SanType,
-    date_time_ymd,
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa,
+    KeyPair, SanType, date_time_ymd,
 };
 
 use super::{Certificate, ListenerTls, PeerCredentials, PeerName, PeerTls};
@@ -27,13 +27,20 @@ impl Pki {
             params
         };
         let root = Issuer::self_signed(authority("root"), KeyPair::generate().unwrap()).unwrap();
-        let middle = Issuer::signed_by(authority("middle"), KeyPair::generate().unwrap(), &root).unwrap();
-        Self { root, middle, folder: tempfile::tempdir().unwrap() }
+        let middle =
+            Issuer::signed_by(authority("middle"), KeyPair::generate().unwrap(), &root).unwrap();
+        Self {
+            root,
+            middle,
+            folder: tempfile::tempdir().unwrap(),
+        }
     }
 
     fn issue(&self, change: impl FnOnce(&mut CertificateParams)) -> (rcgen::Certificate, KeyPair) {
         let mut params = CertificateParams::new([String::from("chat.example.com")]).unwrap();
-        params.subject_alt_names.push(SanType::URI(PeerName::node(1).uri().try_into().unwrap()));
+        params
+            .subject_alt_names
+            .push(SanType::URI(PeerName::node(1).uri().try_into().unwrap()));
         change(&mut params);
         let key = KeyPair::generate().unwrap();
         (params.signed_by(&key, &self.middle).unwrap(), key)
@@ -48,7 +55,10 @@ impl Pki {
     /// Writes a new chain and its key to one file.
     fn bundle(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> PathBuf {
         let (own, key) = self.issue(change);
-        self.file(name, [own.pem(), self.middle.pem(), key.serialize_pem()].concat())
+        self.file(
+            name,
+            [own.pem(), self.middle.pem(), key.serialize_pem()].concat(),
+        )
     }
 }
 
@@ -60,44 +70,105 @@ fn expired(params: &mut CertificateParams) {
 fn a_chain_is_the_same_in_every_order_and_encoding() {
     let pki = Pki::new();
     let (own, key) = pki.issue(|_| {});
-    let expected = [own.der().clone(), pki.middle.der().clone(), pki.root.der().clone()];
+    let expected = [
+        own.der().clone(),
+        pki.middle.der().clone(),
+        pki.root.der().clone(),
+    ];
     let pems = [own.pem(), pki.middle.pem(), pki.root.pem()];
-    let utf16 = |text: &String| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let utf16 = |text: &String| {
+        format!("\u{feff}{text}")
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect::<Vec<_>>()
+    };
     for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [0, 2, 1]] {
         let texts = order.map(|at| &pems[at]);
         for (form, bytes) in [
-            ("no final newlines", texts.map(|pem| pem.trim_end()).concat().into_bytes()),
-            ("byte-order marks", texts.map(|pem| format!("\u{feff}{}", pem.trim_end())).concat().into_bytes()),
-            ("CRLF and indentation", texts.map(|pem| pem.replace('\n', "\r\n  ")).concat().into_bytes()),
+            (
+                "no final newlines",
+                texts.map(|pem| pem.trim_end()).concat().into_bytes(),
+            ),
+            (
+                "byte-order marks",
+                texts
+                    .map(|pem| format!("\u{feff}{}", pem.trim_end()))
+                    .concat()
+                    .into_bytes(),
+            ),
+            (
+                "CRLF and indentation",
+                texts
+                    .map(|pem| pem.replace('\n', "\r\n  "))
+                    .concat()
+                    .into_bytes(),
+            ),
             ("UTF-16", texts.map(utf16).concat()),
             ("DER", order.map(|at| expected[at].to_vec()).concat()),
         ] {
             for key in [key.serialize_der(), key.serialize_pem().into_bytes()] {
                 let read = Certificate::read(&pki.file("chain", &bytes), &pki.file("key", key));
-                assert_eq!(read.expect(form).certified.cert, expected, "{form} in the order {order:?}");
+                assert_eq!(
+                    read.expect(form).certified.cert,
+                    expected,
+                    "{form} in the order {order:?}"
+                );
             }
         }
     }
     let refused = |chain: &str, key: &KeyPair| {
-        Certificate::read(&pki.file("chain", chain), &pki.file("key", key.serialize_pem())).unwrap_err().to_string()
+        Certificate::read(
+            &pki.file("chain", chain),
+            &pki.file("key", key.serialize_pem()),
+        )
+        .unwrap_err()
+        .to_string()
     };
-    assert!(refused(&pems[0], &KeyPair::generate().unwrap()).ends_with("the key belongs to another certificate"));
-    assert!(refused(&format!("{}{}", pems[0], &pems[1][..200]), &key).ends_with("cut off or damaged"));
+    assert!(
+        refused(&pems[0], &KeyPair::generate().unwrap())
+            .ends_with("the key belongs to another certificate")
+    );
+    assert!(
+        refused(&format!("{}{}", pems[0], &pems[1][..200]), &key).ends_with("cut off or damaged")
+    );
 }
 
 #[test]
 fn a_listener_keeps_a_valid_certificate_in_place_of_an_expired_one() {
     let pki = Pki::new();
-    let load =
-        |paths: &[&PathBuf]| ListenerTls::load(paths.iter().map(|it| ((*it).clone(), (*it).clone())).collect(), false);
+    let load = |paths: &[&PathBuf]| {
+        ListenerTls::load(
+            paths
+                .iter()
+                .map(|it| ((*it).clone(), (*it).clone()))
+                .collect(),
+            false,
+        )
+    };
     let (first, second) = (pki.bundle("first", |_| {}), pki.bundle("second", |_| {}));
     let listener = load(&[&first, &second]).unwrap();
     let before = listener.facts();
     pki.bundle("first", expired);
-    pki.bundle("second", |params| params.not_after = date_time_ymd(3000, 1, 1));
-    assert!(listener.reload().unwrap_err().to_string().contains("has expired at 2001-01-01"));
-    assert!(listener.facts()[0] == before[0] && listener.facts()[1] != before[1], "only the valid one is new");
-    assert!(load(&[&first]).unwrap_err().to_string().contains("has expired"));
+    pki.bundle("second", |params| {
+        params.not_after = date_time_ymd(3000, 1, 1)
+    });
+    assert!(
+        listener
+            .reload()
+            .unwrap_err()
+            .to_string()
+            .contains("has expired at 2001-01-01")
+    );
+    assert!(
+        listener.facts()[0] == before[0] && listener.facts()[1] != before[1],
+        "only the valid one is new"
+    );
+    assert!(
+        load(&[&first])
+            .unwrap_err()
+            .to_string()
+            .contains("has expired")
+    );
     load(&[&first, &second]).expect("the other name still works");
     ListenerTls::load(vec![(first.clone(), first)], true).expect("plain connections still work");
 }
@@ -108,24 +179,44 @@ fn a_process_refuses_its_own_certificate_if_others_would() {
     let (authorities, own) = (pki.file("ca", pki.root.pem()), pki.bundle("own", |_| {}));
     let load = || {
         let (authorities, certificate, key) = (authorities.clone(), own.clone(), own.clone());
-        PeerTls::load(PeerCredentials::Files { authorities, certificate, key }, PeerName::node(1), false)
+        PeerTls::load(
+            PeerCredentials::Files {
+                authorities,
+                certificate,
+                key,
+            },
+            PeerName::node(1),
+            false,
+        )
     };
     let running = load().unwrap();
     let before = running.facts();
     let is_refused = |why: &str| {
-        for error in [load().unwrap_err().to_string(), running.reload().unwrap_err().to_string()] {
+        for error in [
+            load().unwrap_err().to_string(),
+            running.reload().unwrap_err().to_string(),
+        ] {
             assert!(error.contains(why), "{error}");
         }
         assert_eq!(running.facts(), before);
     };
     pki.bundle("own", expired);
     is_refused("has expired");
-    pki.bundle("own", |params| params.not_before = date_time_ymd(3000, 1, 1));
+    pki.bundle("own", |params| {
+        params.not_before = date_time_ymd(3000, 1, 1)
+    });
     is_refused("is not valid before 3000-01-01");
-    pki.bundle("own", |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
+    pki.bundle("own", |params| {
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
+    });
     is_refused("lacks the extended key usage clientAuth");
-    pki.bundle("own", |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]);
+    pki.bundle("own", |params| {
+        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth]
+    });
     is_refused("lacks the extended key usage serverAuth");
-    pki.file("own", std::fs::read(Pki::new().bundle("own", |_| {})).unwrap());
+    pki.file(
+        "own",
+        std::fs::read(Pki::new().bundle("own", |_| {})).unwrap(),
+    );
     is_refused("no authority of --peer-ca-file has issued it");
 }

@@ -34,7 +34,10 @@ pub(super) struct SharedTickets {
 
 impl SharedTickets {
     pub(super) fn new(secrets: Arc<ClusterSecrets>) -> Self {
-        Self { secrets, certificate_key: Lock::default() }
+        Self {
+            secrets,
+            certificate_key: Lock::default(),
+        }
     }
 
     /// Binds the tickets to the private key of a certificate.
@@ -46,17 +49,31 @@ impl SharedTickets {
     fn keys(&self, period: u32) -> impl Iterator<Item = LessSafeKey> {
         let certificate_key = *self.certificate_key.lock();
         let cipher = move |of_secret: DerivedKey| {
-            let key = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &of_secret), certificate_key?.bytes());
-            UnboundKey::new(&aead::CHACHA20_POLY1305, key.as_ref()).map(LessSafeKey::new).ok()
+            let key = hmac::sign(
+                &hmac::Key::new(hmac::HMAC_SHA256, &of_secret),
+                certificate_key?.bytes(),
+            );
+            UnboundKey::new(&aead::CHACHA20_POLY1305, key.as_ref())
+                .map(LessSafeKey::new)
+                .ok()
         };
 
-        self.secrets.keys(&format!("TLS tickets of period {period}")).into_iter().filter_map(cipher)
+        self.secrets
+            .keys(&format!("TLS tickets of period {period}"))
+            .into_iter()
+            .filter_map(cipher)
     }
 
     fn seal(&self, session: &[u8], period: u32) -> Option<Vec<u8>> {
-        let (nonce, mut sealed): ([u8; NONCE_LEN], _) = (*random::secret().first_chunk()?, session.to_vec());
+        let (nonce, mut sealed): ([u8; NONCE_LEN], _) =
+            (*random::secret().first_chunk()?, session.to_vec());
         let key = self.keys(period).next()?;
-        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut sealed).ok()?;
+        key.seal_in_place_append_tag(
+            Nonce::assume_unique_for_key(nonce),
+            Aad::empty(),
+            &mut sealed,
+        )
+        .ok()?;
         Some([&period.to_be_bytes()[..], &nonce, &sealed].concat())
     }
 
@@ -68,7 +85,15 @@ impl SharedTickets {
         let period = Some(u32::from_be_bytes(*period)).filter(|period| valid.contains(period))?;
         self.keys(period).find_map(|key| {
             let mut bytes = sealed.to_vec();
-            Some(key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::empty(), &mut bytes).ok()?.to_vec())
+            Some(
+                key.open_in_place(
+                    Nonce::assume_unique_for_key(*nonce),
+                    Aad::empty(),
+                    &mut bytes,
+                )
+                .ok()?
+                .to_vec(),
+            )
         })
     }
 }
@@ -101,9 +126,14 @@ mod tests {
 
     fn tickets(secrets: &[char]) -> SharedTickets {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let lines: Vec<_> = secrets.iter().map(|letter| letter.to_string().repeat(32)).collect();
+        let lines: Vec<_> = secrets
+            .iter()
+            .map(|letter| letter.to_string().repeat(32))
+            .collect();
         std::fs::write(&file, lines.join("\n")).unwrap();
-        let tickets = SharedTickets::new(Arc::new(ClusterSecrets::read(&[file.path().into()]).unwrap()));
+        let tickets = SharedTickets::new(Arc::new(
+            ClusterSecrets::read(&[file.path().into()]).unwrap(),
+        ));
         tickets.bind(KeyDigest::of(b"key"));
         tickets
     }
@@ -120,9 +150,19 @@ mod tests {
     #[test]
     fn a_ticket_opens_for_a_day_wherever_its_secret_is_accepted() {
         let ticket = tickets(&['a']).seal(b"session", 1000).unwrap();
-        let opens = |secrets: &[char], now| tickets(secrets).open(&ticket, now).is_some_and(|of| of == b"session");
-        assert_eq!([998, 999, 1000, 1024, 1025].map(|now| opens(&['a'], now)), [false, true, true, true, false]);
-        assert_eq!([opens(&['b', 'a'], 1000), opens(&['b'], 1000)], [true, false]);
+        let opens = |secrets: &[char], now| {
+            tickets(secrets)
+                .open(&ticket, now)
+                .is_some_and(|of| of == b"session")
+        };
+        assert_eq!(
+            [998, 999, 1000, 1024, 1025].map(|now| opens(&['a'], now)),
+            [false, true, true, true, false]
+        );
+        assert_eq!(
+            [opens(&['b', 'a'], 1000), opens(&['b'], 1000)],
+            [true, false]
+        );
     }
 
     #[test]
@@ -132,7 +172,13 @@ mod tests {
         for place in 0..ticket.len() {
             let mut changed = ticket.clone();
             changed[place] ^= 1;
-            assert_eq!((tickets.open(&changed, 1001), tickets.open(&ticket[..place], 1000)), (None, None));
+            assert_eq!(
+                (
+                    tickets.open(&changed, 1001),
+                    tickets.open(&ticket[..place], 1000)
+                ),
+                (None, None)
+            );
         }
     }
 }

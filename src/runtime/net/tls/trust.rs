@@ -29,14 +29,26 @@ impl Trust {
             .clear_root_hint_subjects()
             .build()
             .map_err(|error| Error::General(error.to_string()))?;
-        Ok(Self { servers: ServerVerifier::new(roots, ServerRule::AnyHost), callers })
+        Ok(Self {
+            servers: ServerVerifier::new(roots, ServerRule::AnyHost),
+            callers,
+        })
     }
 
     /// Verdicts on a chain at a time: as that of a server, and as that of a caller.
-    pub(super) fn check(&self, chain: &[CertificateDer<'static>], at: UnixTime) -> [Result<(), Error>; 2] {
+    pub(super) fn check(
+        &self,
+        chain: &[CertificateDer<'static>],
+        at: UnixTime,
+    ) -> [Result<(), Error>; 2] {
         let (first, rest) = chain.split_first().expect("a chain has a certificate");
-        let as_server = self.servers.verify_server_cert(first, rest, &no_host(), &[], at);
-        [as_server.map(drop), self.callers.verify_client_cert(first, rest, at).map(drop)]
+        let as_server = self
+            .servers
+            .verify_server_cert(first, rest, &no_host(), &[], at);
+        [
+            as_server.map(drop),
+            self.callers.verify_client_cert(first, rest, at).map(drop),
+        ]
     }
 }
 

@@ -36,16 +36,35 @@ pub(in crate::net) struct ServerVerifier {
 
 impl ServerVerifier {
     pub(in crate::net) fn new(roots: Arc<RootCertStore>, rule: ServerRule) -> Arc<Self> {
-        Arc::new(Self { roots, rule, algorithms: provider().signature_verification_algorithms })
+        Arc::new(Self {
+            roots,
+            rule,
+            algorithms: provider().signature_verification_algorithms,
+        })
     }
 }
 
 /// Checks period and names of a trusted certificate. Without alternative names, its common name
 /// counts.
-fn check_trusted(facts: CertificateFacts, server: &ServerName<'_>, now: UnixTime) -> Result<(), CertificateError> {
-    let CertificateFacts { subject, mut hosts, from_s, until_s, .. } = facts;
+fn check_trusted(
+    facts: CertificateFacts,
+    server: &ServerName<'_>,
+    now: UnixTime,
+) -> Result<(), CertificateError> {
+    let CertificateFacts {
+        subject,
+        mut hosts,
+        from_s,
+        until_s,
+        ..
+    } = facts;
     if hosts.is_empty() {
-        hosts.extend(subject.split(',').filter_map(|part| part.strip_prefix("CN=")).map(str::to_ascii_lowercase));
+        hosts.extend(
+            subject
+                .split(',')
+                .filter_map(|part| part.strip_prefix("CN="))
+                .map(str::to_ascii_lowercase),
+        );
     }
     if now.as_secs() > until_s {
         Err(CertificateError::Expired)
@@ -54,7 +73,10 @@ fn check_trusted(facts: CertificateFacts, server: &ServerName<'_>, now: UnixTime
     } else if hosts.iter().any(|name| name_covers(name, &server.to_str())) {
         Ok(())
     } else {
-        Err(CertificateError::NotValidForNameContext { expected: server.to_owned(), presented: hosts })
+        Err(CertificateError::NotValidForNameContext {
+            expected: server.to_owned(),
+            presented: hosts,
+        })
     }
 }
 
@@ -68,16 +90,28 @@ impl ServerCertVerifier for ServerVerifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let issued = ParsedCertificate::try_from(end_entity).and_then(|parsed| {
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, self.algorithms.all)
-                .map(|()| parsed)
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                &self.roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )
+            .map(|()| parsed)
         });
         match &self.rule {
             ServerRule::Unverified => {}
             ServerRule::AnyHost => drop(issued?),
             ServerRule::Host(trusted) => {
-                if let Err(error) = issued.and_then(|parsed| rustls::client::verify_server_name(&parsed, server)) {
+                if let Err(error) =
+                    issued.and_then(|parsed| rustls::client::verify_server_name(&parsed, server))
+                {
                     let own = trusted.iter().find(|trusted| *trusted == end_entity);
-                    check_trusted(own.and_then(|der| CertificateFacts::of(der)).ok_or(error)?, server, now)?;
+                    check_trusted(
+                        own.and_then(|der| CertificateFacts::of(der)).ok_or(error)?,
+                        server,
+                        now,
+                    )?;
                 }
             }
         }

@@ -8,7 +8,9 @@ use switchboard_directory::{Retention, Stream};
 use switchboard_push::message_backup::{BackupEncoder, BackupError, BackupReader, SavedStream};
 use switchboard_push::store::MessageStore;
 use switchboard_test_support::golden;
-use switchboard_wire::store_backup::{Export, ExportCursor, ExportPage, Import, ImportCounts, StreamPart};
+use switchboard_wire::store_backup::{
+    Export, ExportCursor, ExportPage, Import, ImportCounts, StreamPart,
+};
 use switchboard_wire::store_link::{StoreOperation, StoreOutcome};
 use switchboard_wire::stored::{Entry, Link, Page, Position};
 
@@ -36,10 +38,24 @@ async fn export(store: &dyn MessageStore, generation: u32, between: impl AsyncFn
 async fn import(store: &dyn MessageStore, pages: &[Parts], retention: Retention) -> [u64; 4] {
     let mut sums = [0; 4];
     for page in pages {
-        let import = |(key, part)| Import { stream: Stream { key, retention }, part };
-        let counts = store.import(page.iter().cloned().map(import).collect()).await.unwrap();
-        assert_eq!((counts.conflicting, counts.room_error.is_some()), (0, counts.without_room > 0));
-        let counts = [counts.restored, counts.present, counts.expired, counts.without_room];
+        let import = |(key, part)| Import {
+            stream: Stream { key, retention },
+            part,
+        };
+        let counts = store
+            .import(page.iter().cloned().map(import).collect())
+            .await
+            .unwrap();
+        assert_eq!(
+            (counts.conflicting, counts.room_error.is_some()),
+            (0, counts.without_room > 0)
+        );
+        let counts = [
+            counts.restored,
+            counts.present,
+            counts.expired,
+            counts.without_room,
+        ];
         sums = std::array::from_fn(|at| sums[at] + counts[at]);
     }
     sums
@@ -48,7 +64,12 @@ async fn import(store: &dyn MessageStore, pages: &[Parts], retention: Retention)
 /// Messages after a position, with `gap` wherever a reader has to report one.
 fn seen_from(mut position: Position, page: &Page) -> String {
     let (mut seen, start) = (Vec::new(), position.offset);
-    for (entry, body) in page.entries.iter().zip(bodies(page)).filter(|(it, _)| it.link.position.offset > start) {
+    for (entry, body) in page
+        .entries
+        .iter()
+        .zip(bodies(page))
+        .filter(|(it, _)| it.link.position.offset > start)
+    {
         seen.extend((entry.link.previous() != position).then_some("gap"));
         seen.push(body);
         position = entry.link.position;
@@ -59,7 +80,11 @@ fn seen_from(mut position: Position, page: &Page) -> String {
 
 #[tokio::test]
 async fn a_restore_shows_a_gap_exactly_where_messages_may_be_missing() {
-    let (mut node, room, idle) = (StoreNode::running().await, stream("a:room"), stream("a:idle"));
+    let (mut node, room, idle) = (
+        StoreNode::running().await,
+        stream("a:room"),
+        stream("a:idle"),
+    );
     let start = append(node.store(), &room, "0 1 2").await[0].position;
     let of_idle = append(node.store(), &idle, "0 1").await[0].position;
     let pages = export(node.store(), 0, async || {}).await;
@@ -67,8 +92,14 @@ async fn a_restore_shows_a_gap_exactly_where_messages_may_be_missing() {
     assert_eq!(import(node.store(), &pages, WIDE).await, [0, 5, 0, 0]);
     node.store().delete(idle.clone()).await.unwrap();
     assert_eq!(import(node.store(), &pages, WIDE).await, [2, 3, 0, 0]);
-    assert_eq!(seen_from(start, &read_all(node.store(), &room).await), "1 2 3");
-    assert_eq!(seen_from(of_idle, &read_all(node.store(), &idle).await), "1");
+    assert_eq!(
+        seen_from(start, &read_all(node.store(), &room).await),
+        "1 2 3"
+    );
+    assert_eq!(
+        seen_from(of_idle, &read_all(node.store(), &idle).await),
+        "1"
+    );
 
     node.flush().await;
     wait_until_up(node.store()).await;
@@ -78,9 +109,15 @@ async fn a_restore_shows_a_gap_exactly_where_messages_may_be_missing() {
     }
     append(node.store(), &room, "5").await;
     let page = read_all(node.store(), &room).await;
-    assert_eq!([seen_from(start, &page), seen_from(newer, &page)], ["1 2 gap 4 5", "5"]);
+    assert_eq!(
+        [seen_from(start, &page), seen_from(newer, &page)],
+        ["1 2 gap 4 5", "5"]
+    );
     assert_eq!(page.oldest, page.entries[0].link.previous());
-    assert_eq!(seen_from(of_idle, &read_all(node.store(), &idle).await), "1 gap");
+    assert_eq!(
+        seen_from(of_idle, &read_all(node.store(), &idle).await),
+        "1 gap"
+    );
 }
 
 #[tokio::test]
@@ -89,59 +126,134 @@ async fn new_messages_follow_those_of_a_store_whose_clock_was_ahead() {
     let own = append(node.store(), &room, "own").await[0];
     let at_ms = read_all(node.store(), &room).await.entries[0].at_ms;
     let at = |offset| Entry {
-        link: Link { position: Position { offset, tag: 1 }, previous_tag: 2 },
+        link: Link {
+            position: Position { offset, tag: 1 },
+            previous_tag: 2,
+        },
         at_ms,
         body: "saved".into(),
     };
-    let part =
-        StreamPart { head: Position { offset: 1 << 52, tag: 1 }, entries: vec![at(1 << 52), at(own.position.offset)] };
-    let counts = node.store().import(vec![Import { stream: room.clone(), part }]).await.unwrap();
-    assert_eq!(counts, ImportCounts { restored: 1, conflicting: 1, ..ImportCounts::default() });
+    let part = StreamPart {
+        head: Position {
+            offset: 1 << 52,
+            tag: 1,
+        },
+        entries: vec![at(1 << 52), at(own.position.offset)],
+    };
+    let counts = node
+        .store()
+        .import(vec![Import {
+            stream: room.clone(),
+            part,
+        }])
+        .await
+        .unwrap();
+    assert_eq!(
+        counts,
+        ImportCounts {
+            restored: 1,
+            conflicting: 1,
+            ..ImportCounts::default()
+        }
+    );
     append(node.store(), &room, "next").await;
-    assert_eq!(seen_from(own.previous(), &read_all(node.store(), &room).await), "own gap saved gap next");
+    assert_eq!(
+        seen_from(own.previous(), &read_all(node.store(), &room).await),
+        "own gap saved gap next"
+    );
 }
 
 #[tokio::test]
 async fn a_restore_keeps_the_newest_messages_that_limits_and_room_allow() {
     let (mut node, room) = (StoreNode::running().await, stream("a:room"));
-    let words: Vec<String> = (0..10).map(|number| number.to_string().repeat(300_000)).collect();
+    let words: Vec<String> = (0..10)
+        .map(|number| number.to_string().repeat(300_000))
+        .collect();
     append(node.store(), &room, &words.join(" ")).await;
     let mut pages = export(node.store(), 0, async || {}).await;
-    let oldest_digit = async |node: &StoreNode| read_all(node.store(), &room).await.entries[0].body[0] - b'0';
-    for (limits, kept) in [(Retention { count: 4, ..WIDE }, 4), (Retention { bytes: 700_000, ..WIDE }, 2)] {
+    let oldest_digit =
+        async |node: &StoreNode| read_all(node.store(), &room).await.entries[0].body[0] - b'0';
+    for (limits, kept) in [
+        (Retention { count: 4, ..WIDE }, 4),
+        (
+            Retention {
+                bytes: 700_000,
+                ..WIDE
+            },
+            2,
+        ),
+    ] {
         node.store().delete(room.clone()).await.unwrap();
-        assert_eq!(import(node.store(), &pages, limits).await, [kept, 0, 10 - kept, 0]);
-        assert_eq!(import(node.store(), &pages, limits).await, [0, kept, 10 - kept, 0]);
+        assert_eq!(
+            import(node.store(), &pages, limits).await,
+            [kept, 0, 10 - kept, 0]
+        );
+        assert_eq!(
+            import(node.store(), &pages, limits).await,
+            [0, kept, 10 - kept, 0]
+        );
         assert_eq!(u64::from(oldest_digit(&node).await), 10 - kept);
     }
 
     node.store().delete(room.clone()).await.unwrap();
     node.limit_size().await;
     wait_until_up(node.store()).await;
-    let [restored, 0, 0, without_room] = import(node.store(), &pages, WIDE).await else { panic!("other results") };
-    assert!((1..=3).contains(&restored) && restored + without_room == 10, "{restored} {without_room}");
+    let [restored, 0, 0, without_room] = import(node.store(), &pages, WIDE).await else {
+        panic!("other results")
+    };
+    assert!(
+        (1..=3).contains(&restored) && restored + without_room == 10,
+        "{restored} {without_room}"
+    );
     assert_eq!(u64::from(oldest_digit(&node).await), without_room);
 
     node.store().delete(room.clone()).await.unwrap();
-    pages.iter_mut().flatten().flat_map(|(_, part)| &mut part.entries).for_each(|entry| entry.at_ms -= 3_600_000);
+    pages
+        .iter_mut()
+        .flatten()
+        .flat_map(|(_, part)| &mut part.entries)
+        .for_each(|entry| entry.at_ms -= 3_600_000);
     assert_eq!(import(node.store(), &pages, WIDE).await, [0, 0, 10, 0]);
 }
 
 #[tokio::test]
 async fn pages_are_bounded_and_have_each_message_of_their_generation_once_while_streams_grow() {
     let node = StoreNode::running().await;
-    let (store, long, large) = (node.store(), stream("g1/a:long"), "x".repeat((4 << 20) - 7000));
-    append(store, &long, &(0..1200).map(|number| number.to_string()).collect::<Vec<_>>().join(" ")).await;
+    let (store, long, large) = (
+        node.store(),
+        stream("g1/a:long"),
+        "x".repeat((4 << 20) - 7000),
+    );
+    append(
+        store,
+        &long,
+        &(0..1200)
+            .map(|number| number.to_string())
+            .collect::<Vec<_>>()
+            .join(" "),
+    )
+    .await;
     for key in ["a:other", "g10/a:other", "g2/a:other"] {
         append(store, &stream(key), "other").await;
     }
     append(store, &stream("g1/f:large"), &format!("small {large}")).await;
     let pages = export(store, 1, async || drop(append(store, &long, "late").await)).await;
-    let sizes: Vec<Vec<usize>> =
-        pages.iter().map(|page| page.iter().map(|(_, it)| it.entries.len()).collect()).collect();
+    let sizes: Vec<Vec<usize>> = pages
+        .iter()
+        .map(|page| page.iter().map(|(_, it)| it.entries.len()).collect())
+        .collect();
     assert_eq!(sizes, [[1044], [156], [1], [1]]);
-    let saved = pages.iter().flatten().flat_map(|(_, part)| &part.entries).map(|entry| entry.body.clone());
-    assert!(saved.eq((0..1200).rev().map(|number| number.to_string()).chain([large, "small".into()])));
+    let saved = pages
+        .iter()
+        .flatten()
+        .flat_map(|(_, part)| &part.entries)
+        .map(|entry| entry.body.clone());
+    assert!(
+        saved.eq((0..1200)
+            .rev()
+            .map(|number| number.to_string())
+            .chain([large, "small".into()]))
+    );
     assert_eq!(import(store, &pages[2..], WIDE).await, [2, 0, 0, 0]);
 }
 
@@ -151,17 +263,39 @@ async fn the_store_of_a_killed_node_is_read_unchanged_and_copied_without_an_era(
     for key in ["a:old", "g10/a:room", "g9/a:old"] {
         append(node.store(), &stream(key), "0 1").await;
     }
-    assert!(StoppedStore::open(&node.file()).unwrap_err().to_string().contains("a node uses this file"));
+    assert!(
+        StoppedStore::open(&node.file())
+            .unwrap_err()
+            .to_string()
+            .contains("a node uses this file")
+    );
     // A copy of an open file needs a repair, like the file of a killed node.
-    let (killed, bytes) = (scratch.path().join("store.left-1-0-2"), fs::read(node.file()).unwrap());
+    let (killed, bytes) = (
+        scratch.path().join("store.left-1-0-2"),
+        fs::read(node.file()).unwrap(),
+    );
     fs::write(&killed, &bytes).unwrap();
     node.stop().await;
-    for (dir, name, is_current) in [(scratch.path(), "of-copy", false), (node.dir.path(), "of-original", true)] {
+    for (dir, name, is_current) in [
+        (scratch.path(), "of-copy", false),
+        (node.dir.path(), "of-original", true),
+    ] {
         let stopped = StoppedStore::open(&StoppedStore::find(dir).unwrap()).unwrap();
         let ExportPage { parts, next } = stopped.page(ExportCursor::default()).unwrap();
-        assert_eq!((parts.len(), &*parts[0].0, parts[0].1.entries.len(), next), (1, "a:room", 2, None));
-        assert_eq!(stopped.copy_to(&scratch.path().join(name)).unwrap(), is_current);
-        assert_eq!(StoreFile::open(&scratch.path().join(name)).unwrap().new_eras, u64::from(!is_current));
+        assert_eq!(
+            (parts.len(), &*parts[0].0, parts[0].1.entries.len(), next),
+            (1, "a:room", 2, None)
+        );
+        assert_eq!(
+            stopped.copy_to(&scratch.path().join(name)).unwrap(),
+            is_current
+        );
+        assert_eq!(
+            StoreFile::open(&scratch.path().join(name))
+                .unwrap()
+                .new_eras,
+            u64::from(!is_current)
+        );
     }
     assert!(fs::read(&killed).unwrap() == bytes);
     fs::write(scratch.path().join(NAME), &bytes[..5000]).unwrap();
@@ -169,12 +303,27 @@ async fn the_store_of_a_killed_node_is_read_unchanged_and_copied_without_an_era(
 }
 
 fn sample_part() -> StreamPart {
-    let link = Link { position: Position { offset: 1 << 50, tag: 7 }, previous_tag: 8 };
-    StreamPart { head: link.position, entries: vec![Entry { link, at_ms: 1 << 40, body: "a".into() }] }
+    let link = Link {
+        position: Position {
+            offset: 1 << 50,
+            tag: 7,
+        },
+        previous_tag: 8,
+    };
+    StreamPart {
+        head: link.position,
+        entries: vec![Entry {
+            link,
+            at_ms: 1 << 40,
+            body: "a".into(),
+        }],
+    }
 }
 
 fn fixture(name: &str) -> std::path::PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("../../tests/golden")
+        .join(name)
 }
 
 #[test]
@@ -186,15 +335,26 @@ fn golden_backup_of_format_1_is_read_and_every_change_of_it_is_refused() {
         name: "é:1".into(),
         part: sample_part(),
     };
-    let frames = [vec![saved(Some(""), false), saved(Some("shop"), true)], Vec::new(), vec![saved(None, true)]];
+    let frames = [
+        vec![saved(Some(""), false), saved(Some("shop"), true)],
+        Vec::new(),
+        vec![saved(None, true)],
+    ];
     let mut encoder = BackupEncoder::default();
     let encoded: Vec<_> = frames.iter().map(|frame| encoder.frame(frame)).collect();
     let bytes = [encoded.concat(), encoder.end()].concat();
     golden::check(&fixture("message-backup-1.hex"), &bytes);
     let mut reader = BackupReader::new(&*bytes).unwrap();
-    assert_eq!(std::iter::from_fn(|| reader.next_frame().unwrap()).collect::<Vec<_>>(), frames);
+    assert_eq!(
+        std::iter::from_fn(|| reader.next_frame().unwrap()).collect::<Vec<_>>(),
+        frames
+    );
 
-    let refusal = |bytes: &[u8]| BackupReader::new(bytes).and_then(BackupReader::verify).unwrap_err();
+    let refusal = |bytes: &[u8]| {
+        BackupReader::new(bytes)
+            .and_then(BackupReader::verify)
+            .unwrap_err()
+    };
     for at in 1..bytes.len() {
         assert!(matches!(refusal(&bytes[..at]), BackupError::Cut(length) if length == at as u64));
         let mut changed = bytes.clone();
@@ -203,22 +363,43 @@ fn golden_backup_of_format_1_is_read_and_every_change_of_it_is_refused() {
     }
     let without_a_frame = [&*encoded[0], &bytes[encoded[0].len() + encoded[1].len()..]].concat();
     assert!(matches!(refusal(&without_a_frame), BackupError::Damaged(_)));
-    assert!(matches!(refusal(&bytes.repeat(2)), BackupError::Trailing(_)));
-    let of_another_app = SavedStream { name: "\u{1f}shop\u{1f}ann".into(), ..saved(Some(""), false) };
-    assert!(matches!(refusal(&BackupEncoder::default().frame(&[of_another_app])), BackupError::Damaged(8)));
+    assert!(matches!(
+        refusal(&bytes.repeat(2)),
+        BackupError::Trailing(_)
+    ));
+    let of_another_app = SavedStream {
+        name: "\u{1f}shop\u{1f}ann".into(),
+        ..saved(Some(""), false)
+    };
+    assert!(matches!(
+        refusal(&BackupEncoder::default().frame(&[of_another_app])),
+        BackupError::Damaged(8)
+    ));
 }
 
 #[test]
 fn golden_frames_of_backups() {
-    let from = ExportCursor { key: "a:room".into(), offset: 5 };
+    let from = ExportCursor {
+        key: "a:room".into(),
+        offset: 5,
+    };
     let operations = [
-        StoreOperation::Export(Export { generation: 2, from: from.clone() }),
-        StoreOperation::Import(vec![Import { stream: stream("a:room"), part: sample_part() }]),
+        StoreOperation::Export(Export {
+            generation: 2,
+            from: from.clone(),
+        }),
+        StoreOperation::Import(vec![Import {
+            stream: stream("a:room"),
+            part: sample_part(),
+        }]),
     ];
     golden::check_messages(&fixture("store-backup-request-14.hex"), &operations);
     let room_error = Some("full".into());
     let outcomes = [
-        StoreOutcome::Exported(ExportPage { parts: vec![("a:room".into(), sample_part())], next: Some(from) }),
+        StoreOutcome::Exported(ExportPage {
+            parts: vec![("a:room".into(), sample_part())],
+            next: Some(from),
+        }),
         StoreOutcome::Imported(ImportCounts {
             restored: 1,
             present: 2,

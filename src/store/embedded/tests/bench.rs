@@ -4,7 +4,8 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use switchboard_directory::{
-    AppRules, MessageRule, MessageRules, Retention, RuleChange, StoreChoice, Stream, StreamKind, StreamName, scope,
+    AppRules, MessageRule, MessageRules, Retention, RuleChange, StoreChoice, Stream, StreamKind,
+    StreamName, scope,
 };
 use switchboard_wire::stored::{Append, Link, Page, ReadFrom, StoreError};
 use switchboard_wire::survey::{AppSize, SurveyQuery};
@@ -30,12 +31,23 @@ pub(super) struct Bench {
 
 /// Inbox of a user in the app with this generation.
 pub(super) fn inbox(generation: u64, user: impl Display) -> Stream {
-    Stream { key: StreamName { generation, kind: StreamKind::Inbox, name: &format!("{user}") }.key(), retention: WIDE }
+    Stream {
+        key: StreamName {
+            generation,
+            kind: StreamKind::Inbox,
+            name: &format!("{user}"),
+        }
+        .key(),
+        retention: WIDE,
+    }
 }
 
 /// Message of this size from a sender with one rule; 0 is an unknown one.
 pub(super) fn sized(stream: &Stream, sender: u32, bytes: usize) -> Append {
-    Append { account: sender << 20, ..message(stream, vec![b'x'; bytes]) }
+    Append {
+        account: sender << 20,
+        ..message(stream, vec![b'x'; bytes])
+    }
 }
 
 impl Bench {
@@ -43,29 +55,59 @@ impl Bench {
     pub(super) fn of(apps: impl IntoIterator<Item = u64>) -> Self {
         let (dir, mut rules) = (tempfile::tempdir().unwrap(), MessageRules::default());
         rules.change(RuleChange::Store(StoreChoice::new(1, false)));
-        let room = Room { size_max: SIZE_MAX, disk: DiskSpace { free: u64::MAX, reserve: 0 }, bytes_before: 0 };
-        let mut bench = Self { file: StoreFile::open(dir.path()).unwrap(), rules, room, now_ms: 1 << 40, dir };
-        apps.into_iter().for_each(|app| bench.set_rule(app, "*", WIDE));
+        let room = Room {
+            size_max: SIZE_MAX,
+            disk: DiskSpace {
+                free: u64::MAX,
+                reserve: 0,
+            },
+            bytes_before: 0,
+        };
+        let mut bench = Self {
+            file: StoreFile::open(dir.path()).unwrap(),
+            rules,
+            room,
+            now_ms: 1 << 40,
+            dir,
+        };
+        apps.into_iter()
+            .for_each(|app| bench.set_rule(app, "*", WIDE));
         bench.confirm();
         bench
     }
 
     pub(super) fn reopened(self) -> Self {
         drop(self.file);
-        Self { file: StoreFile::open(self.dir.path()).unwrap(), ..self }
+        Self {
+            file: StoreFile::open(self.dir.path()).unwrap(),
+            ..self
+        }
     }
 
     /// Replaces the rule of an app, whose id is its generation.
     pub(super) fn set_rule(&mut self, generation: u64, users: &str, retention: Retention) {
         let app: Arc<str> = generation.to_string().into();
         let (name, users) = (scope::scoped(&app, "rule"), vec![users.into()]);
-        let rules = vec![Arc::new(MessageRule { name, topics: Vec::new(), users, retention, is_preset: false })];
-        self.rules.change(RuleChange::Put(Arc::new(AppRules { app, generation, rules })));
+        let rules = vec![Arc::new(MessageRule {
+            name,
+            topics: Vec::new(),
+            users,
+            retention,
+            is_preset: false,
+        })];
+        self.rules.change(RuleChange::Put(Arc::new(AppRules {
+            app,
+            generation,
+            rules,
+        })));
     }
 
     /// Shows the store the rules as confirmed at this time.
     pub(super) fn show_rules(&mut self, confirmed: Instant) {
-        self.file.ledger.follow(Some(ConfirmedRules { rules: Arc::new(self.rules.clone()), confirmed }));
+        self.file.ledger.follow(Some(ConfirmedRules {
+            rules: Arc::new(self.rules.clone()),
+            confirmed,
+        }));
     }
 
     /// Confirms the rules once: they then apply to all that was stored before the previous time.
@@ -87,7 +129,11 @@ impl Bench {
     pub(super) fn write<T>(&mut self, work: impl FnOnce(&mut StreamWriter<'_>) -> T) -> T {
         let (room, now_ms, mut result) = (self.room, self.now_ms, None);
         let written = self.file.write(|records| {
-            result = Some(work(&mut StreamWriter { records, room, now_ms }));
+            result = Some(work(&mut StreamWriter {
+                records,
+                room,
+                now_ms,
+            }));
             Ok(())
         });
         written.unwrap();
@@ -100,20 +146,32 @@ impl Bench {
 
     /// Appends messages until one is refused, and returns the reason.
     pub(super) fn fill(&mut self, nth: impl Fn(u64) -> Append) -> String {
-        let refused = self.write(|writer| (0..20_000).find_map(|n| writer.append(&nth(n)).unwrap().err()));
+        let refused =
+            self.write(|writer| (0..20_000).find_map(|n| writer.append(&nth(n)).unwrap().err()));
         self.sweep();
-        let Some(StoreError::Full(why)) = refused else { panic!("the store is never full: {refused:?}") };
+        let Some(StoreError::Full(why)) = refused else {
+            panic!("the store is never full: {refused:?}")
+        };
         why
     }
 
     pub(super) fn read(&mut self, stream: &Stream) -> Page {
-        self.write(|writer| writer.read(&request(stream, ReadFrom::After(0))).unwrap().unwrap())
+        self.write(|writer| {
+            writer
+                .read(&request(stream, ReadFrom::After(0)))
+                .unwrap()
+                .unwrap()
+        })
     }
 
     /// Size of the streams whose keys begin like the key of this one.
     pub(super) fn size_of(&self, start: &Stream) -> AppSize {
         let (table, mut sum) = (self.file.snapshot().unwrap(), AppSize::default());
-        let mut query = SurveyQuery { prefix: start.key.to_string(), count_max: 0, cursor: None };
+        let mut query = SurveyQuery {
+            prefix: start.key.to_string(),
+            count_max: 0,
+            cursor: None,
+        };
         loop {
             let step = survey(&table, &query).unwrap();
             step.apps.into_values().for_each(|size| sum.add(size));
@@ -127,7 +185,13 @@ impl Bench {
     /// Checks that the ledger has the size of an app, and returns that size.
     pub(super) fn bytes_of(&self, app: u64) -> u64 {
         let bytes = self.size_of(&inbox(app, "")).bytes;
-        assert_eq!(self.file.ledger.app(&StreamName::app_part(app)).map_or(0, |used| used.bytes), bytes);
+        assert_eq!(
+            self.file
+                .ledger
+                .app(&StreamName::app_part(app))
+                .map_or(0, |used| used.bytes),
+            bytes
+        );
         bytes
     }
 

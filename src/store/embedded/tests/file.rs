@@ -22,10 +22,21 @@ const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// Runs one transaction, some time after the start.
 fn after<T>(file: &mut StoreFile, ms: u64, work: impl FnOnce(&mut StreamWriter<'_>) -> T) -> T {
-    let room = Room { size_max: u64::MAX, disk: DiskSpace { free: u64::MAX, reserve: 0 }, bytes_before: 0 };
+    let room = Room {
+        size_max: u64::MAX,
+        disk: DiskSpace {
+            free: u64::MAX,
+            reserve: 0,
+        },
+        bytes_before: 0,
+    };
     let mut result = None;
     let written = file.write(|records| {
-        result = Some(work(&mut StreamWriter { records, room, now_ms: START_MS + ms }));
+        result = Some(work(&mut StreamWriter {
+            records,
+            room,
+            now_ms: START_MS + ms,
+        }));
         Ok(())
     });
     written.unwrap();
@@ -33,7 +44,12 @@ fn after<T>(file: &mut StoreFile, ms: u64, work: impl FnOnce(&mut StreamWriter<'
 }
 
 fn read(file: &mut StoreFile, ms: u64, stream: &Stream) -> Page {
-    after(file, ms, |writer| writer.read(&request(stream, ReadFrom::After(0))).unwrap().unwrap())
+    after(file, ms, |writer| {
+        writer
+            .read(&request(stream, ReadFrom::After(0)))
+            .unwrap()
+            .unwrap()
+    })
 }
 
 fn sweep(file: &mut StoreFile, ms: u64) -> u64 {
@@ -47,7 +63,12 @@ fn sweeps_remove_all_that_nobody_touches_again_in_steps() {
     let mut file = StoreFile::open(dir.path()).unwrap();
     after(&mut file, 0, |writer| {
         for number in 0..30 {
-            let append = keyed(&stream(&format!("room-{}", number % 3)), "a", &number.to_string(), 1);
+            let append = keyed(
+                &stream(&format!("room-{}", number % 3)),
+                "a",
+                &number.to_string(),
+                1,
+            );
             writer.append(&append).unwrap().unwrap();
         }
     });
@@ -67,14 +88,28 @@ fn reads_keep_a_head_alive_with_at_most_one_write_a_day() {
     let (head, mut writes) = (read(&mut file, 0, &room).head, 0);
     for hours in (0..20 * 24).step_by(6) {
         let (bounds, ms) = (request(&room, ReadFrom::Last(0)), hours * HOUR_MS);
-        if read_only(&file.snapshot().unwrap(), &bounds, file.state.era, START_MS + ms).unwrap().is_none() {
+        if read_only(
+            &file.snapshot().unwrap(),
+            &bounds,
+            file.state.era,
+            START_MS + ms,
+        )
+        .unwrap()
+        .is_none()
+        {
             sweep(&mut file, ms);
             assert_eq!(read(&mut file, ms, &room).head, head);
             writes += 1;
         }
     }
     assert!((8..=20).contains(&writes), "{writes}");
-    let long = Stream { retention: Retention { age_s: 100 * 24 * 3600, ..WIDE }, ..room };
+    let long = Stream {
+        retention: Retention {
+            age_s: 100 * 24 * 3600,
+            ..WIDE
+        },
+        ..room
+    };
     read(&mut file, 20 * DAY_MS, &long);
     sweep(&mut file, 120 * DAY_MS);
     assert_eq!(read(&mut file, 120 * DAY_MS, &long).head, head);
@@ -83,13 +118,22 @@ fn reads_keep_a_head_alive_with_at_most_one_write_a_day() {
 #[test]
 fn a_stream_at_its_limits_reuses_the_space_of_the_file() {
     let dir = tempfile::tempdir().unwrap();
-    let room = Stream { retention: Retention { count: 20, ..WIDE }, ..stream("room") };
+    let room = Stream {
+        retention: Retention { count: 20, ..WIDE },
+        ..stream("room")
+    };
     let mut file = StoreFile::open(dir.path()).unwrap();
     for _ in 0..100 {
         let append = message(&room, [7; 10_000]);
-        after(&mut file, 0, |writer| (0..4).for_each(|_| assert!(writer.append(&append).unwrap().is_ok())));
+        after(&mut file, 0, |writer| {
+            (0..4).for_each(|_| assert!(writer.append(&append).unwrap().is_ok()))
+        });
     }
-    assert!((200_000..210_000).contains(&file.state.bytes), "{}", file.state.bytes);
+    assert!(
+        (200_000..210_000).contains(&file.state.bytes),
+        "{}",
+        file.state.bytes
+    );
     let length = fs::metadata(dir.path().join(NAME)).unwrap().len();
     assert!(length < 2_000_000, "{length}");
 }
@@ -99,8 +143,14 @@ fn only_a_mark_that_the_file_lacks_begins_an_era_and_only_once() {
     let dir = tempfile::tempdir().unwrap();
     let open = || StoreFile::open(dir.path()).unwrap();
     let first = open().checkpoint();
-    let later = Checkpoint { commit: first.commit + 1, ..first };
-    let stranger = Checkpoint { incarnation: !first.incarnation, commit: 1 };
+    let later = Checkpoint {
+        commit: first.commit + 1,
+        ..first
+    };
+    let stranger = Checkpoint {
+        incarnation: !first.incarnation,
+        commit: 1,
+    };
     let era_after = |checkpoints: &[Checkpoint]| {
         let mut file = open();
         for checkpoint in checkpoints {
@@ -111,8 +161,18 @@ fn only_a_mark_that_the_file_lacks_begins_an_era_and_only_once() {
     };
     assert_eq!(era_after(&[first]), 0);
     assert_eq!(era_after(&[later, stranger]), 1);
-    assert_eq!(era_after(&[first, later, stranger]), 1, "late witnesses of the same loss");
-    assert_eq!(era_after(&[Checkpoint { incarnation: first.incarnation ^ 1, commit: 1 }]), 2);
+    assert_eq!(
+        era_after(&[first, later, stranger]),
+        1,
+        "late witnesses of the same loss"
+    );
+    assert_eq!(
+        era_after(&[Checkpoint {
+            incarnation: first.incarnation ^ 1,
+            commit: 1
+        }]),
+        2
+    );
 }
 
 #[test]
@@ -120,7 +180,9 @@ fn a_copy_of_the_file_begins_an_era_without_a_witness() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut file = StoreFile::open(dir.path()).unwrap();
     // Clocks of file systems are coarse.
-    let Some(created_ns) = &mut file.state.created_ns else { return };
+    let Some(created_ns) = &mut file.state.created_ns else {
+        return;
+    };
     *created_ns -= 1;
     after(&mut file, 0, |_| ());
     drop(file);
@@ -131,14 +193,26 @@ fn a_copy_of_the_file_begins_an_era_without_a_witness() {
 }
 
 pub(super) fn receipts(dir: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    paths.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with(receipt::PREFIX)).collect()
+    let paths = fs::read_dir(dir)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    paths
+        .filter(|path| {
+            path.file_name()
+                .unwrap()
+                .to_string_lossy()
+                .starts_with(receipt::PREFIX)
+        })
+        .collect()
 }
 
 #[test]
 fn a_file_that_is_overwritten_in_place_begins_an_era_without_a_witness() {
     let dir = tempfile::tempdir().unwrap();
-    let (open, path) = (|| StoreFile::open(dir.path()).unwrap(), dir.path().join(NAME));
+    let (open, path) = (
+        || StoreFile::open(dir.path()).unwrap(),
+        dir.path().join(NAME),
+    );
     let mut file = open();
     let copy = fs::read(&path).unwrap();
     after(&mut file, 0, |_| ());
@@ -161,8 +235,16 @@ fn golden_receipts_of_format_1_are_read_and_written() {
         let file = open();
         let (era, incarnation) = (file.state.era, file.checkpoint().incarnation);
         drop(file);
-        let (start, written) = (format!("receipt-1-{incarnation:x}"), receipts(dir.path()).remove(0));
-        let created = written.to_str().unwrap().split_once(&format!("/{start}-1-")).unwrap().1;
+        let (start, written) = (
+            format!("receipt-1-{incarnation:x}"),
+            receipts(dir.path()).remove(0),
+        );
+        let created = written
+            .to_str()
+            .unwrap()
+            .split_once(&format!("/{start}-1-"))
+            .unwrap()
+            .1;
         assert_eq!(created != "0", has_creation_times);
         fs::rename(&written, dir.path().join(format!("{start}-{end}"))).unwrap();
         assert_eq!(open().state.era, era + eras, "{end}");
@@ -173,35 +255,53 @@ fn golden_receipts_of_format_1_are_read_and_written() {
 fn a_file_of_a_later_format_is_left_alone() {
     let dir = tempfile::tempdir().unwrap();
     let mut file = StoreFile::open(dir.path()).unwrap();
-    after(&mut file, 0, |writer| writer.records.put(FORMAT_KEY, &encode(&(FORMAT + 1))).unwrap());
+    after(&mut file, 0, |writer| {
+        writer
+            .records
+            .put(FORMAT_KEY, &encode(&(FORMAT + 1)))
+            .unwrap()
+    });
     drop(file);
     for _ in 0..2 {
-        assert!(matches!(StoreFile::open(dir.path()), Err(OpenError::LaterFormat(2))));
+        assert!(matches!(
+            StoreFile::open(dir.path()),
+            Err(OpenError::LaterFormat(2))
+        ));
     }
     assert!(!dir.path().join(DAMAGED).exists());
 }
 
 /// Bytes of a file, with each run of equal bytes as its length and its byte.
 fn packed(bytes: &[u8]) -> Vec<u8> {
-    encode(&bytes.chunk_by(u8::eq).map(|run| (run.len(), run[0])).collect::<Vec<_>>())
+    encode(
+        &bytes
+            .chunk_by(u8::eq)
+            .map(|run| (run.len(), run[0]))
+            .collect::<Vec<_>>(),
+    )
 }
 
 fn unpacked(bytes: &[u8]) -> Vec<u8> {
     let runs: Vec<(usize, u8)> = postcard::from_bytes(bytes).unwrap();
-    runs.into_iter().flat_map(|(length, byte)| vec![byte; length]).collect()
+    runs.into_iter()
+        .flat_map(|(length, byte)| vec![byte; length])
+        .collect()
 }
 
 /// The fixture is a whole file, so it also covers the format of redb. Its tags are random, so it is
 /// written only once.
 #[test]
 fn the_golden_file_of_format_1_opens() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/message-store-1.hex");
+    let fixture =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden/message-store-1.hex");
     let (dir, room) = (tempfile::tempdir().unwrap(), stream("room"));
     if !fixture.exists() {
         let mut file = StoreFile::open(dir.path()).unwrap();
         file.state.created_ns = None;
         for append in [keyed(&room, "a", "k", 9), message(&room, "b")] {
-            after(&mut file, 0, |writer| writer.append(&append).unwrap().unwrap());
+            after(&mut file, 0, |writer| {
+                writer.append(&append).unwrap().unwrap()
+            });
         }
         drop(file);
         golden::check(&fixture, &packed(&fs::read(dir.path().join(NAME)).unwrap()));
@@ -209,9 +309,17 @@ fn the_golden_file_of_format_1_opens() {
     fs::write(dir.path().join(NAME), unpacked(&golden::read(&fixture))).unwrap();
     let mut file = StoreFile::open(dir.path()).unwrap();
     let page = read(&mut file, 1, &room);
-    assert_eq!((page.oldest.offset, bodies(&page), page.entries[1].at_ms), (START_MS * 1000, vec!["a", "b"], START_MS));
-    assert_eq!((page.head, file.state.checkpoints.len()), (page.entries[1].link.position, 2));
-    let repeated = after(&mut file, 1, |writer| writer.append(&keyed(&room, "a", "k", 9)).unwrap());
+    assert_eq!(
+        (page.oldest.offset, bodies(&page), page.entries[1].at_ms),
+        (START_MS * 1000, vec!["a", "b"], START_MS)
+    );
+    assert_eq!(
+        (page.head, file.state.checkpoints.len()),
+        (page.entries[1].link.position, 2)
+    );
+    let repeated = after(&mut file, 1, |writer| {
+        writer.append(&keyed(&room, "a", "k", 9)).unwrap()
+    });
     assert_eq!(repeated, Ok(page.entries[0].link));
     assert_eq!((sweep(&mut file, 9 * DAY_MS), file.state.bytes), (2, 0));
 }

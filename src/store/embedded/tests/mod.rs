@@ -33,7 +33,8 @@ use super::file::{DAMAGED, NAME};
 use super::placement::Placement;
 use super::*;
 use crate::suite::{
-    Fixture, append, bodies, message, read_all, request, run_suite, stream, try_append, wait_until, wait_until_up,
+    Fixture, append, bodies, message, read_all, request, run_suite, stream, try_append, wait_until,
+    wait_until_up,
 };
 
 const RESERVE: u64 = 1 << 20;
@@ -48,7 +49,10 @@ struct Members {
 
 impl Placement for Members {
     fn choice(&self) -> Option<StoreChoice> {
-        Some(StoreChoice::new(self.place.load(Ordering::SeqCst) + 1, false))
+        Some(StoreChoice::new(
+            self.place.load(Ordering::SeqCst) + 1,
+            false,
+        ))
     }
 
     fn confirm(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
@@ -95,23 +99,42 @@ async fn accept(listener: Listener, state: watch::Receiver<NodeState>) {
     loop {
         let (socket, mut state) = (listener.accept().await.0, state.clone());
         streams.spawn(async move {
-            let thawed = state.wait_for(|state| !matches!(state, NodeState::Frozen)).await.map(|state| state.clone());
-            let Ok(NodeState::Running(host, name)) = thawed else { return };
-            let identity = Identity { cluster: "test".into(), name: name.into(), nonce: "n".into(), tls: None };
-            let Ok(IncomingLink::Peer { reader, writer, .. }) = greet(socket, &identity, None).await else { return };
+            let thawed = state
+                .wait_for(|state| !matches!(state, NodeState::Frozen))
+                .await
+                .map(|state| state.clone());
+            let Ok(NodeState::Running(host, name)) = thawed else {
+                return;
+            };
+            let identity = Identity {
+                cluster: "test".into(),
+                name: name.into(),
+                nonce: "n".into(),
+                tls: None,
+            };
+            let Ok(IncomingLink::Peer { reader, writer, .. }) =
+                greet(socket, &identity, None).await
+            else {
+                return;
+            };
             let mut serving = Box::pin(serve(&host, SPEAKS.1, reader, writer));
             tokio::select! {
                 biased;
                 _ = state.changed() => {}
                 _ = &mut serving => return,
             }
-            let _ = state.wait_for(|state| !matches!(state, NodeState::Frozen)).await;
+            let _ = state
+                .wait_for(|state| !matches!(state, NodeState::Frozen))
+                .await;
         });
     }
 }
 
 fn dialing() -> (Routes, Hello) {
-    (Routes::new("test", "gateway a"), Hello::new("test", "gateway a", Purpose::Ask))
+    (
+        Routes::new("test", "gateway a"),
+        Hello::new("test", "gateway a", Purpose::Ask),
+    )
 }
 
 fn client(members: &Arc<Members>, local: Option<Arc<Host>>) -> EmbeddedClient {
@@ -123,8 +146,14 @@ impl StoreNode {
     /// Starts the next node of a cluster.
     async fn join(members: Arc<Members>) -> Self {
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
-        members.addresses.lock().push(listener.address().to_string());
-        let (id, state) = (members.addresses.lock().len() as u64, watch::Sender::new(NodeState::Stopped));
+        members
+            .addresses
+            .lock()
+            .push(listener.address().to_string());
+        let (id, state) = (
+            members.addresses.lock().len() as u64,
+            watch::Sender::new(NodeState::Stopped),
+        );
         let mut tasks = JoinSet::new();
         tasks.spawn(accept(listener, state.subscribe()));
         let mut node = Self {
@@ -156,7 +185,9 @@ impl StoreNode {
     }
 
     fn host(&self) -> Arc<Host> {
-        let NodeState::Running(host, _) = self.state.borrow().clone() else { panic!("the node is down") };
+        let NodeState::Running(host, _) = self.state.borrow().clone() else {
+            panic!("the node is down")
+        };
         host
     }
 
@@ -182,14 +213,20 @@ impl Fixture for StoreNode {
         self.state.send_replace(NodeState::Stopped);
         self.hosting.shutdown().await;
         // The thread drops its settings after the file.
-        wait_until("the file is closed", async || Arc::strong_count(&self.disk) == 1).await;
+        wait_until("the file is closed", async || {
+            Arc::strong_count(&self.disk) == 1
+        })
+        .await;
     }
 
     async fn resume(&mut self) {
         let (free, disk) = (Arc::clone(&self.free), Arc::clone(&self.disk));
         let disk = Box::new(move || {
             drop(disk.lock());
-            DiskSpace { free: free.load(Ordering::Relaxed), reserve: RESERVE }
+            DiskSpace {
+                free: free.load(Ordering::Relaxed),
+                reserve: RESERVE,
+            }
         });
         let settings = EngineSettings {
             dir: self.dir.path().into(),
@@ -200,27 +237,40 @@ impl Fixture for StoreNode {
             process: "".into(),
         };
         let (routes, hello) = dialing();
-        let host =
-            Arc::new(Host::placed(self.id, Engine::new(settings), Arc::clone(&self.members) as _, routes, hello));
+        let host = Arc::new(Host::placed(
+            self.id,
+            Engine::new(settings),
+            Arc::clone(&self.members) as _,
+            routes,
+            hello,
+        ));
         self.hosting.spawn(Arc::clone(&host).run());
-        self.state.send_replace(NodeState::Running(host, ["node 1", "node 2"][self.id as usize - 1]));
+        self.state.send_replace(NodeState::Running(
+            host,
+            ["node 1", "node 2"][self.id as usize - 1],
+        ));
     }
 
     async fn save_copy(&mut self) {
-        self.restart(|node| node.copy = fs::read(node.file()).unwrap()).await;
+        self.restart(|node| node.copy = fs::read(node.file()).unwrap())
+            .await;
     }
 
     /// Leaves no trace, like a disk snapshot: only the checkpoints of the client show the rollback.
     async fn roll_back(&mut self) {
         self.restart(|node| {
             fs::write(node.file(), &node.copy).unwrap();
-            file::receipts(node.dir.path()).iter().try_for_each(fs::remove_file).unwrap();
+            file::receipts(node.dir.path())
+                .iter()
+                .try_for_each(fs::remove_file)
+                .unwrap();
         })
         .await;
     }
 
     async fn flush(&mut self) {
-        self.restart(|node| fs::remove_file(node.file()).unwrap()).await;
+        self.restart(|node| fs::remove_file(node.file()).unwrap())
+            .await;
     }
 
     async fn limit_size(&mut self) {
@@ -240,17 +290,26 @@ async fn an_idle_process_reports_a_rollback_to_a_node_that_has_no_witness_of_its
     node.roll_back().await;
     let own = client(&node.members, Some(node.host()));
     wait_until_up(&own).await;
-    wait_until("the head jumps", async || read_all(&own, &room).await.head != kept).await;
+    wait_until("the head jumps", async || {
+        read_all(&own, &room).await.head != kept
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_damaged_file_is_set_aside_and_shows_as_a_gap() {
     let (mut node, room) = (StoreNode::running().await, stream("room"));
     let flip = |bytes: &mut Vec<u8>| {
-        let found: Vec<usize> = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(b"precious")).collect();
+        let found: Vec<usize> = (0..bytes.len())
+            .filter(|at| bytes[*at..].starts_with(b"precious"))
+            .collect();
         found.into_iter().for_each(|at| bytes[at] ^= 1);
     };
-    let damages: [fn(&mut Vec<u8>); 3] = [flip, |bytes| bytes.truncate(5000), |bytes| bytes[..4].fill(7)];
+    let damages: [fn(&mut Vec<u8>); 3] = [
+        flip,
+        |bytes| bytes.truncate(5000),
+        |bytes| bytes[..4].fill(7),
+    ];
     for damage in damages {
         let lost = append(node.store(), &room, "precious").await[0].position;
         node.restart(|node| {
@@ -261,7 +320,10 @@ async fn a_damaged_file_is_set_aside_and_shows_as_a_gap() {
         .await;
         wait_until_up(node.store()).await;
         let page = read_all(node.store(), &room).await;
-        assert!(page.oldest.offset > lost.offset && page.entries.is_empty(), "{page:?}");
+        assert!(
+            page.oldest.offset > lost.offset && page.entries.is_empty(),
+            "{page:?}"
+        );
         fs::remove_file(node.dir.path().join(DAMAGED)).unwrap();
     }
 }
@@ -269,7 +331,12 @@ async fn a_damaged_file_is_set_aside_and_shows_as_a_gap() {
 #[tokio::test]
 async fn a_file_that_can_not_be_opened_is_named_and_tried_again() {
     let mut node = StoreNode::running().await;
-    node.restart(|node| fs::remove_file(node.file()).and_then(|()| fs::create_dir(node.file())).unwrap()).await;
+    node.restart(|node| {
+        fs::remove_file(node.file())
+            .and_then(|()| fs::create_dir(node.file()))
+            .unwrap()
+    })
+    .await;
     wait_until("the error names the file", async || {
         let refused = try_append(node.store(), message(&stream("room"), "a")).await;
         matches!(refused, Err(StoreError::Unavailable(why)) if why.contains("can't use its file"))
@@ -283,18 +350,33 @@ async fn a_file_that_can_not_be_opened_is_named_and_tried_again() {
 async fn the_store_is_full_before_the_log_needs_its_reserve() {
     let (node, room) = (StoreNode::running().await, stream("room"));
     let store = node.store();
-    let is_full = async |stream| matches!(try_append(store, message(stream, "x")).await, Err(StoreError::Full(_)));
+    let is_full = async |stream| {
+        matches!(
+            try_append(store, message(stream, "x")).await,
+            Err(StoreError::Full(_))
+        )
+    };
     append(store, &room, &"a".repeat(10_000)).await;
     node.free.store(2 * RESERVE - 1, Ordering::Relaxed);
     assert!(is_full(&room).await);
     let refusal = async || store.usage().await.unwrap().unwrap().refusal;
-    assert!(refusal().await.is_some_and(|why| why.contains("--disk-reserve")));
+    assert!(
+        refusal()
+            .await
+            .is_some_and(|why| why.contains("--disk-reserve"))
+    );
     assert_eq!(store.delete(room.clone()).await, Ok(1));
     assert_eq!(refusal().await, None);
-    assert!(!is_full(&room).await, "a message takes the place of a deleted one");
+    assert!(
+        !is_full(&room).await,
+        "a message takes the place of a deleted one"
+    );
     node.free.store(RESERVE + RESERVE / 4, Ordering::Relaxed);
     assert!(is_full(&room).await);
-    assert!(matches!(store.read(request(&stream("new"), ReadFrom::Last(1))).await, Err(StoreError::Full(_))));
+    assert!(matches!(
+        store.read(request(&stream("new"), ReadFrom::Last(1))).await,
+        Err(StoreError::Full(_))
+    ));
     assert_eq!(bodies(&read_all(store, &room).await), ["x"]);
 }
 
@@ -304,20 +386,32 @@ async fn callers_of_a_frozen_node_learn_of_it_once_and_then_fail_at_once() {
     let running = node.state.send_replace(NodeState::Frozen);
     let send = || try_append(node.store(), message(&room, "a"));
     let failures = join_all((0..50).map(|_| send())).await;
-    assert!(failures.iter().all(|failure| matches!(failure, Err(StoreError::Unknown(_)))), "{failures:?}");
-    wait_until("a call needs no wait", async || matches!(send().now_or_never(), Some(Err(StoreError::Unavailable(_)))))
-        .await;
+    assert!(
+        failures
+            .iter()
+            .all(|failure| matches!(failure, Err(StoreError::Unknown(_)))),
+        "{failures:?}"
+    );
+    wait_until("a call needs no wait", async || {
+        matches!(send().now_or_never(), Some(Err(StoreError::Unavailable(_))))
+    })
+    .await;
     node.state.send_replace(running);
     wait_until_up(node.store()).await;
 }
 
 #[tokio::test]
-#[allow(clippy::await_holding_lock, reason = "the lock stands for a disk that hangs")]
+#[allow(
+    clippy::await_holding_lock,
+    reason = "the lock stands for a disk that hangs"
+)]
 async fn a_stalled_disk_delays_no_caller_for_long() {
     let (node, room) = (StoreNode::running().await, stream("room"));
     let stall = node.disk.lock();
     wait_until("the store refuses at once", async || {
-        let failure = try_append(node.store(), message(&room, "a")).await.unwrap_err();
+        let failure = try_append(node.store(), message(&room, "a"))
+            .await
+            .unwrap_err();
         matches!(failure, StoreError::Unavailable(why) if why.contains("waits for its disk"))
     })
     .await;
@@ -328,7 +422,8 @@ async fn a_stalled_disk_delays_no_caller_for_long() {
 #[tokio::test]
 async fn another_process_at_the_address_gets_no_message() {
     let node = StoreNode::running().await;
-    node.state.send_replace(NodeState::Running(node.host(), "node 2"));
+    node.state
+        .send_replace(NodeState::Running(node.host(), "node 2"));
     wait_until("the client notices", async || {
         let result = try_append(node.store(), message(&stream("room"), "a")).await;
         matches!(result.unwrap_err(), StoreError::Unavailable(why) if why.contains("node 2 answers at"))

@@ -40,19 +40,32 @@ fn all_records_of_a_removed_app_leave_in_bounded_steps() {
         let removed = std::mem::replace(&mut before, records(&bench)) - before;
         assert!(removed <= 40, "{removed}");
     }
-    assert_eq!((records(&bench), bench.file.state.bytes, bench.bytes_of(1)), (kept, bytes, 0));
+    assert_eq!(
+        (records(&bench), bench.file.state.bytes, bench.bytes_of(1)),
+        (kept, bytes, 0)
+    );
 }
 
 #[test]
 fn streams_of_a_former_generation_leave() {
     let mut bench = Bench::of([1]);
-    let renamed =
-        |prefix: &str, user: &str| Stream { key: format!("{prefix}{}", inbox(1, user).key).into(), retention: WIDE };
+    let renamed = |prefix: &str, user: &str| Stream {
+        key: format!("{prefix}{}", inbox(1, user).key).into(),
+        retention: WIDE,
+    };
     let prefixes = ["", "g1/", "g2/"];
-    prefixes.iter().for_each(|prefix| store(&mut bench, |user| renamed(prefix, &user.to_string())));
-    bench.rules.change(RuleChange::Store(StoreChoice { generation: 2, ..StoreChoice::new(1, false) }));
+    prefixes
+        .iter()
+        .for_each(|prefix| store(&mut bench, |user| renamed(prefix, &user.to_string())));
+    bench.rules.change(RuleChange::Store(StoreChoice {
+        generation: 2,
+        ..StoreChoice::new(1, false)
+    }));
     bench.settle();
-    assert_eq!(prefixes.map(|prefix| bench.size_of(&renamed(prefix, "")).streams), [0, 0, 10]);
+    assert_eq!(
+        prefixes.map(|prefix| bench.size_of(&renamed(prefix, "")).streams),
+        [0, 0, 10]
+    );
 }
 
 #[test]
@@ -71,7 +84,11 @@ fn rules_remove_nothing_that_is_newer_than_their_confirmation() {
         bench = bench.reopened();
     }
     bench.settle();
-    assert_eq!([messages(&bench, 1), messages(&bench, 2)], [10, 0], "the rules were true after all");
+    assert_eq!(
+        [messages(&bench, 1), messages(&bench, 2)],
+        [10, 0],
+        "the rules were true after all"
+    );
 }
 
 #[test]
@@ -92,14 +109,28 @@ fn a_stream_that_was_newer_than_the_rules_is_judged_later() {
 
 #[test]
 fn changed_limits_reach_streams_that_nobody_touches() {
-    let (mut bench, year) = (Bench::of([1]), Retention { age_s: 366 * DAY_S, ..WIDE });
+    let (mut bench, year) = (
+        Bench::of([1]),
+        Retention {
+            age_s: 366 * DAY_S,
+            ..WIDE
+        },
+    );
     store(&mut bench, |user| inbox(1, user));
     for (users, limits, seconds, left) in [
         ("*", year, DAY_S, 300),
         ("*", Retention { count: 20, ..year }, 0, 200),
         ("*", Retention { bytes: 40, ..year }, 0, 100),
         ("1", Retention { count: 1, ..year }, 0, 91),
-        ("*", Retention { age_s: DAY_S + 2, ..WIDE }, 1, 91),
+        (
+            "*",
+            Retention {
+                age_s: DAY_S + 2,
+                ..WIDE
+            },
+            1,
+            91,
+        ),
         ("none", year, 1, 0),
     ] {
         bench.set_rule(1, users, limits);
@@ -114,12 +145,32 @@ fn changed_limits_reach_streams_that_nobody_touches() {
 fn a_lower_age_shortens_the_life_of_more_heads_than_one_step_takes() {
     let (mut bench, count) = (Bench::of([1]), STEP_HEADS as u64 + 10);
     bench.room.size_max = u64::MAX;
-    let long = |user| Stream { retention: Retention { age_s: 366 * DAY_S, ..WIDE }, ..inbox(1, user) };
-    let read = |user| request(&if user % 100 == 0 { long(user) } else { inbox(1, user) }, ReadFrom::Last(0));
-    bench.write(|writer| (0..count).for_each(|user| drop(writer.read(&read(user)).unwrap().unwrap())));
+    let long = |user| Stream {
+        retention: Retention {
+            age_s: 366 * DAY_S,
+            ..WIDE
+        },
+        ..inbox(1, user)
+    };
+    let read = |user| {
+        request(
+            &if user % 100 == 0 {
+                long(user)
+            } else {
+                inbox(1, user)
+            },
+            ReadFrom::Last(0),
+        )
+    };
+    bench.write(|writer| {
+        (0..count).for_each(|user| drop(writer.read(&read(user)).unwrap().unwrap()))
+    });
     bench.settle();
     assert_eq!(bench.size_of(&inbox(1, "")).streams, count);
     bench.now_ms += u64::from(9 * DAY_S) * 1000;
     bench.sweep();
-    assert_eq!((bench.file.state.bytes, bench.file.ledger.idle_bytes), (0, 0));
+    assert_eq!(
+        (bench.file.state.bytes, bench.file.ledger.idle_bytes),
+        (0, 0)
+    );
 }

@@ -23,7 +23,10 @@ fn follow_new_users(bench: &mut Bench, app: u64, start: &str, count: u64) {
 fn a_single_app_gets_all_room_and_gives_a_quarter_to_a_later_one() {
     let mut bench = Bench::of([1]);
     let why = bench.fill(to_new_users(1, 1, 2000));
-    assert!(why.contains("--message-store-max-size of") && why.contains("messages streams"), "{why}");
+    assert!(
+        why.contains("--message-store-max-size of") && why.contains("messages streams"),
+        "{why}"
+    );
     assert!(bench.file.state.bytes > SIZE_MAX - 2100);
     let mut bench = bench.reopened();
     bench.set_rule(2, "*", WIDE);
@@ -32,8 +35,13 @@ fn a_single_app_gets_all_room_and_gives_a_quarter_to_a_later_one() {
     let percents = [bench.percent_of(1), bench.percent_of(2)];
     assert!(matches!(percents, [75 | 76, 25]), "{percents:?}");
     assert!(bench.file.state.bytes <= SIZE_MAX);
-    let evicted = (0..400).map(|n| bench.read(&inbox(1, format!("1-{n}")))).find(|page| page.entries.is_empty());
-    assert!(evicted.is_some_and(|page| page.oldest == page.head), "a reader that was behind sees a gap");
+    let evicted = (0..400)
+        .map(|n| bench.read(&inbox(1, format!("1-{n}"))))
+        .find(|page| page.entries.is_empty());
+    assert!(
+        evicted.is_some_and(|page| page.oldest == page.head),
+        "a reader that was behind sees a gap"
+    );
 }
 
 #[test]
@@ -52,7 +60,10 @@ fn many_apps_together_leave_room_for_each_further_one() {
     bench.append(&sized(&inbox(20, "ann"), 1, 5000)).unwrap();
     for app in 1..20 {
         bench.fill(|n| sized(&inbox(app, n % 5), 1, 3000));
-        assert!(bench.percent_of(app) >= 2 && bench.file.state.bytes <= SIZE_MAX + 3000, "{app}");
+        assert!(
+            bench.percent_of(app) >= 2 && bench.file.state.bytes <= SIZE_MAX + 3000,
+            "{app}"
+        );
     }
     assert_eq!(bench.read(&inbox(20, "ann")).entries.len(), 1);
 }
@@ -62,7 +73,9 @@ fn a_service_gets_room_from_another_one_of_its_app_and_never_from_another_app() 
     // Tiny messages to a list of users take their room mostly with heads.
     for (apps, bytes) in [(1, 2000), (2, 2000), (1, 200)] {
         let mut bench = Bench::of(1..=apps);
-        bench.append(&sized(&inbox(apps, "other"), 9, 50_000)).unwrap();
+        bench
+            .append(&sized(&inbox(apps, "other"), 9, 50_000))
+            .unwrap();
         bench.fill(to_new_users(1, 1, bytes));
         let before = bench.file.state.bytes;
         bench.fill(to_new_users(1, 2, bytes));
@@ -79,11 +92,16 @@ fn a_key_gains_nothing_by_many_rules_and_its_rules_share_its_room() {
         account: account(sender << 20, rule),
         ..sized(&inbox(1, format!("{sender}-{rule}-{n}")), 0, 2000)
     };
-    let percent = |bench: &Bench, start: &str| bench.size_of(&inbox(1, start)).bytes * 100 / SIZE_MAX;
+    let percent =
+        |bench: &Bench, start: &str| bench.size_of(&inbox(1, start)).bytes * 100 / SIZE_MAX;
     let mut bench = Bench::of([1]);
     bench.fill(|n| to(1, n as u32 % 20, n));
     bench.fill(|n| to(2, 0, n));
-    assert!(matches!(percent(&bench, "2-"), 24 | 25), "{}", percent(&bench, "2-"));
+    assert!(
+        matches!(percent(&bench, "2-"), 24 | 25),
+        "{}",
+        percent(&bench, "2-")
+    );
     bench.fill(|n| to(1, 99, n));
     bench.fill(|n| to(2, 1, n));
     let percents = ["2-", "2-1-", "1-99-"].map(|start| percent(&bench, start));
@@ -92,11 +110,16 @@ fn a_key_gains_nothing_by_many_rules_and_its_rules_share_its_room() {
 
 #[test]
 fn idle_streams_that_give_way_do_not_count_as_full_and_leave_with_their_rule() {
-    let usage = |bench: &Bench| Refusals::default().usage(&bench.file.state, &bench.file.ledger, &bench.room);
+    let usage = |bench: &Bench| {
+        Refusals::default().usage(&bench.file.state, &bench.file.ledger, &bench.room)
+    };
     let mut bench = Bench::of([1, 2]);
     follow_new_users(&mut bench, 1, "new-", 6000);
     let found = usage(&bench);
-    assert!(found.bytes > SIZE_MAX && found.refusal.is_none() && found.full_apps.is_empty(), "{found:?}");
+    assert!(
+        found.bytes > SIZE_MAX && found.refusal.is_none() && found.full_apps.is_empty(),
+        "{found:?}"
+    );
     bench.fill(to_new_users(1, 1, 500));
     let mut bench = bench.reopened();
     bench.confirm();
@@ -106,7 +129,13 @@ fn idle_streams_that_give_way_do_not_count_as_full_and_leave_with_their_rule() {
     let messages = bench.size_of(&inbox(1, "")).messages;
     bench.set_rule(1, "other", WIDE);
     bench.settle();
-    assert_eq!((bench.size_of(&inbox(1, "new-")).bytes, bench.size_of(&inbox(1, "")).messages), (0, messages));
+    assert_eq!(
+        (
+            bench.size_of(&inbox(1, "new-")).bytes,
+            bench.size_of(&inbox(1, "")).messages
+        ),
+        (0, messages)
+    );
 }
 
 #[test]
@@ -116,7 +145,10 @@ fn a_service_evicts_only_from_a_huge_stream_of_its_own() {
         let mut bench = Bench::of([1]);
         bench.fill(|n| sized(&inbox(1, n % 8), account, 2000));
         let kept = bench.size_of(&inbox(1, "")).messages;
-        assert!(matches!(bench.append(&sized(&inbox(1, "new"), 1, 2500)), Err(StoreError::Full(_))));
+        assert!(matches!(
+            bench.append(&sized(&inbox(1, "new"), 1, 2500)),
+            Err(StoreError::Full(_))
+        ));
         assert_eq!(bench.size_of(&inbox(1, "")).messages, kept);
     }
     let mut bench = Bench::of([1]);
@@ -124,24 +156,49 @@ fn a_service_evicts_only_from_a_huge_stream_of_its_own() {
     let newest = bench.read(&inbox(1, "huge")).head;
     bench.fill(to_new_users(1, 1, 2000));
     assert!((24..=26).contains(&(bench.size_of(&inbox(1, "huge")).bytes * 100 / SIZE_MAX)));
-    assert_eq!(bench.read(&inbox(1, "huge")).entries.last().unwrap().link.position, newest);
+    assert_eq!(
+        bench
+            .read(&inbox(1, "huge"))
+            .entries
+            .last()
+            .unwrap()
+            .link
+            .position,
+        newest
+    );
 }
 
 #[test]
 fn a_reader_of_ever_new_names_displaces_only_its_own_heads() {
     let mut bench = Bench::of([1, 2]);
     bench.append(&sized(&inbox(1, "ann"), 1, 100_000)).unwrap();
-    let followed: Vec<Stream> = (0..40).map(|n| inbox(1 + n % 2, format!("old-{n}"))).collect();
-    let heads = |bench: &mut Bench| followed.iter().map(|stream| bench.read(stream).head).collect::<Vec<_>>();
+    let followed: Vec<Stream> = (0..40)
+        .map(|n| inbox(1 + n % 2, format!("old-{n}")))
+        .collect();
+    let heads = |bench: &mut Bench| {
+        followed
+            .iter()
+            .map(|stream| bench.read(stream).head)
+            .collect::<Vec<_>>()
+    };
     let before = heads(&mut bench);
     follow_new_users(&mut bench, 1, "new-", 6000);
     assert!(bench.file.state.bytes < SIZE_MAX + SIZE_MAX / 8 + 1000);
     bench.read(&inbox(2, "late"));
     bench.fill(to_new_users(2, 1, 2000));
     bench.fill(to_new_users(1, 1, 2000));
-    let percents = [bench.percent_of(2), bench.size_of(&inbox(1, "1-")).bytes * 100 / SIZE_MAX];
+    let percents = [
+        bench.percent_of(2),
+        bench.size_of(&inbox(1, "1-")).bytes * 100 / SIZE_MAX,
+    ];
     assert!(matches!(percents, [24..=26, 40..=60]), "{percents:?}");
-    assert_eq!((heads(&mut bench), bench.read(&inbox(1, "ann")).entries.len()), (before, 1));
+    assert_eq!(
+        (
+            heads(&mut bench),
+            bench.read(&inbox(1, "ann")).entries.len()
+        ),
+        (before, 1)
+    );
 }
 
 #[test]
@@ -155,11 +212,23 @@ fn a_reader_displaces_no_message_from_a_full_store() {
 
 #[test]
 fn idempotency_keys_count_for_their_app_and_give_way_only_with_a_gap() {
-    let (mut bench, ticker) = (Bench::of([1]), Stream { retention: Retention { count: 1, ..WIDE }, ..inbox(1, "a") });
-    let nth = |n: u64| Append { account: 1, ..keyed(&ticker, "x", &format!("{n:064}"), 1) };
+    let (mut bench, ticker) = (
+        Bench::of([1]),
+        Stream {
+            retention: Retention { count: 1, ..WIDE },
+            ..inbox(1, "a")
+        },
+    );
+    let nth = |n: u64| Append {
+        account: 1,
+        ..keyed(&ticker, "x", &format!("{n:064}"), 1)
+    };
     bench.fill(nth);
     let (counted, stored) = (bench.bytes_of(1), bench.file.state.bytes);
-    assert!(counted.abs_diff(stored) < 100 && stored <= SIZE_MAX + SIZE_MAX / 16 + 300, "{counted} {stored}");
+    assert!(
+        counted.abs_diff(stored) < 100 && stored <= SIZE_MAX + SIZE_MAX / 16 + 300,
+        "{counted} {stored}"
+    );
     let head = bench.read(&ticker).head;
     bench.fill(to_new_users(2, 1, 2000));
     assert_eq!(bench.percent_of(2), 25);
@@ -171,24 +240,47 @@ fn idempotency_keys_count_for_their_app_and_give_way_only_with_a_gap() {
 
 #[test]
 fn a_full_store_takes_a_message_that_replaces_older_ones() {
-    for limits in [Retention { count: 2, ..WIDE }, Retention { bytes: 4500, ..WIDE }] {
-        let (mut bench, stream) = (Bench::of([1, 2]), |user| Stream { retention: limits, ..inbox(1, user) });
+    for limits in [
+        Retention { count: 2, ..WIDE },
+        Retention {
+            bytes: 4500,
+            ..WIDE
+        },
+    ] {
+        let (mut bench, stream) = (Bench::of([1, 2]), |user| Stream {
+            retention: limits,
+            ..inbox(1, user)
+        });
         bench.fill(|n| sized(&stream(n / 2), 1, 2000));
         let (kept, body) = (bench.size_of(&inbox(1, "")).messages, "x".repeat(2100));
         for n in 0..20 {
-            bench.append(&keyed(&stream(n % 2), &body, &n.to_string(), 1)).unwrap();
+            bench
+                .append(&keyed(&stream(n % 2), &body, &n.to_string(), 1))
+                .unwrap();
         }
         bench.room.size_max /= 2;
         bench.append(&sized(&stream(3), 1, 2000)).unwrap();
-        assert!(bench.append(&sized(&stream(4), 1, 4000)).is_ok() == (limits.count > 2), "{limits:?}");
-        assert!(bench.size_of(&inbox(1, "")).messages >= kept - 1, "a lowered size evicts nothing");
+        assert!(
+            bench.append(&sized(&stream(4), 1, 4000)).is_ok() == (limits.count > 2),
+            "{limits:?}"
+        );
+        assert!(
+            bench.size_of(&inbox(1, "")).messages >= kept - 1,
+            "a lowered size evicts nothing"
+        );
     }
 }
 
 #[test]
 fn shares_also_apply_to_a_disk_that_is_full_before_the_limit() {
     let mut bench = Bench::of([1, 2]);
-    (bench.room.size_max, bench.room.disk) = (100 * SIZE_MAX, DiskSpace { free: 18 * SIZE_MAX, reserve: 8 * SIZE_MAX });
+    (bench.room.size_max, bench.room.disk) = (
+        100 * SIZE_MAX,
+        DiskSpace {
+            free: 18 * SIZE_MAX,
+            reserve: 8 * SIZE_MAX,
+        },
+    );
     assert!(bench.fill(to_new_users(1, 1, 2000)).contains("disk"));
     follow_new_users(&mut bench, 1, "new-", 5000);
     let before = bench.file.state.bytes;
@@ -202,7 +294,10 @@ fn shares_also_apply_to_a_disk_that_is_full_before_the_limit() {
 #[test]
 fn the_messages_of_a_full_store_fit_an_empty_one_of_the_same_size() {
     let mut saved = Bench::of(1..=4);
-    let brief = Stream { retention: Retention { count: 1, ..WIDE }, ..inbox(1, "brief") };
+    let brief = Stream {
+        retention: Retention { count: 1, ..WIDE },
+        ..inbox(1, "brief")
+    };
     saved.append(&sized(&brief, 1, 10)).unwrap();
     for app in 1..=4 {
         saved.fill(|n| sized(&inbox(app, n % 5), 1, 3000));
@@ -215,7 +310,10 @@ fn the_messages_of_a_full_store_fit_an_empty_one_of_the_same_size() {
     for stream in streams.chain([brief]) {
         let page = saved.read(&stream);
         let count = page.entries.len() as u64;
-        let part = StreamPart { head: page.head, entries: page.entries.into_iter().rev().collect() };
+        let part = StreamPart {
+            head: page.head,
+            entries: page.entries.into_iter().rev().collect(),
+        };
 
         let counts = empty.write(|writer| writer.import(&[Import { stream, part }]).unwrap());
         assert_eq!((counts.restored, counts.room_error), (count, None));

@@ -7,7 +7,9 @@ use switchboard_wire::stored::{ReadFrom, StoreError};
 use super::access::documented_rights;
 use super::server::{CLUSTER_NODE, Network, PORT, Server, store_at};
 use crate::redis::keys::StreamKeys;
-use crate::suite::{append, bodies, message, read, read_all, stream, try_append, wait_until, wait_until_up};
+use crate::suite::{
+    append, bodies, message, read, read_all, stream, try_append, wait_until, wait_until_up,
+};
 
 /// Stream whose slot belongs to the first master.
 const NAME: &str = "b";
@@ -26,24 +28,47 @@ async fn id(server: &Server) -> String {
 impl<'a> Migration<'a> {
     async fn begin(from: &'a Server, to: &'a Server) -> Self {
         let slot = StreamKeys::of(NAME).slot();
-        to.run(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", id(from).await)).await;
-        from.run(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", id(to).await)).await;
+        to.run(&format!(
+            "CLUSTER SETSLOT {slot} IMPORTING {}",
+            id(from).await
+        ))
+        .await;
+        from.run(&format!(
+            "CLUSTER SETSLOT {slot} MIGRATING {}",
+            id(to).await
+        ))
+        .await;
         Self { from, to, slot }
     }
 
     async fn move_keys(&self, count: u32) {
-        for key in self.from.ask::<Vec<String>>(&format!("CLUSTER GETKEYSINSLOT {} {count}", self.slot)).await {
-            self.from.run(&format!("MIGRATE {} {PORT} {key} 0 10000", self.to.ip)).await;
+        for key in self
+            .from
+            .ask::<Vec<String>>(&format!("CLUSTER GETKEYSINSLOT {} {count}", self.slot))
+            .await
+        {
+            self.from
+                .run(&format!("MIGRATE {} {PORT} {key} 0 10000", self.to.ip))
+                .await;
         }
     }
 
     async fn finish(self) {
         self.move_keys(100).await;
         for server in [self.to, self.from] {
-            server.run(&format!("CLUSTER SETSLOT {} NODE {}", self.slot, id(self.to).await)).await;
+            server
+                .run(&format!(
+                    "CLUSTER SETSLOT {} NODE {}",
+                    self.slot,
+                    id(self.to).await
+                ))
+                .await;
         }
         let info: String = self.to.ask("CLUSTER INFO").await;
-        let epoch = info.lines().find(|line| line.starts_with("cluster_current_epoch")).unwrap();
+        let epoch = info
+            .lines()
+            .find(|line| line.starts_with("cluster_current_epoch"))
+            .unwrap();
         self.from.wait_for("CLUSTER INFO", epoch).await;
     }
 }
@@ -51,12 +76,19 @@ impl<'a> Migration<'a> {
 #[tokio::test]
 #[ignore = "waits for a Cluster"]
 async fn a_moving_slot_is_followed_and_shows_as_a_gap() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let masters = network.cluster().await;
     for master in &masters {
-        master.run(&format!("ACL SETUSER ann on >hush {}", documented_rights())).await;
+        master
+            .run(&format!("ACL SETUSER ann on >hush {}", documented_rights()))
+            .await;
     }
-    let store = store_at(&format!("redis+cluster://ann:hush@{}", masters[2].address()));
+    let store = store_at(&format!(
+        "redis+cluster://ann:hush@{}",
+        masters[2].address()
+    ));
     wait_until_up(&store).await;
     let stream = stream(NAME);
     let before = append(&store, &stream, "a").await[0];
@@ -64,34 +96,53 @@ async fn a_moving_slot_is_followed_and_shows_as_a_gap() {
     let migration = Migration::begin(&masters[0], &masters[1]).await;
     migration.move_keys(1).await;
     let split = try_append(&store, message(&stream, "refused")).await;
-    assert!(matches!(&split, Err(StoreError::Unavailable(why)) if why.contains("being moved")), "{split:?}");
+    assert!(
+        matches!(&split, Err(StoreError::Unavailable(why)) if why.contains("being moved")),
+        "{split:?}"
+    );
     migration.move_keys(1).await;
     let asked = append(&store, &stream, "b c").await;
     assert!(asked[0].previous().offset > before.position.offset);
     migration.finish().await;
     append(&store, &stream, "d").await;
-    assert_eq!(bodies(&read_all(&store, &stream).await), ["a", "b", "c", "d"]);
+    assert_eq!(
+        bodies(&read_all(&store, &stream).await),
+        ["a", "b", "c", "d"]
+    );
 }
 
 /// The other node may have lost messages, together with its era in the head.
 #[tokio::test]
 #[ignore = "waits for a Cluster"]
 async fn a_slot_that_returns_to_its_node_shows_as_a_gap() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let masters = network.cluster().await;
     let store = store_at(&format!("redis+cluster://{}", masters[0].address()));
     wait_until_up(&store).await;
     let stream = stream(NAME);
     let before = append(&store, &stream, "a").await[0].position;
-    Migration::begin(&masters[0], &masters[1]).await.finish().await;
-    Migration::begin(&masters[1], &masters[0]).await.finish().await;
-    wait_until("the head jumps", async || read_all(&store, &stream).await.head != before).await;
+    Migration::begin(&masters[0], &masters[1])
+        .await
+        .finish()
+        .await;
+    Migration::begin(&masters[1], &masters[0])
+        .await
+        .finish()
+        .await;
+    wait_until("the head jumps", async || {
+        read_all(&store, &stream).await.head != before
+    })
+    .await;
 }
 
 #[tokio::test]
 #[ignore = "waits for a Cluster"]
 async fn batches_keep_their_order_and_come_once_while_a_slot_moves() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let masters = network.cluster().await;
     let store = store_at(&format!("redis+cluster://{}", masters[0].address()));
     wait_until_up(&store).await;
@@ -105,7 +156,10 @@ async fn batches_keep_their_order_and_come_once_while_a_slot_moves() {
     });
     let mover = async {
         for nth in 0..6 {
-            Migration::begin(&masters[nth % 2], &masters[1 - nth % 2]).await.finish().await;
+            Migration::begin(&masters[nth % 2], &masters[1 - nth % 2])
+                .await
+                .finish()
+                .await;
             moves.set(nth + 1);
         }
     };
@@ -123,16 +177,22 @@ async fn batches_keep_their_order_and_come_once_while_a_slot_moves() {
 #[tokio::test]
 #[ignore = "waits for a failover"]
 async fn a_replica_takes_over_from_the_only_seed() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let (mut masters, replica) = (network.cluster().await, network.server(CLUSTER_NODE).await);
     let (master_id, replica_id) = (id(&masters[0]).await, id(&replica).await);
     for master in &masters {
-        replica.run(&format!("CLUSTER MEET {} {PORT}", master.ip)).await;
+        replica
+            .run(&format!("CLUSTER MEET {} {PORT}", master.ip))
+            .await;
     }
     replica.wait_for("CLUSTER NODES", &master_id).await;
     replica.run(&format!("CLUSTER REPLICATE {master_id}")).await;
     for master in &masters {
-        master.wait_for(&format!("CLUSTER REPLICAS {master_id}"), &replica_id).await;
+        master
+            .wait_for(&format!("CLUSTER REPLICAS {master_id}"), &replica_id)
+            .await;
     }
     let store = store_at(&format!("redis+cluster://{}", masters[0].address()));
     wait_until_up(&store).await;

@@ -12,7 +12,9 @@ use tokio::task::JoinSet;
 use super::server::{Network, PORT, Server, store_at};
 use crate::redis::RedisStore;
 use crate::redis::script::sources;
-use crate::suite::{append, bodies, message, read_all, request, stream, try_append, wait_until, wait_until_up};
+use crate::suite::{
+    append, bodies, message, read_all, request, stream, try_append, wait_until, wait_until_up,
+};
 
 /// Fate of the open connections of a [`Proxy`] that gets another target.
 #[derive(Clone, Copy, PartialEq)]
@@ -31,7 +33,9 @@ struct Proxy {
 async fn relay(mut client: TcpStream, mut target: watch::Receiver<(String, Open)>) {
     loop {
         let address = target.borrow_and_update().0.clone();
-        let Ok(mut server) = TcpStream::connect(address).await else { return };
+        let Ok(mut server) = TcpStream::connect(address).await else {
+            return;
+        };
         let change = async {
             while target.changed().await.is_ok() && target.borrow().1 == Open::Stay {}
             target.borrow().1
@@ -47,7 +51,10 @@ async fn relay(mut client: TcpStream, mut target: watch::Receiver<(String, Open)
 impl Proxy {
     async fn to(server: &Server) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (url, mut tasks) = (format!("redis://{}", listener.local_addr().unwrap()), JoinSet::new());
+        let (url, mut tasks) = (
+            format!("redis://{}", listener.local_addr().unwrap()),
+            JoinSet::new(),
+        );
         let (target, targets) = watch::channel((server.address(), Open::Stay));
         tasks.spawn(async move {
             let mut connections = JoinSet::new();
@@ -55,7 +62,11 @@ impl Proxy {
                 connections.spawn(relay(client, targets.clone()));
             }
         });
-        Self { url, target, _tasks: tasks }
+        Self {
+            url,
+            target,
+            _tasks: tasks,
+        }
     }
 
     fn switch(&self, server: &Server, open: Open) {
@@ -92,7 +103,9 @@ async fn wait_until_together(store: &RedisStore, other: &RedisStore) {
 /// A master, and its former replica, which has all its data and is a master, too.
 async fn split(network: &mut Network) -> (Server, Server) {
     let former = network.server("").await;
-    let next = network.server(&format!("replicaof {} {PORT}", former.ip)).await;
+    let next = network
+        .server(&format!("replicaof {} {PORT}", former.ip))
+        .await;
     append(&up(former.store()).await, &stream("s"), "kept").await;
     next.catch_up(&former).await;
     next.run("REPLICAOF NO ONE").await;
@@ -102,7 +115,9 @@ async fn split(network: &mut Network) -> (Server, Server) {
 #[tokio::test]
 async fn an_idle_sender_reports_whatever_becomes_of_its_connection() {
     let case = async |open| {
-        let Some(mut network) = Network::reserve() else { return };
+        let Some(mut network) = Network::reserve() else {
+            return;
+        };
         let (former, next) = split(&mut network).await;
         let proxy = Proxy::to(&former).await;
         let (sender, reader) = (proxy.store().await, up(next.store()).await);
@@ -118,7 +133,9 @@ async fn an_idle_sender_reports_whatever_becomes_of_its_connection() {
 /// The reader has seen no lost message, and its script is told the name of the former server.
 #[tokio::test]
 async fn the_first_read_on_a_moved_connection_shows_the_gap() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let (former, next) = (network.server("").await, network.server("").await);
     next.run(&format!("REPLICAOF {} {PORT}", former.ip)).await;
     let proxy = Proxy::to(&former).await;
@@ -127,32 +144,56 @@ async fn the_first_read_on_a_moved_connection_shows_the_gap() {
     next.catch_up(&former).await;
     // With the scripts at hand, only the INFO behind a script can tell the servers apart.
     for source in sources() {
-        next.send::<String>(&[b"SCRIPT", b"LOAD", source.as_bytes()]).await;
+        next.send::<String>(&[b"SCRIPT", b"LOAD", source.as_bytes()])
+            .await;
     }
     next.run("REPLICAOF NO ONE").await;
     append(&sender, &stream("s"), "lost").await;
     proxy.switch(&next, Open::Move);
-    let read = async || reader.read(request(&stream("s"), ReadFrom::After(0))).await.ok();
+    let read = async || {
+        reader
+            .read(request(&stream("s"), ReadFrom::After(0)))
+            .await
+            .ok()
+    };
     let page = poll(patience(), read).await.unwrap();
-    assert!(bodies(&page) == ["kept"] && page.head != position, "{page:?}");
+    assert!(
+        bodies(&page) == ["kept"] && page.head != position,
+        "{page:?}"
+    );
 }
 
 #[tokio::test]
 async fn a_demotion_and_a_promotion_between_two_calls_show_as_a_gap() {
-    let Some(mut network) = Network::reserve() else { return };
-    let (server, other) = (network.server("").await, network.server("requirepass hush").await);
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
+    let (server, other) = (
+        network.server("").await,
+        network.server("requirepass hush").await,
+    );
     let store = up(server.store()).await;
     let position = head(&store).await;
     server.run(&format!("REPLICAOF {} {PORT}", other.ip)).await;
     server.run("REPLICAOF NO ONE").await;
-    let read = async || store.read(request(&stream("s"), ReadFrom::Last(0))).await.ok();
+    let read = async || {
+        store
+            .read(request(&stream("s"), ReadFrom::Last(0)))
+            .await
+            .ok()
+    };
     assert_ne!(poll(patience(), read).await.unwrap().head, position);
 }
 
 #[tokio::test]
 async fn a_replica_that_takes_writes_acknowledges_no_message() {
-    let Some(mut network) = Network::reserve() else { return };
-    let (server, other) = (network.server("replica-read-only no").await, network.server("requirepass hush").await);
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
+    let (server, other) = (
+        network.server("replica-read-only no").await,
+        network.server("requirepass hush").await,
+    );
     let store = up(server.store()).await;
     server.run(&format!("REPLICAOF {} {PORT}", other.ip)).await;
     let result = try_append(&store, message(&stream("s"), "lost")).await;
@@ -161,25 +202,42 @@ async fn a_replica_that_takes_writes_acknowledges_no_message() {
 
 #[tokio::test]
 async fn a_process_that_leaves_makes_the_others_reconnect_and_they_cause_no_further_gap() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let (former, next) = split(&mut network).await;
     let proxy = Proxy::to(&former).await;
-    let (first, sender, reader) = (proxy.store().await, proxy.store().await, up(next.store()).await);
+    let (first, sender, reader) = (
+        proxy.store().await,
+        proxy.store().await,
+        up(next.store()).await,
+    );
     let position = head(&reader).await;
     proxy.switch(&next, Open::Stay);
     wait_for_gap(&reader, position).await;
     let position = head(&reader).await;
     // One of the two has left, and the first call of the other one meets its fence.
-    assert_eq!((head(&first).await, head(&sender).await), (position, position));
-    assert_eq!(append(&sender, &stream("s"), "a").await[0].previous(), position);
+    assert_eq!(
+        (head(&first).await, head(&sender).await),
+        (position, position)
+    );
+    assert_eq!(
+        append(&sender, &stream("s"), "a").await[0].previous(),
+        position
+    );
     append(&first, &stream("s"), "b").await;
-    assert_eq!(bodies(&read_all(&reader, &stream("s")).await), ["kept", "a", "b"]);
+    assert_eq!(
+        bodies(&read_all(&reader, &stream("s")).await),
+        ["kept", "a", "b"]
+    );
 }
 
 #[tokio::test]
 async fn a_return_to_a_server_that_stayed_a_master_shows_as_a_gap() {
     let case = async |open| {
-        let Some(mut network) = Network::reserve() else { return };
+        let Some(mut network) = Network::reserve() else {
+            return;
+        };
         let (former, next) = split(&mut network).await;
         let proxy = Proxy::to(&former).await;
         let store = proxy.store().await;
@@ -190,14 +248,19 @@ async fn a_return_to_a_server_that_stayed_a_master_shows_as_a_gap() {
         proxy.switch(&former, open);
         wait_until_together(&store, &former.store()).await;
         let page = read_all(&store, &stream("s")).await;
-        assert!(bodies(&page) == ["kept"] && page.head != position, "{page:?}");
+        assert!(
+            bodies(&page) == ["kept"] && page.head != position,
+            "{page:?}"
+        );
     };
     tokio::join!(case(Open::Stay), case(Open::End));
 }
 
 #[tokio::test]
 async fn a_lost_connection_causes_no_gap_and_a_restart_only_one() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let mut server = network.server("").await;
     let (first, second) = (up(server.store()).await, up(server.store()).await);
     let position = append(&first, &stream("s"), "a").await[0].position;
@@ -215,7 +278,9 @@ async fn a_lost_connection_causes_no_gap_and_a_restart_only_one() {
 
 #[tokio::test]
 async fn an_idle_process_reports_the_rollback_of_a_running_server() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let server = network.server("enable-debug-command yes").await;
     let sender = up(server.store()).await;
     let position = append(&sender, &stream("s"), "kept").await[0].position;

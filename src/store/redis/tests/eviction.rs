@@ -7,12 +7,25 @@ use switchboard_wire::stored::{Link, StoreError};
 use super::records::{HEAD, KEY, LIST, MARK, PAGES, STATE, start};
 use super::server::{Network, Server};
 use crate::redis::RedisStore;
-use crate::suite::{WIDE, append, bodies, keyed, read_all, stream, try_append, wait_until, wait_until_up};
+use crate::suite::{
+    WIDE, append, bodies, keyed, read_all, stream, try_append, wait_until, wait_until_up,
+};
 
 /// Appends one message for each number, with that number as its key.
-async fn append_keyed(store: &RedisStore, stream: &Stream, numbers: std::ops::Range<u32>) -> Vec<Link> {
-    let appends = numbers.map(|number| keyed(stream, "a", &number.to_string(), 1)).collect();
-    store.append(appends).await.into_iter().map(Result::unwrap).collect()
+async fn append_keyed(
+    store: &RedisStore,
+    stream: &Stream,
+    numbers: std::ops::Range<u32>,
+) -> Vec<Link> {
+    let appends = numbers
+        .map(|number| keyed(stream, "a", &number.to_string(), 1))
+        .collect();
+    store
+        .append(appends)
+        .await
+        .into_iter()
+        .map(Result::unwrap)
+        .collect()
 }
 
 /// Starts a server that has evicted a key.
@@ -22,7 +35,10 @@ async fn start_evicting() -> Option<(Network, Server, RedisStore)> {
     for command in ["SET other x EX 60", "CONFIG SET maxmemory 1"] {
         server.run(command).await;
     }
-    wait_until("a key is evicted", async || server.figure("evicted_keys").await > 0).await;
+    wait_until("a key is evicted", async || {
+        server.figure("evicted_keys").await > 0
+    })
+    .await;
     server.run("CONFIG SET maxmemory 0").await;
     let store = server.store();
     wait_until_up(&store).await;
@@ -31,27 +47,59 @@ async fn start_evicting() -> Option<(Network, Server, RedisStore)> {
 
 #[tokio::test]
 async fn a_key_lasts_as_long_as_its_record_or_its_head() {
-    let Some((_network, server, store)) = start().await else { return };
+    let Some((_network, server, store)) = start().await else {
+        return;
+    };
     let stream = stream("s");
-    for evicted in [&[KEY][..], &[LIST], &[HEAD], &[KEY, LIST], &[HEAD, LIST], &[KEY, MARK, STATE]] {
+    for evicted in [
+        &[KEY][..],
+        &[LIST],
+        &[HEAD],
+        &[KEY, LIST],
+        &[HEAD, LIST],
+        &[KEY, MARK, STATE],
+    ] {
         server.run("FLUSHALL").await;
-        let first = try_append(&store, keyed(&stream, "a", "k", 1)).await.unwrap();
+        let first = try_append(&store, keyed(&stream, "a", "k", 1))
+            .await
+            .unwrap();
         server.run(&format!("DEL {}", evicted.join(" "))).await;
-        assert_eq!(try_append(&store, keyed(&stream, "a", "k", 1)).await, Ok(first), "{evicted:?}");
-        assert_eq!(try_append(&store, keyed(&stream, "b", "k", 2)).await, Err(StoreError::KeyReused), "{evicted:?}");
+        assert_eq!(
+            try_append(&store, keyed(&stream, "a", "k", 1)).await,
+            Ok(first),
+            "{evicted:?}"
+        );
+        assert_eq!(
+            try_append(&store, keyed(&stream, "b", "k", 2)).await,
+            Err(StoreError::KeyReused),
+            "{evicted:?}"
+        );
     }
     let before = read_all(&store, &stream).await.head;
     server.run(&format!("DEL {HEAD}")).await;
-    let again = try_append(&store, keyed(&stream, "a", "k", 1)).await.unwrap();
-    assert!(again.previous().offset > before.offset, "a gap precedes the repetition");
+    let again = try_append(&store, keyed(&stream, "a", "k", 1))
+        .await
+        .unwrap();
+    assert!(
+        again.previous().offset > before.offset,
+        "a gap precedes the repetition"
+    );
 }
 
 #[tokio::test]
 async fn the_keys_of_a_busy_stream_outlast_their_records_and_their_messages() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     // The first eviction may come at any time, so the policy alone must be enough.
     let server = network.server("maxmemory-policy volatile-ttl").await;
-    let (store, stream) = (server.store(), Stream { retention: Retention { count: 3, ..WIDE }, ..stream("s") });
+    let (store, stream) = (
+        server.store(),
+        Stream {
+            retention: Retention { count: 3, ..WIDE },
+            ..stream("s")
+        },
+    );
     wait_until_up(&store).await;
     let links = append_keyed(&store, &stream, 0..500).await;
     let records: Vec<String> = server.ask("KEYS *:key:*").await;
@@ -62,15 +110,21 @@ async fn the_keys_of_a_busy_stream_outlast_their_records_and_their_messages() {
 
     server.run(&format!("DEL {PAGES}")).await;
     let again = append_keyed(&store, &stream, 0..2).await;
-    assert!(again[0].previous().offset > next.position.offset, "a gap precedes the repetition");
+    assert!(
+        again[0].previous().offset > next.position.offset,
+        "a gap precedes the repetition"
+    );
     assert_eq!(again[1].previous(), again[0].position);
 }
 
 #[tokio::test]
 async fn the_index_is_limited_and_forgets_expired_keys() {
-    let Some((_network, server, store)) = start().await else { return };
-    let (stream, figure) =
-        (stream("s"), async |command: &str, key| server.ask::<u64>(&format!("{command} {key}")).await);
+    let Some((_network, server, store)) = start().await else {
+        return;
+    };
+    let (stream, figure) = (stream("s"), async |command: &str, key| {
+        server.ask::<u64>(&format!("{command} {key}")).await
+    });
     let brief = |number: u32| {
         let mut append = keyed(&stream, "a", &format!("brief-{number}"), 1);
         append.key.as_mut().unwrap().memory_s = 1;
@@ -94,20 +148,36 @@ async fn the_index_is_limited_and_forgets_expired_keys() {
 
 #[tokio::test]
 async fn an_evicted_list_is_a_gap_and_frees_its_bytes() {
-    let Some((_network, server, store)) = start().await else { return };
-    let stream = Stream { retention: Retention { bytes: 8, ..WIDE }, ..stream("s") };
+    let Some((_network, server, store)) = start().await else {
+        return;
+    };
+    let stream = Stream {
+        retention: Retention { bytes: 8, ..WIDE },
+        ..stream("s")
+    };
     let lost = append(&store, &stream, "lost").await[0];
     server.run(&format!("DEL {LIST}")).await;
     let page = read_all(&store, &stream).await;
-    assert_eq!((page.oldest, page.head, page.entries.len()), (lost.position, lost.position, 0));
-    assert_eq!(append(&store, &stream, "next last").await[0].previous(), lost.position);
+    assert_eq!(
+        (page.oldest, page.head, page.entries.len()),
+        (lost.position, lost.position, 0)
+    );
+    assert_eq!(
+        append(&store, &stream, "next last").await[0].previous(),
+        lost.position
+    );
     assert_eq!(bodies(&read_all(&store, &stream).await), ["next", "last"]);
 }
 
 #[tokio::test]
 async fn an_evicted_head_is_a_gap_after_the_retained_messages() {
-    let Some((_network, server, store)) = start().await else { return };
-    let stream = Stream { retention: Retention { bytes: 2, ..WIDE }, ..stream("s") };
+    let Some((_network, server, store)) = start().await else {
+        return;
+    };
+    let stream = Stream {
+        retention: Retention { bytes: 2, ..WIDE },
+        ..stream("s")
+    };
     let first = append(&store, &stream, "a").await[0];
     server.run(&format!("DEL {HEAD}")).await;
     let next = append(&store, &stream, "b").await[0];
@@ -119,7 +189,9 @@ async fn an_evicted_head_is_a_gap_after_the_retained_messages() {
 
 #[tokio::test]
 async fn an_evicted_mark_brings_no_former_era_back_and_an_evicted_state_is_no_loss() {
-    let Some((_network, server, store)) = start_evicting().await else { return };
+    let Some((_network, server, store)) = start_evicting().await else {
+        return;
+    };
     let (idle, busy) = (stream("idle"), stream("busy"));
     let head = read_all(&store, &idle).await.head;
     server.run(&format!("DEL {STATE}")).await;

@@ -35,7 +35,11 @@ impl Fixture for RedisFixture {
             Some(_) => ("redis+cluster", network.cluster().await),
             None => ("redis", vec![network.server("").await]),
         };
-        Some(Self { store: store_at(&format!("{scheme}://{}", servers[0].address())), servers, _network: network })
+        Some(Self {
+            store: store_at(&format!("{scheme}://{}", servers[0].address())),
+            servers,
+            _network: network,
+        })
     }
 
     fn store(&self) -> &dyn MessageStore {

@@ -18,7 +18,11 @@ const HIDDEN_INFO: &str = "rename-command INFO OFNI";
 async fn length(from: &mut (impl AsyncBufRead + Unpin)) -> Result<usize> {
     let mut line = String::new();
     from.read_line(&mut line).await?;
-    line.trim_end().get(1..).unwrap_or_default().parse().map_err(Error::other)
+    line.trim_end()
+        .get(1..)
+        .unwrap_or_default()
+        .parse()
+        .map_err(Error::other)
 }
 
 async fn command(from: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<Vec<u8>>> {
@@ -32,16 +36,27 @@ async fn command(from: &mut (impl AsyncBufRead + Unpin)) -> Result<Vec<Vec<u8>>>
 }
 
 /// Passes commands on, with these words in the place of `INFO` and its section.
-async fn relay(mut client: TcpStream, server: String, info: fn(&[Vec<u8>]) -> Vec<Vec<u8>>) -> Result<()> {
+async fn relay(
+    mut client: TcpStream,
+    server: String,
+    info: fn(&[Vec<u8>]) -> Vec<Vec<u8>>,
+) -> Result<()> {
     let mut server = TcpStream::connect(server).await?;
     client.set_nodelay(true).and(server.set_nodelay(true))?;
-    let ((commands, mut to_client), (mut answers, mut to_server)) = (client.split(), server.split());
+    let ((commands, mut to_client), (mut answers, mut to_server)) =
+        (client.split(), server.split());
     let mut commands = BufReader::new(commands);
     let forward = async {
         loop {
             let words = command(&mut commands).await?;
-            let words = if words[0] == b"INFO" { info(&words[1..]) } else { words };
-            to_server.write_all(&redis::Cmd::new().arg(words).get_packed_command()).await?;
+            let words = if words[0] == b"INFO" {
+                info(&words[1..])
+            } else {
+                words
+            };
+            to_server
+                .write_all(&redis::Cmd::new().arg(words).get_packed_command())
+                .await?;
         }
     };
     tokio::select! {
@@ -50,9 +65,18 @@ async fn relay(mut client: TcpStream, server: String, info: fn(&[Vec<u8>]) -> Ve
     }
 }
 
-async fn store_behind_proxy(server: &Server, info: fn(&[Vec<u8>]) -> Vec<Vec<u8>>) -> (RedisStore, JoinSet<()>) {
-    let (listener, server) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), server.address());
-    let (store, mut proxy) = (store_at(&format!("redis://{}", listener.local_addr().unwrap())), JoinSet::new());
+async fn store_behind_proxy(
+    server: &Server,
+    info: fn(&[Vec<u8>]) -> Vec<Vec<u8>>,
+) -> (RedisStore, JoinSet<()>) {
+    let (listener, server) = (
+        TcpListener::bind("127.0.0.1:0").await.unwrap(),
+        server.address(),
+    );
+    let (store, mut proxy) = (
+        store_at(&format!("redis://{}", listener.local_addr().unwrap())),
+        JoinSet::new(),
+    );
     proxy.spawn(async move {
         let mut connections = JoinSet::new();
         while let Ok((client, _)) = listener.accept().await {
@@ -71,7 +95,11 @@ struct HostedFixture {
 
 impl HostedFixture {
     fn copy(&self, from: &str, to: &str) {
-        std::fs::copy(self.server.folder.path().join(from), self.server.folder.path().join(to)).unwrap();
+        std::fs::copy(
+            self.server.folder.path().join(from),
+            self.server.folder.path().join(to),
+        )
+        .unwrap();
     }
 }
 
@@ -81,11 +109,19 @@ impl Fixture for HostedFixture {
     async fn start() -> Option<Self> {
         let mut network = Network::reserve()?;
         let server = network.server(HIDDEN_INFO).await;
-        let refused: String = server.send(&[b"EVAL", b"return redis.pcall('INFO').err", b"0"]).await;
+        let refused: String = server
+            .send(&[b"EVAL", b"return redis.pcall('INFO').err", b"0"])
+            .await;
         assert!(refused.contains("Unknown"), "{refused}");
-        let (store, proxy) = store_behind_proxy(&server, |section| [&[b"OFNI".to_vec()], section].concat()).await;
+        let (store, proxy) =
+            store_behind_proxy(&server, |section| [&[b"OFNI".to_vec()], section].concat()).await;
         wait_until_up(&store).await;
-        Some(Self { store, server, _proxy: proxy, _network: network })
+        Some(Self {
+            store,
+            server,
+            _proxy: proxy,
+            _network: network,
+        })
     }
 
     fn store(&self) -> &dyn MessageStore {
@@ -123,7 +159,9 @@ impl Fixture for HostedFixture {
 
 #[tokio::test]
 async fn a_server_without_info_in_scripts_keeps_messages_and_shows_losses() {
-    let Some(mut fixture) = HostedFixture::start().await else { return };
+    let Some(mut fixture) = HostedFixture::start().await else {
+        return;
+    };
     failures::a_restart_keeps_messages_and_keys(&mut fixture).await;
     fixture.flush().await;
     failures::a_rollback_shows_as_a_gap_in_every_stream(&mut fixture).await;
@@ -136,7 +174,9 @@ async fn a_server_without_info_in_scripts_keeps_messages_and_shows_losses() {
 /// Such a proxy hides the restart of a shard, so its losses would show no gap.
 #[tokio::test]
 async fn a_proxy_that_hides_shards_is_refused_with_the_remedy() {
-    let Some(mut network) = Network::reserve() else { return };
+    let Some(mut network) = Network::reserve() else {
+        return;
+    };
     let node = network.server(CLUSTER_NODE).await;
     node.run("CLUSTER ADDSLOTSRANGE 0 16383").await;
     let without_cluster = |_: &[Vec<u8>]| ["INFO", "server", "replication"].map(Vec::from).to_vec();

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{
-    AppRules, MessageRule, MessageRules, Retention, RuleChange, StoreChoice, Stream, StreamKind, scope,
+    AppRules, MessageRule, MessageRules, Retention, RuleChange, StoreChoice, Stream, StreamKind,
+    scope,
 };
 use switchboard_push::store::MessageStore;
 use switchboard_runtime::lock::Lock;
@@ -17,7 +18,8 @@ use super::server::{Network, Server, store_at};
 use crate::redis::sweeper::{RuleSource, Sweeper};
 use crate::redis::{RedisStore, shares};
 use crate::suite::{
-    WIDE, append, bodies, keyed, message, read_all, request, stream, try_append, wait_until, wait_until_up,
+    WIDE, append, bodies, keyed, message, read_all, request, stream, try_append, wait_until,
+    wait_until_up,
 };
 
 const APPS: &str = "switchboard:messages:1:apps.2";
@@ -65,8 +67,18 @@ impl Rules {
 
     fn limit(&self, app: u64, retention: Retention) {
         let (name, users) = (scope::scoped(&app.to_string(), "all"), vec!["*".into()]);
-        let rules = vec![Arc::new(MessageRule { name, topics: Vec::new(), users, retention, is_preset: false })];
-        self.change(RuleChange::Put(Arc::new(AppRules { app: app.to_string().into(), generation: app, rules })));
+        let rules = vec![Arc::new(MessageRule {
+            name,
+            topics: Vec::new(),
+            users,
+            retention,
+            is_preset: false,
+        })];
+        self.change(RuleChange::Put(Arc::new(AppRules {
+            app: app.to_string().into(),
+            generation: app,
+            rules,
+        })));
     }
 
     fn remove(&self, app: u64) {
@@ -74,7 +86,14 @@ impl Rules {
     }
 
     fn inbox(&self, app: u64, user: impl Display) -> Stream {
-        self.0.lock().committed.stream(StreamKind::Inbox, &scope::scoped(&app.to_string(), &user.to_string())).unwrap()
+        self.0
+            .lock()
+            .committed
+            .stream(
+                StreamKind::Inbox,
+                &scope::scoped(&app.to_string(), &user.to_string()),
+            )
+            .unwrap()
     }
 }
 
@@ -88,19 +107,29 @@ struct Site {
 impl Site {
     async fn start(is_cluster: bool) -> Option<Self> {
         let mut network = Network::reserve()?;
-        let (scheme, servers) = match is_cluster && std::env::var_os("SWITCHBOARD_TEST_REDIS_CLUSTER").is_some() {
-            true => ("redis+cluster", network.cluster().await),
-            false => ("redis", vec![network.server("").await]),
+        let (scheme, servers) =
+            match is_cluster && std::env::var_os("SWITCHBOARD_TEST_REDIS_CLUSTER").is_some() {
+                true => ("redis+cluster", network.cluster().await),
+                false => ("redis", vec![network.server("").await]),
+            };
+        let site = Self {
+            url: format!("{scheme}://ann:hush@{}", servers[0].address()),
+            servers,
+            _network: network,
         };
-        let site = Self { url: format!("{scheme}://ann:hush@{}", servers[0].address()), servers, _network: network };
-        site.run(&format!("ACL SETUSER ann on >hush {}", documented_rights())).await;
+        site.run(&format!("ACL SETUSER ann on >hush {}", documented_rights()))
+            .await;
         Some(site)
     }
 
     /// Starts a server with room for this many bytes.
     async fn with_room(bytes: u64) -> Option<Self> {
         let site = Self::start(false).await?;
-        site.run(&format!("CONFIG SET maxmemory {}", site.servers[0].figure("used_memory").await + bytes)).await;
+        site.run(&format!(
+            "CONFIG SET maxmemory {}",
+            site.servers[0].figure("used_memory").await + bytes
+        ))
+        .await;
         Some(site)
     }
 
@@ -118,13 +147,21 @@ impl Site {
     }
 
     fn sweeper(&self, cluster: u64, rules: &Rules) -> Sweeper<Rules> {
-        Sweeper::start(&self.url.parse().unwrap(), cluster, rules.clone(), "test".into())
+        Sweeper::start(
+            &self.url.parse().unwrap(),
+            cluster,
+            rules.clone(),
+            "test".into(),
+        )
     }
 
     async fn count(&self, app: u64, kind: &str) -> usize {
         let mut count = 0;
         for server in &self.servers {
-            count += server.ask::<Vec<String>>(&format!("KEYS *{app:016x}:*}}:{kind}")).await.len();
+            count += server
+                .ask::<Vec<String>>(&format!("KEYS *{app:016x}:*}}:{kind}"))
+                .await
+                .len();
         }
         count
     }
@@ -132,15 +169,31 @@ impl Site {
 
 /// Gives each of many inboxes messages with idempotency keys, and the first one pages of keys.
 async fn fill(store: &RedisStore, rules: &Rules, app: u64, users: u32) {
-    let inboxes = (0..users).map(|user| (rules.inbox(app, format!("{{%{user}}}")), if user == 0 { 40 } else { 3 }));
-    let messages = |(inbox, count)| (0..count).map(move |nth: u32| keyed(&inbox, "text", &nth.to_string(), 1));
-    assert!(store.append(inboxes.flat_map(messages).collect()).await.iter().all(Result::is_ok));
+    let inboxes = (0..users).map(|user| {
+        (
+            rules.inbox(app, format!("{{%{user}}}")),
+            if user == 0 { 40 } else { 3 },
+        )
+    });
+    let messages =
+        |(inbox, count)| (0..count).map(move |nth: u32| keyed(&inbox, "text", &nth.to_string(), 1));
+    assert!(
+        store
+            .append(inboxes.flat_map(messages).collect())
+            .await
+            .iter()
+            .all(Result::is_ok)
+    );
 }
 
 async fn survey(store: &RedisStore, prefix: &str) -> Result<Survey, StoreError> {
     let mut survey = Survey::default();
     loop {
-        let query = SurveyQuery { prefix: prefix.to_owned(), count_max: 2, cursor: survey.next.take() };
+        let query = SurveyQuery {
+            prefix: prefix.to_owned(),
+            count_max: 2,
+            cursor: survey.next.take(),
+        };
         survey.merge(store.survey(query).await?, 2);
         if survey.next.is_none() {
             return Ok(survey);
@@ -150,7 +203,9 @@ async fn survey(store: &RedisStore, prefix: &str) -> Result<Survey, StoreError> 
 
 #[tokio::test]
 async fn all_keys_of_a_removed_app_leave_with_the_next_leader_and_no_others() {
-    let Some(site) = Site::start(true).await else { return };
+    let Some(site) = Site::start(true).await else {
+        return;
+    };
     let (own, other, unrecorded) = (Rules::of(&[1, 2]), Rules::of(&[3]), Rules::of(&[4]));
     let store = site.store(&own).await;
     for (rules, app) in [(&own, 1), (&own, 2), (&other, 3), (&unrecorded, 4)] {
@@ -170,15 +225,32 @@ async fn all_keys_of_a_removed_app_leave_with_the_next_leader_and_no_others() {
     assert_eq!(site.count(1, "*").await, 0);
 
     let former = own.inbox(2, "ann");
-    own.change(RuleChange::Store(StoreChoice { generation: 2, ..StoreChoice::new(1, true) }));
-    append(&store, &Stream { key: format!("g2/{}", former.key).into(), ..former }, "current").await;
+    own.change(RuleChange::Store(StoreChoice {
+        generation: 2,
+        ..StoreChoice::new(1, true)
+    }));
+    append(
+        &store,
+        &Stream {
+            key: format!("g2/{}", former.key).into(),
+            ..former
+        },
+        "current",
+    )
+    .await;
     next.walk().await.unwrap();
-    assert_eq!(site.count(2, "*").await, 2, "only the current choice of the store is left");
+    assert_eq!(
+        site.count(2, "*").await,
+        2,
+        "only the current choice of the store is left"
+    );
 }
 
 #[tokio::test]
 async fn a_leader_with_old_rules_removes_nothing() {
-    let Some(site) = Site::start(true).await else { return };
+    let Some(site) = Site::start(true).await else {
+        return;
+    };
     let (former, current) = (Rules::of(&[1]), Rules::of(&[1, 2]));
     former.limit(1, Retention { count: 1, ..WIDE });
     let mut deposed = site.sweeper(10, &former);
@@ -203,7 +275,9 @@ async fn a_leader_with_old_rules_removes_nothing() {
 
 #[tokio::test]
 async fn a_restored_cluster_spares_the_apps_of_its_origin_while_that_runs() {
-    let Some(site) = Site::start(false).await else { return };
+    let Some(site) = Site::start(false).await else {
+        return;
+    };
     let (origin, restored, server) = (Rules::of(&[1, 2]), Rules::of(&[1, 2]), &site.servers[0]);
     let store = site.store(&origin).await;
     fill(&store, &origin, 1, 2).await;
@@ -215,30 +289,52 @@ async fn a_restored_cluster_spares_the_apps_of_its_origin_while_that_runs() {
     restored.limit(2, Retention { count: 1, ..WIDE });
     site.sweeper(11, &restored).walk().await.unwrap();
     assert_eq!(site.count(1, "*").await, all);
-    assert_eq!(bodies(&read_all(&store, &origin.inbox(2, "ann")).await), ["a", "b"]);
+    assert_eq!(
+        bodies(&read_all(&store, &origin.inbox(2, "ann")).await),
+        ["a", "b"]
+    );
 
     // The records of format 2, but for their times.
     let records: Vec<String> = server.ask(&format!("LRANGE {APPS} 0 -1")).await;
     let timeless = |record: &String| [&record[..16], &record[30..]].concat();
-    let golden =
-        ["000000000000000b 0000000000000002 -0000000000000001", "000000000000000a 0000000000000001 0000000000000002"];
+    let golden = [
+        "000000000000000b 0000000000000002 -0000000000000001",
+        "000000000000000a 0000000000000001 0000000000000002",
+    ];
     assert_eq!(records.iter().map(timeless).collect::<Vec<_>>(), golden);
-    let old = format!("000000000000000a {}{}", records[1][17..30].parse::<u64>().unwrap() - 301_000, &records[1][30..]);
-    server.send::<()>(&[b"LSET", APPS.as_bytes(), b"1", old.as_bytes()]).await;
+    let old = format!(
+        "000000000000000a {}{}",
+        records[1][17..30].parse::<u64>().unwrap() - 301_000,
+        &records[1][30..]
+    );
+    server
+        .send::<()>(&[b"LSET", APPS.as_bytes(), b"1", old.as_bytes()])
+        .await;
     site.sweeper(11, &restored).walk().await.unwrap();
     assert_eq!(site.count(1, "*").await, 0);
-    assert_eq!(bodies(&read_all(&store, &origin.inbox(2, "ann")).await), ["b"]);
+    assert_eq!(
+        bodies(&read_all(&store, &origin.inbox(2, "ann")).await),
+        ["b"]
+    );
 }
 
 #[tokio::test]
 async fn lowered_limits_reach_untouched_streams_and_move_no_head() {
-    let Some(site) = Site::start(true).await else { return };
+    let Some(site) = Site::start(true).await else {
+        return;
+    };
     let rules = Rules::of(&[1]);
-    let (store, inbox, mut sweeper) = (site.store(&rules).await, rules.inbox(1, "ann"), site.sweeper(10, &rules));
+    let (store, inbox, mut sweeper) = (
+        site.store(&rules).await,
+        rules.inbox(1, "ann"),
+        site.sweeper(10, &rules),
+    );
     fill(&store, &rules, 1, 300).await;
     let head = append(&store, &inbox, "a b c").await[2].position;
-    for (limits, left) in [(Retention { count: 2, ..WIDE }, &["b", "c"][..]), (Retention { bytes: 1, ..WIDE }, &["c"])]
-    {
+    for (limits, left) in [
+        (Retention { count: 2, ..WIDE }, &["b", "c"][..]),
+        (Retention { bytes: 1, ..WIDE }, &["c"]),
+    ] {
         rules.limit(1, limits);
         sweeper.walk().await.unwrap();
         let page = read_all(&store, &inbox).await;
@@ -247,38 +343,73 @@ async fn lowered_limits_reach_untouched_streams_and_move_no_head() {
     assert_eq!(site.count(1, "list").await, 1);
     rules.limit(1, Retention { age_s: 2, ..WIDE });
     sweeper.walk().await.unwrap();
-    wait_until("the last message has expired", async || site.count(1, "list").await == 0).await;
-    assert_eq!((read_all(&store, &inbox).await.head, site.count(1, "head").await), (head, 301));
+    wait_until("the last message has expired", async || {
+        site.count(1, "list").await == 0
+    })
+    .await;
+    assert_eq!(
+        (
+            read_all(&store, &inbox).await.head,
+            site.count(1, "head").await
+        ),
+        (head, 301)
+    );
 }
 
 #[tokio::test]
 async fn a_survey_finds_the_largest_streams_and_changes_nothing() {
-    let Some(site) = Site::start(true).await else { return };
+    let Some(site) = Site::start(true).await else {
+        return;
+    };
     let rules = Rules::of(&[1, 2]);
-    let (store, large, larger) = (site.store(&rules).await, rules.inbox(1, "{a%7D}*"), rules.inbox(2, "b"));
+    let (store, large, larger) = (
+        site.store(&rules).await,
+        rules.inbox(1, "{a%7D}*"),
+        rules.inbox(2, "b"),
+    );
     fill(&store, &rules, 1, 300).await;
     store
-        .append(vec![message(&large, [0; 50_000]), message(&larger, [0; 40_000]), message(&larger, [0; 40_000])])
+        .append(vec![
+            message(&large, [0; 50_000]),
+            message(&larger, [0; 40_000]),
+            message(&larger, [0; 40_000]),
+        ])
         .await;
     let changes = site.servers[0].figure("rdb_changes_since_last_save").await;
     let all = survey(&store, "").await.unwrap();
-    let largest: Vec<_> = all.largest.iter().map(|it| (&*it.key, it.messages, it.bytes / 1000)).collect();
+    let largest: Vec<_> = all
+        .largest
+        .iter()
+        .map(|it| (&*it.key, it.messages, it.bytes / 1000))
+        .collect();
     assert_eq!(largest, [(&*larger.key, 2, 80), (&*large.key, 1, 50)]);
     let of_one = survey(&store, "0000000000000001:").await.unwrap();
-    let sums: Vec<_> = of_one.apps.values().map(|size| (size.streams, size.messages)).collect();
+    let sums: Vec<_> = of_one
+        .apps
+        .values()
+        .map(|size| (size.streams, size.messages))
+        .collect();
     assert_eq!(sums, [(301, 938)]);
-    assert_eq!(site.servers[0].figure("rdb_changes_since_last_save").await, changes);
+    assert_eq!(
+        site.servers[0].figure("rdb_changes_since_last_save").await,
+        changes
+    );
 }
 
 #[tokio::test]
 async fn without_scan_the_errors_name_the_right_and_a_removal_waits_for_it() {
-    let Some(site) = Site::start(true).await else { return };
+    let Some(site) = Site::start(true).await else {
+        return;
+    };
     site.run("ACL SETUSER ann -scan").await;
     let rules = Rules::of(&[1]);
     let (store, mut sweeper) = (site.store(&rules).await, site.sweeper(10, &rules));
     fill(&store, &rules, 1, 2).await;
     for refused in [survey(&store, "").await.map(drop), sweeper.walk().await] {
-        assert!(matches!(&refused, Err(StoreError::Unavailable(why)) if why.contains("+scan")), "{refused:?}");
+        assert!(
+            matches!(&refused, Err(StoreError::Unavailable(why)) if why.contains("+scan")),
+            "{refused:?}"
+        );
     }
     rules.remove(1);
     site.run("ACL SETUSER ann +scan").await;
@@ -294,7 +425,11 @@ async fn exhaust(stores: &[RedisStore], rules: &Rules, app: u64) -> (usize, Stri
         let batch = (0..20).map(|nth| message(&rules.inbox(app, round * 20 + nth), [0; 50_000]));
         let results = store.append(batch.collect()).await;
         stored += results.iter().flatten().count();
-        match results.iter().find(|result| result.is_ok()).unwrap_or(&results[0]) {
+        match results
+            .iter()
+            .find(|result| result.is_ok())
+            .unwrap_or(&results[0])
+        {
             Ok(_) => refusals.clear(),
             Err(StoreError::Full(why)) => refusals.push(why.clone()),
             Err(other) => panic!("{other:?}"),
@@ -308,12 +443,20 @@ async fn exhaust(stores: &[RedisStore], rules: &Rules, app: u64) -> (usize, Stri
 
 #[tokio::test]
 async fn each_app_leaves_room_for_the_next_and_gets_room_back_by_lower_limits() {
-    let Some(site) = Site::with_room(32 << 20).await else { return };
+    let Some(site) = Site::with_room(32 << 20).await else {
+        return;
+    };
     let rules = Rules::of(&[1, 2, 3]);
-    let (stores, mut sweeper) = ([site.store(&rules).await, site.store(&rules).await], site.sweeper(10, &rules));
+    let (stores, mut sweeper) = (
+        [site.store(&rules).await, site.store(&rules).await],
+        site.sweeper(10, &rules),
+    );
     for (app, count_min) in [(1, 400), (2, 10)] {
         let (count, why) = exhaust(&stores, &rules, app).await;
-        assert!(count >= count_min && why.contains("its share"), "app {app}: {count}, {why}");
+        assert!(
+            count >= count_min && why.contains("its share"),
+            "app {app}: {count}, {why}"
+        );
     }
     append(&stores[0], &rules.inbox(3, "ann"), "a").await;
 
@@ -321,22 +464,38 @@ async fn each_app_leaves_room_for_the_next_and_gets_room_back_by_lower_limits() 
     let (third, inbox) = (site.store(&rules).await, rules.inbox(1, "new"));
     sweeper.walk().await.unwrap();
     shares::fetch(third.client(), 0).await.unwrap();
-    assert!(matches!(try_append(&third, message(&inbox, "a")).await, Err(StoreError::Full(_))));
-    assert!(matches!(third.read(request(&inbox, ReadFrom::Last(0))).await, Err(StoreError::Full(_))));
+    assert!(matches!(
+        try_append(&third, message(&inbox, "a")).await,
+        Err(StoreError::Full(_))
+    ));
+    assert!(matches!(
+        third.read(request(&inbox, ReadFrom::Last(0))).await,
+        Err(StoreError::Full(_))
+    ));
     assert_eq!(read_all(&third, &rules.inbox(1, 0)).await.entries.len(), 1);
-    let short = Stream { retention: Retention { count: 1, ..WIDE }, ..rules.inbox(1, 0) };
-    try_append(&third, message(&short, [1; 50_000])).await.unwrap();
+    let short = Stream {
+        retention: Retention { count: 1, ..WIDE },
+        ..rules.inbox(1, 0)
+    };
+    try_append(&third, message(&short, [1; 50_000]))
+        .await
+        .unwrap();
 
     rules.limit(1, Retention { bytes: 10, ..WIDE });
     sweeper.walk().await.unwrap();
     for store in [&stores[0], &third] {
-        wait_until("the app has room", async || try_append(store, message(&inbox, "a")).await.is_ok()).await;
+        wait_until("the app has room", async || {
+            try_append(store, message(&inbox, "a")).await.is_ok()
+        })
+        .await;
     }
 }
 
 #[tokio::test]
 async fn an_app_that_has_filled_its_share_is_named_until_it_has_room() {
-    let Some(site) = Site::with_room(16 << 20).await else { return };
+    let Some(site) = Site::with_room(16 << 20).await else {
+        return;
+    };
     let rules = Rules::of(&[1, 2]);
     let (stores, mut sweeper) = ([site.store(&rules).await], site.sweeper(10, &rules));
     let full_apps = async |store: &RedisStore| store.usage().await.unwrap().unwrap().full_apps;
@@ -345,9 +504,13 @@ async fn an_app_that_has_filled_its_share_is_named_until_it_has_room() {
     exhaust(&stores, &rules, 1).await;
     // The buffers of the pushes counted as used memory, and Redis frees them at any time.
     let max = site.servers[0].figure("maxmemory").await;
-    site.run(&format!("CONFIG SET maxmemory {}", max - (2 << 20))).await;
+    site.run(&format!("CONFIG SET maxmemory {}", max - (2 << 20)))
+        .await;
     let usage = stores[0].usage().await.unwrap().unwrap();
-    assert_eq!((usage.refusal, usage.full_apps), (None, vec![String::from("1")]));
+    assert_eq!(
+        (usage.refusal, usage.full_apps),
+        (None, vec![String::from("1")])
+    );
 
     let idle = site.store(&rules).await;
     sweeper.walk().await.unwrap();
@@ -363,34 +526,76 @@ async fn an_app_that_has_filled_its_share_is_named_until_it_has_room() {
 
 #[tokio::test]
 async fn a_single_app_gets_all_room_and_then_replaces_its_messages() {
-    let Some(site) = Site::with_room(8 << 20).await else { return };
+    let Some(site) = Site::with_room(8 << 20).await else {
+        return;
+    };
     let rules = Rules::of(&[1]);
     let (stores, server) = ([site.store(&rules).await], &site.servers[0]);
     let (count, why) = exhaust(&stores, &rules, 1).await;
-    assert!(count >= 125 && why.contains("reached its maxmemory"), "{count}, {why}");
-    let (store, short) = (&stores[0], Stream { retention: Retention { count: 1, ..WIDE }, ..rules.inbox(1, 0) });
-    server.run(&format!("CONFIG SET maxmemory {}", server.figure("used_memory").await - 200_000)).await;
-    assert!(matches!(try_append(store, message(&stream("other"), "a")).await, Err(StoreError::Full(_))));
-    let larger = try_append(store, keyed(&short, &"x".repeat(50_010), "k", 1)).await.unwrap();
+    assert!(
+        count >= 125 && why.contains("reached its maxmemory"),
+        "{count}, {why}"
+    );
+    let (store, short) = (
+        &stores[0],
+        Stream {
+            retention: Retention { count: 1, ..WIDE },
+            ..rules.inbox(1, 0)
+        },
+    );
+    server
+        .run(&format!(
+            "CONFIG SET maxmemory {}",
+            server.figure("used_memory").await - 200_000
+        ))
+        .await;
+    assert!(matches!(
+        try_append(store, message(&stream("other"), "a")).await,
+        Err(StoreError::Full(_))
+    ));
+    let larger = try_append(store, keyed(&short, &"x".repeat(50_010), "k", 1))
+        .await
+        .unwrap();
 
     // Far beyond the limit, only a replacement that takes no more room is left.
     server.run("CONFIG SET maxmemory 1mb").await;
     let store = site.store(&rules).await;
-    assert!(matches!(try_append(&store, message(&short, [0; 50_020])).await, Err(StoreError::Full(_))));
-    assert_eq!(try_append(&store, message(&short, "small")).await.unwrap().previous(), larger.position);
-    assert_eq!(bodies(&read_all(&store, &rules.inbox(1, 0)).await), ["small"]);
+    assert!(matches!(
+        try_append(&store, message(&short, [0; 50_020])).await,
+        Err(StoreError::Full(_))
+    ));
+    assert_eq!(
+        try_append(&store, message(&short, "small"))
+            .await
+            .unwrap()
+            .previous(),
+        larger.position
+    );
+    assert_eq!(
+        bodies(&read_all(&store, &rules.inbox(1, 0)).await),
+        ["small"]
+    );
 }
 
 #[tokio::test]
 async fn idle_streams_that_fill_the_server_give_way_to_messages() {
-    let Some(site) = Site::with_room(1 << 20).await else { return };
+    let Some(site) = Site::with_room(1 << 20).await else {
+        return;
+    };
     let rules = Rules::of(&[1]);
-    let (store, inbox, long) = (site.store(&rules).await, rules.inbox(1, "ann"), "x".repeat(200));
+    let (store, inbox, long) = (
+        site.store(&rules).await,
+        rules.inbox(1, "ann"),
+        "x".repeat(200),
+    );
     let head = append(&store, &inbox, "kept").await[0].position;
     for user in 0..4000 {
         read_all(&store, &rules.inbox(1, format!("{long}{user}"))).await;
     }
-    assert!(matches!(try_append(&store, message(&inbox, "refused")).await, Err(StoreError::Full(_))));
+    assert!(matches!(
+        try_append(&store, message(&inbox, "refused")).await,
+        Err(StoreError::Full(_))
+    ));
     let mut sweeper = site.sweeper(10, &rules);
     for _ in 0..2 {
         sweeper.walk().await.unwrap();

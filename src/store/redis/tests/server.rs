@@ -33,7 +33,10 @@ pub(super) fn store_at(url: &str) -> RedisStore {
 
 impl Network {
     pub(super) fn reserve() -> Option<Self> {
-        installed(RedisServer::PROGRAM).map(|_| Self { loopback: Loopback::reserve().unwrap(), servers: 0 })
+        installed(RedisServer::PROGRAM).map(|_| Self {
+            loopback: Loopback::reserve().unwrap(),
+            servers: 0,
+        })
     }
 
     /// Address of the next server.
@@ -45,24 +48,37 @@ impl Network {
     pub(super) async fn server(&mut self, lines: &str) -> Server {
         let (ip, folder) = (self.next_ip(), TempDir::new().unwrap());
         self.servers += 1;
-        let redis = RedisServer::start(folder.path(), Some(&format!("{ip}:{PORT}")), lines).await.unwrap();
+        let redis = RedisServer::start(folder.path(), Some(&format!("{ip}:{PORT}")), lines)
+            .await
+            .unwrap();
         Server { ip, redis, folder }
     }
 
     /// Starts a Sentinel that watches a master under the name `main`.
     pub(super) async fn sentinel(&mut self, master: &Server, lines: &str) -> Server {
-        self.server(&format!("sentinel monitor main {} {PORT} 1\n{lines}", master.ip)).await
+        self.server(&format!(
+            "sentinel monitor main {} {PORT} 1\n{lines}",
+            master.ip
+        ))
+        .await
     }
 
     /// Starts a Cluster of three masters.
     pub(super) async fn cluster(&mut self) -> Vec<Server> {
         let mut masters: Vec<Server> = Vec::new();
-        for (index, slots) in ["0 5460", "5461 10922", "10923 16383"].into_iter().enumerate() {
+        for (index, slots) in ["0 5460", "5461 10922", "10923 16383"]
+            .into_iter()
+            .enumerate()
+        {
             let master = self.server(CLUSTER_NODE).await;
             master.run(&format!("CLUSTER ADDSLOTSRANGE {slots}")).await;
-            master.run(&format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1)).await;
+            master
+                .run(&format!("CLUSTER SET-CONFIG-EPOCH {}", index + 1))
+                .await;
             for other in &masters {
-                master.run(&format!("CLUSTER MEET {} {PORT}", other.ip)).await;
+                master
+                    .run(&format!("CLUSTER MEET {} {PORT}", other.ip))
+                    .await;
             }
             masters.push(master);
         }
@@ -84,7 +100,12 @@ impl Server {
 
     async fn try_send<T: FromRedisValue>(&self, words: &[&[u8]]) -> RedisResult<T> {
         let dialer = Dialer::new(self.address().parse().unwrap());
-        let connection = Connection::over(dialer.open().await?, &dialer.address().settings, Some(patience())).await?;
+        let connection = Connection::over(
+            dialer.open().await?,
+            &dialer.address().settings,
+            Some(patience()),
+        )
+        .await?;
         connection.send(redis::Cmd::new().arg(words)).await
     }
 
@@ -94,7 +115,8 @@ impl Server {
 
     /// Sends a command whose words are separated by spaces.
     pub(super) async fn ask<T: FromRedisValue>(&self, command: &str) -> T {
-        self.send(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>()).await
+        self.send(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>())
+            .await
     }
 
     pub(super) async fn run(&self, command: &str) {
@@ -115,13 +137,18 @@ impl Server {
     /// Number in the answer to `INFO`.
     pub(super) async fn figure(&self, name: &str) -> u64 {
         let info: String = self.ask("INFO").await;
-        info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok()).unwrap()
+        info.lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+            .unwrap()
     }
 
     /// Waits until this replica has all that its master has now.
     pub(super) async fn catch_up(&self, master: &Self) {
         self.wait_for("INFO", "master_link_status:up").await;
         let offset = master.figure("master_repl_offset").await;
-        wait_until("the replica has all", async || self.figure("slave_repl_offset").await >= offset).await;
+        wait_until("the replica has all", async || {
+            self.figure("slave_repl_offset").await >= offset
+        })
+        .await;
     }
 }

@@ -86,12 +86,17 @@ fn plan(plan: &mut Plan) {
     plan.node_flags = flags("--snapshot-every 100 --retain-events 1000 --retain-bytes 1MiB");
     // A busy machine may cost neither a leader nor a session, and clients that wait answer no
     // pings.
-    plan.node_flags.extend(flags("--heartbeat 250ms --election 1500ms-3s"));
+    plan.node_flags
+        .extend(flags("--heartbeat 250ms --election 1500ms-3s"));
     plan.gateway_flags = flags("--lease 15s --drain 1s --ping 10m");
     // Handshakes with an own authority are the slower ones, too slow for a machine that runs other
     // tests beside an unoptimized program.
     let has_authority = !plan.short && plan.seed.is_multiple_of(2);
-    plan.security = Some(if has_authority { PeerTrust::Authority } else { PeerTrust::Secret });
+    plan.security = Some(if has_authority {
+        PeerTrust::Authority
+    } else {
+        PeerTrust::Secret
+    });
     // A restore refuses a backup at this revision.
     if plan.age == Age::Bits53 {
         plan.age = Age::Bits32;
@@ -103,15 +108,30 @@ fn schedule(size: Size) -> Schedule {
     let restarts = |count| (0..count).map(|_| (Stage::RollingRestart, 1));
     let mut stages = vec![(Stage::Setup, 1)];
     stages.extend(restarts(size.rolling_restarts / 2));
-    stages.extend([(Stage::MoveNodes, 3), (Stage::Rotation, 1), (Stage::Backup, 1)]);
+    stages.extend([
+        (Stage::MoveNodes, 3),
+        (Stage::Rotation, 1),
+        (Stage::Backup, 1),
+    ]);
     // Each restore takes back changes of keys and of leaders.
     stages.extend([(Stage::ServiceKeys, 1), (Stage::Restore, 1)]);
-    stages.extend([(Stage::LeaderChanges, 3), (Stage::ServiceKeys, 1), (Stage::Restore, 1)]);
+    stages.extend([
+        (Stage::LeaderChanges, 3),
+        (Stage::ServiceKeys, 1),
+        (Stage::Restore, 1),
+    ]);
     stages.push((Stage::ReplaceNodes, 3));
     for round in 0..size.rounds {
-        stages.extend(size.rotates_in.contains(&round).then_some((Stage::Rotation, 1)));
+        stages.extend(
+            size.rotates_in
+                .contains(&round)
+                .then_some((Stage::Rotation, 1)),
+        );
         stages.push((Stage::LeaderChanges, size.leader_changes));
-        stages.extend([(Stage::GatewayNames, size.gateway_names), (Stage::Snapshots, size.log_mib)]);
+        stages.extend([
+            (Stage::GatewayNames, size.gateway_names),
+            (Stage::Snapshots, size.log_mib),
+        ]);
     }
     stages.extend(restarts(size.rolling_restarts.div_ceil(2)));
     stages.push((Stage::QuickStart, 1));
@@ -149,7 +169,12 @@ async fn live(cluster: &mut Cluster, recorder: &Recorder, short: bool) -> Result
     Ok(())
 }
 
-async fn perform(operator: &mut Operator<'_>, stage: Stage, amount: u64, size: Size) -> Result<Value, StageError> {
+async fn perform(
+    operator: &mut Operator<'_>,
+    stage: Stage,
+    amount: u64,
+    size: Size,
+) -> Result<Value, StageError> {
     let done = match stage {
         Stage::Setup => rotation::set_up(operator).await,
         Stage::RollingRestart => nodes::restart_all(operator).await,
@@ -175,8 +200,20 @@ mod tests {
     #[test]
     fn the_whole_schedule_has_the_amounts_of_the_manual() {
         let stages = schedule(WHOLE);
-        let total = |of: Stage| stages.iter().filter(|(stage, _)| *stage == of).map(|(_, amount)| amount).sum::<u64>();
-        let kinds = [Stage::LeaderChanges, Stage::RollingRestart, Stage::GatewayNames, Stage::Restore, Stage::Rotation];
+        let total = |of: Stage| {
+            stages
+                .iter()
+                .filter(|(stage, _)| *stage == of)
+                .map(|(_, amount)| amount)
+                .sum::<u64>()
+        };
+        let kinds = [
+            Stage::LeaderChanges,
+            Stage::RollingRestart,
+            Stage::GatewayNames,
+            Stage::Restore,
+            Stage::Rotation,
+        ];
         assert_eq!(kinds.map(total), [303, 30, 1000, 2, 4]);
         assert_eq!(stages.last(), Some(&(Stage::QuickStart, 1)));
     }

@@ -16,35 +16,67 @@ const AT_ONCE: (usize, usize) = (3, 16);
 const KILLED_ONE_IN: usize = 4;
 
 /// Uses `names` new names, of which `processes` belong to processes of the program.
-pub(super) async fn come_and_go(operator: &mut Operator<'_>, names: u64, processes: u64) -> Result<Value, StageError> {
+pub(super) async fn come_and_go(
+    operator: &mut Operator<'_>,
+    names: u64,
+    processes: u64,
+) -> Result<Value, StageError> {
     let numbers: Vec<u64> = (0..processes).map(|_| operator.number()).collect();
-    let gateways = numbers.into_iter().map(|nth| operator.cluster.passing_gateway(nth));
+    let gateways = numbers
+        .into_iter()
+        .map(|nth| operator.cluster.passing_gateway(nth));
     let gateways: Vec<(Host, Process)> = gateways.collect::<Result<_, _>>()?;
     let operator = &*operator;
-    let passes = stream::iter(gateways).enumerate().map(|(nth, (host, process))| pass(operator, nth, host, process));
-    passes.buffer_unordered(AT_ONCE.0).try_collect::<()>().await?;
+    let passes = stream::iter(gateways)
+        .enumerate()
+        .map(|(nth, (host, process))| pass(operator, nth, host, process));
+    passes
+        .buffer_unordered(AT_ONCE.0)
+        .try_collect::<()>()
+        .await?;
     let custom = stream::iter(processes..names).map(async |_| {
-        CustomGateway::open(operator, &format!("custom-{}", operator.number())).await?.end(operator).await
+        CustomGateway::open(operator, &format!("custom-{}", operator.number()))
+            .await?
+            .end(operator)
+            .await
     });
-    custom.buffer_unordered(AT_ONCE.1).try_collect::<()>().await?;
+    custom
+        .buffer_unordered(AT_ONCE.1)
+        .try_collect::<()>()
+        .await?;
     // The measurements that follow must not see a killed gateway within its lease.
     let lasting = operator.cluster.addresses().gateways.len();
-    until(async || match operator.read(operator.entrance(), "/v1/gateways").await?["gateways"].as_array() {
-        Some(listed) if listed.len() == lasting => Ok(()),
-        listed => Err(format!("gateways that have ended are listed: {listed:?}")),
+    until(async || {
+        match operator.read(operator.entrance(), "/v1/gateways").await?["gateways"].as_array() {
+            Some(listed) if listed.len() == lasting => Ok(()),
+            listed => Err(format!("gateways that have ended are listed: {listed:?}")),
+        }
     })
     .await?;
     Ok(json!({ "names": names, "processes": processes }))
 }
 
 /// Life of one process. Its client gets pushes through one of the lasting processes, in turn.
-async fn pass(operator: &Operator<'_>, nth: usize, host: Host, mut process: Process) -> Result<(), StageError> {
+async fn pass(
+    operator: &Operator<'_>,
+    nth: usize,
+    host: Host,
+    mut process: Process,
+) -> Result<(), StageError> {
     process.restart().await.map_err(|error| error.to_string())?;
-    operator.cluster.http().wait_ready(&host.api, READY_WITHIN).await?;
-    let mut visitor = until(async || Visitor::connect(operator, Protocol::Native, &host).await).await?;
+    operator
+        .cluster
+        .http()
+        .wait_ready(&host.api, READY_WITHIN)
+        .await?;
+    let mut visitor =
+        until(async || Visitor::connect(operator, Protocol::Native, &host).await).await?;
     let names = operator.cluster.names();
     visitor.sender = names[nth % names.len()].clone();
-    visitor.expect_service(operator).await.map_err(|why| format!("a client of {}: {why}", host.name))?;
+    visitor
+        .expect_service(operator)
+        .await
+        .map_err(|why| format!("a client of {}: {why}", host.name))?;
     if nth % KILLED_ONE_IN == 1 {
         return Ok(process.kill().await?);
     }
@@ -66,27 +98,64 @@ pub(super) struct CustomGateway {
 impl CustomGateway {
     pub(super) async fn open(operator: &Operator<'_>, name: &str) -> Result<Self, String> {
         let number = operator.number();
-        let open = json!({ "gateway": name, "nonce": format!("nonce-{number}"), "lease_ms": 60_000 });
-        let opened = operator.change(Method::POST, "/v1/sessions", &open, 200).await?;
-        let session = opened["session"].as_str().ok_or_else(|| format!("{name} got no session: {opened}"))?;
+        let open =
+            json!({ "gateway": name, "nonce": format!("nonce-{number}"), "lease_ms": 60_000 });
+        let opened = operator
+            .change(Method::POST, "/v1/sessions", &open, 200)
+            .await?;
+        let session = opened["session"]
+            .as_str()
+            .ok_or_else(|| format!("{name} got no session: {opened}"))?;
         let serial = operator.cluster.plan().past().map_or(0, |past| past.serial) + number;
-        Ok(Self { path: format!("/v1/sessions/{session}"), serial })
+        Ok(Self {
+            path: format!("/v1/sessions/{session}"),
+            serial,
+        })
     }
 
     /// Registers the connection.
     pub(super) async fn register(&self, operator: &Operator<'_>) -> Result<(), String> {
         let ops = json!([{ "op": "register", "serial": self.serial, "user": format!("user-{}", self.serial) }]);
-        operator.change(Method::POST, &format!("{}/batch", self.path), &json!({ "ops": ops }), 200).await.map(drop)
+        operator
+            .change(
+                Method::POST,
+                &format!("{}/batch", self.path),
+                &json!({ "ops": ops }),
+                200,
+            )
+            .await
+            .map(drop)
     }
 
     /// Renews the lease, and applies operations that are safe to repeat.
     pub(super) async fn batch(&self, operator: &Operator<'_>, ops: &Value) -> Result<(), String> {
-        operator.change(Method::PUT, &format!("{}/renew", self.path), &json!({}), 200).await?;
-        let done = operator.change(Method::POST, &format!("{}/batch", self.path), &json!({ "ops": ops }), 200).await?;
-        if done["results"][0]["ok"] == true { Ok(()) } else { Err(format!("a batch was refused: {done}")) }
+        operator
+            .change(
+                Method::PUT,
+                &format!("{}/renew", self.path),
+                &json!({}),
+                200,
+            )
+            .await?;
+        let done = operator
+            .change(
+                Method::POST,
+                &format!("{}/batch", self.path),
+                &json!({ "ops": ops }),
+                200,
+            )
+            .await?;
+        if done["results"][0]["ok"] == true {
+            Ok(())
+        } else {
+            Err(format!("a batch was refused: {done}"))
+        }
     }
 
     pub(super) async fn end(self, operator: &Operator<'_>) -> Result<(), String> {
-        operator.change(Method::DELETE, &self.path, &json!({ "fenced": true }), 410).await.map(drop)
+        operator
+            .change(Method::DELETE, &self.path, &json!({ "fenced": true }), 410)
+            .await
+            .map(drop)
     }
 }

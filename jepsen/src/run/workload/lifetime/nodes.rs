@@ -32,7 +32,11 @@ pub(super) async fn restart_all(operator: &mut Operator<'_>) -> Result<Value, St
 pub(super) async fn move_all(operator: &mut Operator<'_>) -> Result<Value, StageError> {
     let cluster = &mut *operator.cluster;
     let mut ids = Vec::new();
-    for (old, new) in cluster.members().iter().zip(cluster.addresses().spares.clone()) {
+    for (old, new) in cluster
+        .members()
+        .iter()
+        .zip(cluster.addresses().spares.clone())
+    {
         ids.push(cluster.want_new(&new.name));
         cluster.regroup(READY_WITHIN).await?;
         cluster.want_nobody(old);
@@ -54,31 +58,59 @@ pub(super) async fn replace_all(operator: &mut Operator<'_>) -> Result<Value, St
 }
 
 /// Passes the leadership round.
-pub(super) async fn change_leaders(operator: &mut Operator<'_>, count: u64) -> Result<Value, StageError> {
+pub(super) async fn change_leaders(
+    operator: &mut Operator<'_>,
+    count: u64,
+) -> Result<Value, StageError> {
     let members = operator.cluster.members();
     let term = async |operator: &Operator<'_>| {
-        let position = until(async || operator.cluster.position().await.ok_or_else(|| "nobody leads".to_owned()));
+        let position = until(async || {
+            operator
+                .cluster
+                .position()
+                .await
+                .ok_or_else(|| "nobody leads".to_owned())
+        });
         position.await.map(|position| position.term)
     };
     let first = term(operator).await?;
     for _ in 0..count {
-        let leader = until(async || operator.cluster.leader().await.ok_or_else(|| "nobody leads".to_owned())).await?;
-        let at = members.iter().position(|name| *name == leader).expect("the leader is a member");
-        operator.cluster.transfer_leader(&members[(at + 1) % members.len()], READY_WITHIN).await?;
+        let leader = until(async || {
+            operator
+                .cluster
+                .leader()
+                .await
+                .ok_or_else(|| "nobody leads".to_owned())
+        })
+        .await?;
+        let at = members
+            .iter()
+            .position(|name| *name == leader)
+            .expect("the leader is a member");
+        operator
+            .cluster
+            .transfer_leader(&members[(at + 1) % members.len()], READY_WITHIN)
+            .await?;
     }
     match term(operator).await? {
-        last if last - first < count => Err(format!("{count} transfers led from term {first} to {last}").into()),
+        last if last - first < count => {
+            Err(format!("{count} transfers led from term {first} to {last}").into())
+        }
         last => Ok(json!({ "terms": [first, last] })),
     }
 }
 
 /// Passes data through the log, and lets every node take a snapshot. The first node leads
 /// afterwards: a leader has more files and tasks, and the ends of all rounds must be comparable.
-pub(super) async fn take_snapshots(operator: &mut Operator<'_>, log_mib: u64) -> Result<Value, StageError> {
+pub(super) async fn take_snapshots(
+    operator: &mut Operator<'_>,
+    log_mib: u64,
+) -> Result<Value, StageError> {
     let gateway = CustomGateway::open(operator, "bulk").await?;
     gateway.register(operator).await?;
     let (changes, length) = BULK;
-    let change = json!({ "op": "meta", "serial": gateway.serial, "meta": { "text": "x".repeat(length) } });
+    let change =
+        json!({ "op": "meta", "serial": gateway.serial, "meta": { "text": "x".repeat(length) } });
     let ops = json!(vec![change; changes]);
     for _ in 0..(log_mib << 20).div_ceil((changes * length) as u64) {
         gateway.batch(operator, &ops).await?;
@@ -86,12 +118,19 @@ pub(super) async fn take_snapshots(operator: &mut Operator<'_>, log_mib: u64) ->
     gateway.end(operator).await?;
     let mut revisions = Vec::new();
     for name in operator.cluster.members() {
-        let taken = until(async || operator.ask(&name, Method::POST, "/v1/cluster/snapshot", &Value::Null).await);
+        let taken = until(async || {
+            operator
+                .ask(&name, Method::POST, "/v1/cluster/snapshot", &Value::Null)
+                .await
+        });
         revisions.push(taken.await?["revision"].take());
     }
     let first = operator.cluster.members().remove(0);
     if operator.cluster.leader().await.as_ref() != Some(&first) {
-        operator.cluster.transfer_leader(&first, READY_WITHIN).await?;
+        operator
+            .cluster
+            .transfer_leader(&first, READY_WITHIN)
+            .await?;
     }
     Ok(json!({ "revisions": revisions }))
 }
@@ -99,7 +138,13 @@ pub(super) async fn take_snapshots(operator: &mut Operator<'_>, log_mib: u64) ->
 /// Saves a backup under this name, and returns its path.
 pub(super) async fn save(operator: &Operator<'_>, name: &str) -> Result<String, String> {
     let file = operator.cluster.temporary_file(name);
-    until(async || operator.cluster.command(&["snapshot", "save", &file, "--overwrite"]).await).await?;
+    until(async || {
+        operator
+            .cluster
+            .command(&["snapshot", "save", &file, "--overwrite"])
+            .await
+    })
+    .await?;
     Ok(file)
 }
 
@@ -107,17 +152,27 @@ pub(super) async fn save(operator: &Operator<'_>, name: &str) -> Result<String, 
 pub(super) async fn back_up(operator: &mut Operator<'_>) -> Result<Value, StageError> {
     let file = save(operator, "backup").await?;
     let bytes = std::fs::metadata(&file)?.len();
-    operator.backup = Some(Backup { file, key: operator.credentials().key.clone(), app: operator.app });
+    operator.backup = Some(Backup {
+        file,
+        key: operator.credentials().key.clone(),
+        app: operator.app,
+    });
     Ok(json!({ "bytes": bytes }))
 }
 
 /// Replaces the cluster by a new one from the backup. The gateways keep running, and their clients
 /// keep their sockets.
 pub(super) async fn restore(operator: &mut Operator<'_>) -> Result<Value, StageError> {
-    let Backup { file, key, app } = operator.backup.clone().expect("the schedule has a backup first");
+    let Backup { file, key, app } = operator
+        .backup
+        .clone()
+        .expect("the schedule has a backup first");
     let mut residents = Vec::new();
     for protocol in Protocol::ALL {
-        residents.push(until(async || Visitor::connect(operator, protocol, protocol.gateway(operator)).await).await?);
+        residents.push(
+            until(async || Visitor::connect(operator, protocol, protocol.gateway(operator)).await)
+                .await?,
+        );
     }
     let later_key = std::mem::replace(&mut operator.credentials_mut().key, key.clone());
     operator.app = app;
@@ -126,7 +181,10 @@ pub(super) async fn restore(operator: &mut Operator<'_>) -> Result<Value, StageE
     operator.wait_for_key(&later_key, 401).await?;
     operator.wait_ready().await?;
     for resident in &mut residents {
-        resident.expect_service(operator).await.map_err(|why| format!("a client from before the restore: {why}"))?;
+        resident
+            .expect_service(operator)
+            .await
+            .map_err(|why| format!("a client from before the restore: {why}"))?;
     }
     Ok(json!({ "revision": restored["revision"].take() }))
 }

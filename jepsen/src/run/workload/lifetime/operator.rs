@@ -63,12 +63,22 @@ pub(super) struct Operator<'a> {
 /// The app with a new secret.
 pub(super) fn app_with_new_secret() -> PusherApp {
     // The test kit takes constants, and a run has few secrets.
-    PusherApp { id: "shop", key: "shop-key", secret: new_secret().leak() }
+    PusherApp {
+        id: "shop",
+        key: "shop-key",
+        secret: new_secret().leak(),
+    }
 }
 
 impl<'a> Operator<'a> {
     pub(super) fn new(cluster: &'a mut Cluster, recorder: &'a Recorder) -> Self {
-        Self { cluster, recorder, app: app_with_new_secret(), backup: None, numbers: AtomicU64::new(1) }
+        Self {
+            cluster,
+            recorder,
+            app: app_with_new_secret(),
+            backup: None,
+            numbers: AtomicU64::new(1),
+        }
     }
 
     /// Number that the run has not used yet, for a name.
@@ -77,11 +87,17 @@ impl<'a> Operator<'a> {
     }
 
     pub(super) fn credentials(&self) -> &Credentials {
-        self.cluster.credentials.as_ref().expect("the plan secures the cluster")
+        self.cluster
+            .credentials
+            .as_ref()
+            .expect("the plan secures the cluster")
     }
 
     pub(super) fn credentials_mut(&mut self) -> &mut Credentials {
-        self.cluster.credentials.as_mut().expect("the plan secures the cluster")
+        self.cluster
+            .credentials
+            .as_mut()
+            .expect("the plan secures the cluster")
     }
 
     /// Name of the gateway that takes the operator's requests.
@@ -90,10 +106,22 @@ impl<'a> Operator<'a> {
     }
 
     /// Sends a request to a process once, and returns the body of a success.
-    pub(super) async fn ask(&self, name: &str, method: Method, path: &str, body: &Value) -> Result<Value, String> {
-        match self.cluster.ask(method.clone(), name, path, body, ANSWER_WITHIN).await {
+    pub(super) async fn ask(
+        &self,
+        name: &str,
+        method: Method,
+        path: &str,
+        body: &Value,
+    ) -> Result<Value, String> {
+        match self
+            .cluster
+            .ask(method.clone(), name, path, body, ANSWER_WITHIN)
+            .await
+        {
             Some((200..300, body)) => Ok(body),
-            Some((status, body)) => Err(format!("{name} answers {method} {path} with {status} {body}")),
+            Some((status, body)) => Err(format!(
+                "{name} answers {method} {path} with {status} {body}"
+            )),
             None => Err(format!("{name} does not answer {method} {path}")),
         }
     }
@@ -105,16 +133,31 @@ impl<'a> Operator<'a> {
 
     /// Sends a request that is safe to repeat until it succeeds, or has the status `done`: the
     /// answer to a repetition after a lost answer.
-    pub(super) async fn change(&self, method: Method, path: &str, body: &Value, done: u16) -> Result<Value, String> {
-        until(async || match self.cluster.ask(method.clone(), self.entrance(), path, body, ANSWER_WITHIN).await {
-            Some((status, body)) if status == done || (200..300).contains(&status) => Ok(body),
-            other => Err(format!("{method} {path}: {other:?}")),
+    pub(super) async fn change(
+        &self,
+        method: Method,
+        path: &str,
+        body: &Value,
+        done: u16,
+    ) -> Result<Value, String> {
+        until(async || {
+            match self
+                .cluster
+                .ask(method.clone(), self.entrance(), path, body, ANSWER_WITHIN)
+                .await
+            {
+                Some((status, body)) if status == done || (200..300).contains(&status) => Ok(body),
+                other => Err(format!("{method} {path}: {other:?}")),
+            }
         })
         .await
     }
 
     pub(super) async fn wait_ready(&self) -> Result<(), String> {
-        self.cluster.wait_ready(READY_WITHIN).await.map_err(|late| late.0)
+        self.cluster
+            .wait_ready(READY_WITHIN)
+            .await
+            .map_err(|late| late.0)
     }
 
     /// Waits until every process answers a request with this key with this status.
@@ -123,10 +166,20 @@ impl<'a> Operator<'a> {
         for name in self.cluster.names() {
             let url = format!("{}/v1/info", self.cluster.addresses().place(&name).api);
             let headers = [("authorization", authorization.as_str())];
-            until(async || match self.cluster.http().json(Method::GET, &url, &headers, None, ANSWER_WITHIN).await {
-                Ok(answer) if answer.status == status => Ok(()),
-                Ok(answer) => Err(format!("{name} answers a key with {} instead of {status}", answer.status)),
-                Err(error) => Err(error.to_string()),
+            until(async || {
+                match self
+                    .cluster
+                    .http()
+                    .json(Method::GET, &url, &headers, None, ANSWER_WITHIN)
+                    .await
+                {
+                    Ok(answer) if answer.status == status => Ok(()),
+                    Ok(answer) => Err(format!(
+                        "{name} answers a key with {} instead of {status}",
+                        answer.status
+                    )),
+                    Err(error) => Err(error.to_string()),
+                }
             })
             .await?;
         }
@@ -136,7 +189,9 @@ impl<'a> Operator<'a> {
 
 /// Repeats an attempt until it succeeds. The error is that of the last attempt within the time that
 /// a process has to become ready.
-pub(super) async fn until<T>(mut attempt: impl AsyncFnMut() -> Result<T, String>) -> Result<T, String> {
+pub(super) async fn until<T>(
+    mut attempt: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, String> {
     let give_up = Instant::now() + READY_WITHIN;
     loop {
         match attempt().await {

@@ -15,8 +15,12 @@ const LISTENERS: &str = "certificates of the listeners";
 
 /// Creates the app.
 pub(super) async fn set_up(operator: &mut Operator<'_>) -> Result<Value, StageError> {
-    operator.wait_for_key(&operator.credentials().key, 200).await?;
-    operator.change(Method::POST, "/v1/apps", &operator.app.definition(), 409).await?;
+    operator
+        .wait_for_key(&operator.credentials().key, 200)
+        .await?;
+    operator
+        .change(Method::POST, "/v1/apps", &operator.app.definition(), 409)
+        .await?;
     Ok(json!({ "own_authority": operator.credentials().has_peer_authority() }))
 }
 
@@ -27,14 +31,23 @@ pub(super) async fn rotate_all(operator: &mut Operator<'_>) -> Result<Value, Sta
     let rotated = rotate_service_keys(operator).await?;
     let path = format!("/v1/apps/{}", operator.app.id);
     let stored_at = async |operator: &Operator<'_>| {
-        operator.read(&operator.cluster.members()[0], &path).await.map(|mut app| app["revision"].take())
+        operator
+            .read(&operator.cluster.members()[0], &path)
+            .await
+            .map(|mut app| app["revision"].take())
     };
-    let first = |credentials: &mut Credentials| credentials.add_trust().and_then(|()| credentials.renew_listeners());
+    let first = |credentials: &mut Credentials| {
+        credentials
+            .add_trust()
+            .and_then(|()| credentials.renew_listeners())
+    };
     replace_files(operator, first, &[SECRETS, PEERS, LISTENERS]).await?;
     let before = stored_at(operator).await?;
     replace_files(operator, Credentials::switch_trust, &[SECRETS, PEERS]).await?;
     until(async || match stored_at(operator).await? == before {
-        true => Err("the secret of the app is not encrypted with the new cluster secret".to_owned()),
+        true => {
+            Err("the secret of the app is not encrypted with the new cluster secret".to_owned())
+        }
         false => Ok(()),
     })
     .await?;
@@ -52,7 +65,9 @@ async fn replace_files(
     for name in operator.cluster.names() {
         let log = operator.cluster.process(&name).log();
         // A gateway uses the cluster secret only for other processes.
-        let subjects = subjects.iter().filter(|subject| **subject != SECRETS || name.starts_with("node-"));
+        let subjects = subjects
+            .iter()
+            .filter(|subject| **subject != SECRETS || name.starts_with("node-"));
         let lines = subjects.map(|subject| format!("the {subject} have changed"));
         reports.extend(lines.map(|line| (name.clone(), log.matches(&line).count(), line)));
     }
@@ -61,9 +76,11 @@ async fn replace_files(
         operator.cluster.process(&name).ask_to_reload()?;
     }
     for (name, before, line) in reports {
-        until(async || match operator.cluster.process(&name).log().matches(&line).count() > before {
-            true => Ok(()),
-            false => Err(format!("{name} does not log that {line}")),
+        until(async || {
+            match operator.cluster.process(&name).log().matches(&line).count() > before {
+                true => Ok(()),
+                false => Err(format!("{name} does not log that {line}")),
+            }
         })
         .await?;
     }
@@ -73,21 +90,41 @@ async fn replace_files(
 /// Replaces the key of the API and the secret of the app. The old key stops working everywhere.
 pub(super) async fn rotate_service_keys(operator: &mut Operator<'_>) -> Result<Value, StageError> {
     let access = operator.read(operator.entrance(), "/v1/access").await?;
-    let old_name = access["key"]["name"].as_str().ok_or_else(|| format!("the key has no name: {access}"))?;
+    let old_name = access["key"]["name"]
+        .as_str()
+        .ok_or_else(|| format!("the key has no name: {access}"))?;
     // A new name for each attempt, because a key whose answer was lost can't be shown again.
     let created = until(async || {
         let key = json!({ "name": format!("operator-{}", operator.number()), "roles": ["admin"] });
-        operator.ask(operator.entrance(), Method::POST, "/v1/keys", &key).await
+        operator
+            .ask(operator.entrance(), Method::POST, "/v1/keys", &key)
+            .await
     })
     .await?;
-    let key = created["key"].as_str().ok_or_else(|| format!("no key was created: {created}"))?;
+    let key = created["key"]
+        .as_str()
+        .ok_or_else(|| format!("no key was created: {created}"))?;
     operator.wait_for_key(key, 200).await?;
     let old = std::mem::replace(&mut operator.credentials_mut().key, key.to_owned());
-    operator.change(Method::DELETE, &format!("/v1/keys/{old_name}"), &Value::Null, 404).await?;
+    operator
+        .change(
+            Method::DELETE,
+            &format!("/v1/keys/{old_name}"),
+            &Value::Null,
+            404,
+        )
+        .await?;
     operator.wait_for_key(&old, 401).await?;
 
     operator.app = app_with_new_secret();
     let rotation = json!({ "secret": operator.app.secret, "grace_ms": 0 });
-    operator.change(Method::POST, &format!("/v1/apps/{}/rotate", operator.app.id), &rotation, 200).await?;
+    operator
+        .change(
+            Method::POST,
+            &format!("/v1/apps/{}/rotate", operator.app.id),
+            &rotation,
+            200,
+        )
+        .await?;
     Ok(json!({ "key": created["name"] }))
 }

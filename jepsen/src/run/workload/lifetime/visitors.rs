@@ -58,7 +58,13 @@ impl Protocol {
         match self {
             Self::Native => &operator.cluster.addresses().gateways[0],
             Self::NativeOfApp | Self::Pusher => &operator.cluster.addresses().gateways[1],
-            Self::Goim => operator.cluster.goim_gateway().expect("the plan secures the cluster").0,
+            Self::Goim => {
+                operator
+                    .cluster
+                    .goim_gateway()
+                    .expect("the plan secures the cluster")
+                    .0
+            }
         }
     }
 }
@@ -70,9 +76,20 @@ pub(super) async fn visit_all(operator: &Operator<'_>, stage: usize) -> bool {
         let mut client = operator.recorder.client();
         let asked = json!({ "stage": stage, "protocol": protocol });
         until(async || {
-            let visiting =
-                async { visit(operator, protocol).await.map_or_else(Outcome::Fail, |visit| Outcome::Ok(json!(visit))) };
-            match client.perform((VISIT, &format!("{protocol:?}")), asked.clone(), VISIT_WITHIN, visiting).await {
+            let visiting = async {
+                visit(operator, protocol)
+                    .await
+                    .map_or_else(Outcome::Fail, |visit| Outcome::Ok(json!(visit)))
+            };
+            match client
+                .perform(
+                    (VISIT, &format!("{protocol:?}")),
+                    asked.clone(),
+                    VISIT_WITHIN,
+                    visiting,
+                )
+                .await
+            {
                 Outcome::Ok(_) => Ok(()),
                 Outcome::Fail(why) | Outcome::Info(why) => Err(why),
             }
@@ -91,17 +108,46 @@ async fn visit(operator: &Operator<'_>, protocol: Protocol) -> Result<Visit, Str
 }
 
 async fn encrypted(operator: &Operator<'_>, host: &Host, address: &str) -> Result<Tls, String> {
-    operator.credentials().tls().connect(address, &host.ip).await.map_err(|error| format!("{address}: {error}"))
+    operator
+        .credentials()
+        .tls()
+        .connect(address, &host.ip)
+        .await
+        .map_err(|error| format!("{address}: {error}"))
 }
 
 /// Creates a token with the secret in this file. `more` are further flags of the command.
-pub(super) async fn mint(operator: &Operator<'_>, user: &str, secret: &str, more: &[&str]) -> Result<String, String> {
-    operator.cluster.command(&[&["token", "mint", "--user", user, "--secret-file", secret], more].concat()).await
+pub(super) async fn mint(
+    operator: &Operator<'_>,
+    user: &str,
+    secret: &str,
+    more: &[&str],
+) -> Result<String, String> {
+    operator
+        .cluster
+        .command(
+            &[
+                &["token", "mint", "--user", user, "--secret-file", secret],
+                more,
+            ]
+            .concat(),
+        )
+        .await
 }
 
 /// Opens a WebSocket of the native protocol, and waits for the welcome.
-pub(super) async fn welcomed(operator: &Operator<'_>, host: &Host, path: &str) -> Result<Socket<Tls>, String> {
-    let socket = Socket::upgrade(encrypted(operator, host, &host.clients).await?, &host.clients, path, &[]).await;
+pub(super) async fn welcomed(
+    operator: &Operator<'_>,
+    host: &Host,
+    path: &str,
+) -> Result<Socket<Tls>, String> {
+    let socket = Socket::upgrade(
+        encrypted(operator, host, &host.clients).await?,
+        &host.clients,
+        path,
+        &[],
+    )
+    .await;
     let mut socket = socket.map_err(|error| format!("{}: {error}", host.name))?;
     match socket.event().await {
         SocketEvent::Frame(frame) if frame["type"] == "welcome" => Ok(socket),
@@ -114,22 +160,50 @@ pub(super) async fn expect_refusal(operator: &Operator<'_>, secret: &str) -> Res
     let host = Protocol::Native.gateway(operator);
     let path = format!("/ws?token={}", mint(operator, "late", secret, &[]).await?);
     until(async || {
-        match Socket::upgrade(encrypted(operator, host, &host.clients).await?, &host.clients, &path, &[]).await {
+        match Socket::upgrade(
+            encrypted(operator, host, &host.clients).await?,
+            &host.clients,
+            &path,
+            &[],
+        )
+        .await
+        {
             Err(UpgradeError::Http(answer)) if answer.status() == 401 => Ok(()),
-            other => Err(format!("a token of a retired secret is not refused: {:?}", other.map(drop))),
+            other => Err(format!(
+                "a token of a retired secret is not refused: {:?}",
+                other.map(drop)
+            )),
         }
     })
     .await
 }
 
 impl Visitor {
-    pub(super) async fn connect(operator: &Operator<'_>, protocol: Protocol, host: &Host) -> Result<Self, String> {
+    pub(super) async fn connect(
+        operator: &Operator<'_>,
+        protocol: Protocol,
+        host: &Host,
+    ) -> Result<Self, String> {
         let user = operator.number().to_string();
-        let connection = timeout(ANSWER_WITHIN, Connection::open(operator, protocol, host, &user)).await;
-        let connection = connection.map_err(|_| format!("{} admits no client in time", host.name))??;
+        let connection = timeout(
+            ANSWER_WITHIN,
+            Connection::open(operator, protocol, host, &user),
+        )
+        .await;
+        let connection =
+            connection.map_err(|_| format!("{} admits no client in time", host.name))??;
         let gateways = &operator.cluster.addresses().gateways;
-        let next = gateways.iter().position(|known| known.name == host.name).map_or(0, |at| (at + 1) % gateways.len());
-        Ok(Self { protocol, user, gateway: host.name.clone(), sender: gateways[next].name.clone(), connection })
+        let next = gateways
+            .iter()
+            .position(|known| known.name == host.name)
+            .map_or(0, |at| (at + 1) % gateways.len());
+        Ok(Self {
+            protocol,
+            user,
+            gateway: host.name.clone(),
+            sender: gateways[next].name.clone(),
+            connection,
+        })
     }
 
     /// Query that selects the app of the user.
@@ -141,12 +215,22 @@ impl Visitor {
     }
 
     /// Gateways of the user's connections, according to each process.
-    async fn look_up(&self, operator: &Operator<'_>) -> Result<BTreeMap<String, Vec<String>>, String> {
+    async fn look_up(
+        &self,
+        operator: &Operator<'_>,
+    ) -> Result<BTreeMap<String, Vec<String>>, String> {
         let path = format!("/v1/users/{}{}", self.user, self.app_query(operator));
         let lookups = operator.cluster.names().into_iter().map(async |name| {
-            let user = operator.ask(&name, Method::GET, &path, &Value::Null).await?;
+            let user = operator
+                .ask(&name, Method::GET, &path, &Value::Null)
+                .await?;
             let connections = user["connections"].as_array().into_iter().flatten();
-            let gateways = connections.map(|connection| connection["gateway"].as_str().unwrap_or_default().to_owned());
+            let gateways = connections.map(|connection| {
+                connection["gateway"]
+                    .as_str()
+                    .unwrap_or_default()
+                    .to_owned()
+            });
             Ok::<_, String>((name, gateways.collect()))
         });
         Ok(try_join_all(lookups).await?.into_iter().collect())
@@ -160,37 +244,69 @@ impl Visitor {
     ) -> Result<Visit, String> {
         let (sent, user) = (format!("message to {}", self.user), &self.user);
         let (path, body) = match self.protocol {
-            Protocol::Native | Protocol::NativeOfApp => {
-                (format!("/v1/users/{user}/push{}", self.app_query(operator)), json!({ "data": sent }))
-            }
-            Protocol::Goim => (format!("/goim/push/mids?operation={GOIM_PUSH}&mids={user}&outcome=1"), json!(sent)),
+            Protocol::Native | Protocol::NativeOfApp => (
+                format!("/v1/users/{user}/push{}", self.app_query(operator)),
+                json!({ "data": sent }),
+            ),
+            Protocol::Goim => (
+                format!("/goim/push/mids?operation={GOIM_PUSH}&mids={user}&outcome=1"),
+                json!(sent),
+            ),
             Protocol::Pusher => {
-                let event = json!({ "name": "news", "channel": format!("presence-{user}"), "data": sent });
+                let event =
+                    json!({ "name": "news", "channel": format!("presence-{user}"), "data": sent });
                 (operator.app.signed_path("events", &event), event)
             }
         };
-        let answer = operator.ask(&self.sender, Method::POST, &path, &body).await?;
-        let not_delivered = || Err(format!("{} answers a push with {answer}, and it does not arrive", self.sender));
+        let answer = operator
+            .ask(&self.sender, Method::POST, &path, &body)
+            .await?;
+        let not_delivered = || {
+            Err(format!(
+                "{} answers a push with {answer}, and it does not arrive",
+                self.sender
+            ))
+        };
         let is_confirmed = answer["delivered"] == 1 || answer["data"]["delivered"] == 1;
         // The protocol of Pusher confirms nothing, and drops an event if a gateway does not answer.
         if !is_confirmed && self.protocol != Protocol::Pusher {
             return not_delivered();
         }
-        let within = if is_confirmed { ANSWER_WITHIN } else { UNCONFIRMED_WITHIN };
-        let received = timeout(within, self.connection.next_push()).await.ok().transpose()?;
+        let within = if is_confirmed {
+            ANSWER_WITHIN
+        } else {
+            UNCONFIRMED_WITHIN
+        };
+        let received = timeout(within, self.connection.next_push())
+            .await
+            .ok()
+            .transpose()?;
         if !is_confirmed && received.is_none() {
             return not_delivered();
         }
-        Ok(Visit { gateway: self.gateway.clone(), found, sender: self.sender.clone(), sent, received })
+        Ok(Visit {
+            gateway: self.gateway.clone(),
+            found,
+            sender: self.sender.clone(),
+            sent,
+            received,
+        })
     }
 
     /// Waits until every process finds the client, which then must get a push.
     pub(super) async fn expect_service(&mut self, operator: &Operator<'_>) -> Result<(), String> {
         let visit = until(async || match self.look_up(operator).await? {
-            found if found.values().all(|gateways| *gateways == [self.gateway.as_str()]) => {
+            found
+                if found
+                    .values()
+                    .all(|gateways| *gateways == [self.gateway.as_str()]) =>
+            {
                 self.get_push(operator, found).await
             }
-            found => Err(format!("a {:?} client of {} is found at {found:?}", self.protocol, self.gateway)),
+            found => Err(format!(
+                "a {:?} client of {} is found at {found:?}",
+                self.protocol, self.gateway
+            )),
         });
         visit.await?.fault().map_or(Ok(()), Err)
     }
@@ -203,19 +319,38 @@ impl Visitor {
 }
 
 impl Connection {
-    async fn open(operator: &Operator<'_>, protocol: Protocol, host: &Host, user: &str) -> Result<Self, String> {
+    async fn open(
+        operator: &Operator<'_>,
+        protocol: Protocol,
+        host: &Host,
+        user: &str,
+    ) -> Result<Self, String> {
         match protocol {
             Protocol::Native | Protocol::NativeOfApp => {
-                let secret = operator.credentials().token_secret(0).expect("a cluster begins with one");
-                let app: &[&str] = if protocol == Protocol::Native { &[] } else { &["--app", operator.app.id] };
+                let secret = operator
+                    .credentials()
+                    .token_secret(0)
+                    .expect("a cluster begins with one");
+                let app: &[&str] = if protocol == Protocol::Native {
+                    &[]
+                } else {
+                    &["--app", operator.app.id]
+                };
                 let token = mint(operator, user, &secret, app).await?;
-                welcomed(operator, host, &format!("/ws?token={token}")).await.map(Self::Native)
+                welcomed(operator, host, &format!("/ws?token={token}"))
+                    .await
+                    .map(Self::Native)
             }
             Protocol::Goim => {
-                let (_, address) = operator.cluster.goim_gateway().expect("the plan secures the cluster");
+                let (_, address) = operator
+                    .cluster
+                    .goim_gateway()
+                    .expect("the plan secures the cluster");
                 let mut stream = encrypted(operator, host, &address).await?;
                 let body = format!(r#"{{"mid":{user},"accepts":[{GOIM_PUSH}]}}"#);
-                write_goim(&mut stream, GOIM_AUTH, &body).await.map_err(|error| error.to_string())?;
+                write_goim(&mut stream, GOIM_AUTH, &body)
+                    .await
+                    .map_err(|error| error.to_string())?;
                 read_goim(&mut stream, GOIM_ACCEPTED).await?;
                 Ok(Self::Goim(stream))
             }
@@ -223,7 +358,9 @@ impl Connection {
                 let stream = encrypted(operator, host, &host.clients).await?;
                 let mut socket = PusherSocket::upgrade(stream, &host.clients, operator.app).await?;
                 socket.sign_in(user).await?;
-                socket.subscribe(&format!("presence-{user}"), Some(user)).await?;
+                socket
+                    .subscribe(&format!("presence-{user}"), Some(user))
+                    .await?;
                 Ok(Self::Pusher(socket))
             }
         }
@@ -236,15 +373,20 @@ impl Connection {
                 Self::Native(socket) => socket.event().await,
                 Self::Pusher(socket) => socket.event().await,
                 Self::Goim(stream) => {
-                    return serde_json::from_slice(&read_goim(stream, GOIM_PUSH).await?).map_err(|e| e.to_string());
+                    return serde_json::from_slice(&read_goim(stream, GOIM_PUSH).await?)
+                        .map_err(|e| e.to_string());
                 }
             };
             match event {
-                SocketEvent::Frame(mut frame) if frame["type"] == "push" || frame["event"] == "news" => {
+                SocketEvent::Frame(mut frame)
+                    if frame["type"] == "push" || frame["event"] == "news" =>
+                {
                     return Ok(frame["data"].take());
                 }
                 SocketEvent::Frame(_) => {}
-                SocketEvent::Closed(code) => return Err(format!("the socket was closed with {code:?}")),
+                SocketEvent::Closed(code) => {
+                    return Err(format!("the socket was closed with {code:?}"));
+                }
             }
         }
     }
@@ -253,7 +395,9 @@ impl Connection {
 /// Sends a frame of version 1 with the sequence number 1.
 async fn write_goim(stream: &mut Tls, operation: u32, body: &str) -> std::io::Result<()> {
     let length = u32::from(GOIM_HEAD) + u32::try_from(body.len()).expect("the body is short");
-    let head = [length, u32::from(GOIM_HEAD) << 16 | 1, operation, 1].map(u32::to_be_bytes).concat();
+    let head = [length, u32::from(GOIM_HEAD) << 16 | 1, operation, 1]
+        .map(u32::to_be_bytes)
+        .concat();
     stream.write_all(&[&head, body.as_bytes()].concat()).await?;
     stream.flush().await
 }
@@ -262,13 +406,22 @@ async fn write_goim(stream: &mut Tls, operation: u32, body: &str) -> std::io::Re
 async fn read_goim(stream: &mut Tls, operation: u32) -> Result<Vec<u8>, String> {
     let mut head = [0; 4];
     for word in &mut head {
-        *word = stream.read_u32().await.map_err(|error| format!("no frame of goim: {error}"))?;
+        *word = stream
+            .read_u32()
+            .await
+            .map_err(|error| format!("no frame of goim: {error}"))?;
     }
     let [length, _, found, _] = head;
-    let length = u16::try_from(length).ok().and_then(|length| length.checked_sub(GOIM_HEAD));
-    let length =
-        length.filter(|_| found == operation).ok_or_else(|| format!("an unexpected frame of goim: {head:?}"))?;
+    let length = u16::try_from(length)
+        .ok()
+        .and_then(|length| length.checked_sub(GOIM_HEAD));
+    let length = length
+        .filter(|_| found == operation)
+        .ok_or_else(|| format!("an unexpected frame of goim: {head:?}"))?;
     let mut body = vec![0; length.into()];
-    stream.read_exact(&mut body).await.map_err(|error| format!("half a frame of goim: {error}"))?;
+    stream
+        .read_exact(&mut body)
+        .await
+        .map_err(|error| format!("half a frame of goim: {error}"))?;
     Ok(body)
 }

@@ -31,15 +31,36 @@ pub(super) type Received = (Value, Option<String>);
 
 impl Connection {
     pub(super) async fn web_socket(address: &str, query: &str) -> Option<Self> {
-        let socket = Socket::open(address, &format!("/ws?{query}"), OPEN_WITHIN).await.ok()?;
+        let socket = Socket::open(address, &format!("/ws?{query}"), OPEN_WITHIN)
+            .await
+            .ok()?;
         Some(Self::WebSocket(Box::new(socket)))
     }
 
-    pub(super) async fn events(http: &HttpClient, address: &str, query: &str, last_id: Option<&str>) -> Option<Self> {
-        let headers: Vec<_> = last_id.map(|id| ("last-event-id", id)).into_iter().collect();
-        let stream = http.stream(&format!("http://{address}/sse?{query}"), &headers, OPEN_WITHIN, SILENCE_MAX).await;
+    pub(super) async fn events(
+        http: &HttpClient,
+        address: &str,
+        query: &str,
+        last_id: Option<&str>,
+    ) -> Option<Self> {
+        let headers: Vec<_> = last_id
+            .map(|id| ("last-event-id", id))
+            .into_iter()
+            .collect();
+        let stream = http
+            .stream(
+                &format!("http://{address}/sse?{query}"),
+                &headers,
+                OPEN_WITHIN,
+                SILENCE_MAX,
+            )
+            .await;
         let stream = stream.ok().filter(|stream| stream.status == 200)?;
-        Some(Self::Events(Box::new(Events { stream, data: String::new(), id: None })))
+        Some(Self::Events(Box::new(Events {
+            stream,
+            data: String::new(),
+            id: None,
+        })))
     }
 
     /// Next frame, also a ping; `None` at the end. Cancelling the call loses no frame.
@@ -70,7 +91,8 @@ impl Events {
                 Some(("data", data)) => self.data.push_str(data),
                 Some(("id", id)) => self.id = Some(id.trim().to_owned()),
                 None if line.is_empty() && !self.data.is_empty() => {
-                    let frame = serde_json::from_str(&std::mem::take(&mut self.data)).unwrap_or_default();
+                    let frame =
+                        serde_json::from_str(&std::mem::take(&mut self.data)).unwrap_or_default();
                     return Some((frame, self.id.take()));
                 }
                 _ => {}

@@ -73,8 +73,18 @@ pub(super) struct Follower {
 
 impl Follower {
     /// Creates a client that follows its inbox and these topics.
-    pub(super) fn new(context: &Context, nth: usize, profile: Profile, topics: impl Iterator<Item = String>) -> Self {
-        let Profile { user, device, habit, is_served } = profile;
+    pub(super) fn new(
+        context: &Context,
+        nth: usize,
+        profile: Profile,
+        topics: impl Iterator<Item = String>,
+    ) -> Self {
+        let Profile {
+            user,
+            device,
+            habit,
+            is_served,
+        } = profile;
         Self {
             context: context.clone(),
             name: format!("{user}-{device}"),
@@ -125,7 +135,9 @@ impl Follower {
     /// Connects, and returns whether the client got all its streams in time. It reads no frame of
     /// them, unless it waits for its service.
     pub(super) async fn arrive(&mut self, until: Instant) -> bool {
-        while (self.connection.is_none() || self.service_due.is_some()) && self.listen(until).await {}
+        while (self.connection.is_none() || self.service_due.is_some()) && self.listen(until).await
+        {
+        }
         self.connection.is_some() && self.service_due.is_none()
     }
 
@@ -136,8 +148,18 @@ impl Follower {
     /// Makes a connection that breaks before the client reads its welcome. That uses up the resume
     /// token, so the next resume fails, as after the death of a gateway.
     pub(super) async fn lose_a_welcome(&mut self) {
-        let (address, (query, _)) = (self.context.addresses.gateways[self.gateway].clients.clone(), self.request());
-        let connecting = async { self.dial(&address, &query, self.habit == Habit::EventSource).await?.next().await };
+        let (address, (query, _)) = (
+            self.context.addresses.gateways[self.gateway]
+                .clients
+                .clone(),
+            self.request(),
+        );
+        let connecting = async {
+            self.dial(&address, &query, self.habit == Habit::EventSource)
+                .await?
+                .next()
+                .await
+        };
         // A welcome that does not come is lost as well.
         let _ = timeout(WELCOME_WITHIN, connecting).await;
     }
@@ -156,11 +178,22 @@ impl Follower {
 
     /// Listens without leaving, so that the gateway has to find a last message that nobody routed.
     async fn catch_up(&mut self) {
-        let (history, until) = (self.context.recorder.history(), Instant::now() + CATCH_UP_WITHIN);
-        let ends: Vec<_> =
-            self.streams.iter().map(|stream| (stream.clone(), last_acknowledged(&history, stream))).collect();
+        let (history, until) = (
+            self.context.recorder.history(),
+            Instant::now() + CATCH_UP_WITHIN,
+        );
+        let ends: Vec<_> = self
+            .streams
+            .iter()
+            .map(|stream| (stream.clone(), last_acknowledged(&history, stream)))
+            .collect();
         let is_behind = |positions: &BTreeMap<String, String>| {
-            ends.iter().any(|(stream, end)| positions.get(stream).and_then(|position| offset_of(position)) < Some(*end))
+            ends.iter().any(|(stream, end)| {
+                positions
+                    .get(stream)
+                    .and_then(|position| offset_of(position))
+                    < Some(*end)
+            })
         };
         while is_behind(&self.positions) && self.listen(until).await {}
         self.observe(&Observation::End);
@@ -170,8 +203,14 @@ impl Follower {
     async fn listen(&mut self, until: Instant) -> bool {
         match &mut self.connection {
             None => self.connect().await,
-            Some(_) if self.service_due.is_some_and(|due| due <= Instant::now()) => self.subscribe_as_service().await,
-            Some(connection) => match timeout_at(self.service_due.unwrap_or(until).min(until), connection.next()).await
+            Some(_) if self.service_due.is_some_and(|due| due <= Instant::now()) => {
+                self.subscribe_as_service().await
+            }
+            Some(connection) => match timeout_at(
+                self.service_due.unwrap_or(until).min(until),
+                connection.next(),
+            )
+            .await
             {
                 Ok(Some((frame, id))) => self.take(&frame, id).await,
                 Ok(None) => self.connection = None,
@@ -193,22 +232,39 @@ impl Follower {
         };
         self.connection = Some(connection);
         let (device, streams) = (self.device.to_owned(), self.streams.clone());
-        self.observe(&Observation::Connect { device, streams, began, via: format!("{}, {way}", gateway.name) });
+        self.observe(&Observation::Connect {
+            device,
+            streams,
+            began,
+            via: format!("{}, {way}", gateway.name),
+        });
         let mut streams = self.streams.clone();
         streams.retain(|stream| has_topics || stream.starts_with("users/"));
-        self.observe(&Observation::Confirmed { streams, by_service: false });
+        self.observe(&Observation::Confirmed {
+            streams,
+            by_service: false,
+        });
         self.has_been_welcomed = true;
-        self.service_due =
-            self.is_served.then(|| Instant::now() + Duration::from_millis(self.rng.u64(..SERVICE_DELAY_MS)));
+        self.service_due = self
+            .is_served
+            .then(|| Instant::now() + Duration::from_millis(self.rng.u64(..SERVICE_DELAY_MS)));
     }
 
     /// Subscribes the user to the topics. After any doubt the service tries again.
     async fn subscribe_as_service(&mut self) {
         let service = Service::new(&self.context);
-        let url = format!("{}/v1/users/{}/subscribe", service.any(&mut self.rng), self.user);
-        let answer = service.post(&url, &json!({ "topics": self.topics() }), SERVICE_WITHIN).await;
+        let url = format!(
+            "{}/v1/users/{}/subscribe",
+            service.any(&mut self.rng),
+            self.user
+        );
+        let answer = service
+            .post(&url, &json!({ "topics": self.topics() }), SERVICE_WITHIN)
+            .await;
         let is_whole = |body: &Value| body["refused"].is_null() && body["unanswered"].is_null();
-        if answer.is_ok_and(|reply| reply.body["connections"].as_u64() > Some(0) && is_whole(&reply.body)) {
+        if answer.is_ok_and(|reply| {
+            reply.body["connections"].as_u64() > Some(0) && is_whole(&reply.body)
+        }) {
             self.service_due = None;
             self.confirm_topics(true);
         } else {
@@ -217,52 +273,99 @@ impl Follower {
     }
 
     fn confirm_topics(&self, by_service: bool) {
-        let streams = self.topics().iter().map(|topic| format!("topics/{topic}")).collect();
-        self.observe(&Observation::Confirmed { streams, by_service });
+        let streams = self
+            .topics()
+            .iter()
+            .map(|topic| format!("topics/{topic}"))
+            .collect();
+        self.observe(&Observation::Confirmed {
+            streams,
+            by_service,
+        });
     }
 
     fn topics(&self) -> Vec<String> {
-        self.streams.iter().filter_map(|stream| stream.strip_prefix("topics/")).map(str::to_owned).collect()
+        self.streams
+            .iter()
+            .filter_map(|stream| stream.strip_prefix("topics/"))
+            .map(str::to_owned)
+            .collect()
     }
 
     async fn dial(&self, address: &str, query: &str, is_sse: bool) -> Option<Connection> {
         match is_sse {
-            true => Connection::events(&self.context.http, address, query, self.last_event_id.as_deref()).await,
+            true => {
+                Connection::events(
+                    &self.context.http,
+                    address,
+                    query,
+                    self.last_event_id.as_deref(),
+                )
+                .await
+            }
             false => Connection::web_socket(address, query).await,
         }
     }
 
     /// Connects in one of the ways that the protocol has, up to the welcome. Returns the way, too.
-    async fn open(&mut self, address: &str, query: &str, subscribe: Option<Value>) -> Option<(Connection, String)> {
+    async fn open(
+        &mut self,
+        address: &str,
+        query: &str,
+        subscribe: Option<Value>,
+    ) -> Option<(Connection, String)> {
         let is_stock = self.habit == Habit::EventSource;
-        let is_sse = is_stock || (self.habit != Habit::Steady && subscribe.is_none() && self.rng.u8(..3) == 0);
+        let is_sse = is_stock
+            || (self.habit != Habit::Steady && subscribe.is_none() && self.rng.u8(..3) == 0);
         let mut connection = self.dial(address, query, is_sse).await?;
-        let (welcome, id) = connection.next().await.filter(|(frame, _)| frame["type"] == "welcome")?;
+        let (welcome, id) = connection
+            .next()
+            .await
+            .filter(|(frame, _)| frame["type"] == "welcome")?;
         self.keep_id(id);
-        let seq = self.resume.take().filter(|_| welcome["resumed"] == true).map_or(0, |(_, seq)| seq);
-        self.resume = welcome["resume"].as_str().map(|token| (token.to_owned(), seq));
+        let seq = self
+            .resume
+            .take()
+            .filter(|_| welcome["resumed"] == true)
+            .map_or(0, |(_, seq)| seq);
+        self.resume = welcome["resume"]
+            .as_str()
+            .map(|token| (token.to_owned(), seq));
         if let Some(subscribe) = &subscribe {
             connection.send(subscribe).await;
         }
         let transport = if is_sse { "sse" } else { "ws" };
         Some((
             connection,
-            format!("{transport}, resumed {}, subscribe frame {}", welcome["resumed"], subscribe.is_some()),
+            format!(
+                "{transport}, resumed {}, subscribe frame {}",
+                welcome["resumed"],
+                subscribe.is_some()
+            ),
         ))
     }
 
     /// Query of the URL, and the `subscribe` frame if the topics are not in the URL.
     fn request(&mut self) -> (String, Option<Value>) {
-        let mut query = format!("user={}&device={}&heartbeat_ms=1000&recover=true", self.user, self.device);
-        let topics = if self.is_served { Vec::new() } else { self.topics() };
+        let mut query = format!(
+            "user={}&device={}&heartbeat_ms=1000&recover=true",
+            self.user, self.device
+        );
+        let topics = if self.is_served {
+            Vec::new()
+        } else {
+            self.topics()
+        };
         if self.habit == Habit::EventSource {
             return (format!("{query}&topics={}", topics.join(",")), None);
         }
         if let Some(position) = self.positions.get(&format!("users/{}", self.user)) {
             query += &format!("&inbox_since={position}");
         }
-        let since =
-            self.positions.iter().filter_map(|(stream, position)| Some((stream.strip_prefix("topics/")?, position)));
+        let since = self
+            .positions
+            .iter()
+            .filter_map(|(stream, position)| Some((stream.strip_prefix("topics/")?, position)));
         let since: BTreeMap<_, _> = since.collect();
         let way = self.rng.u8(u8::from(self.is_served)..4);
         match self.resume.as_ref().filter(|_| way > 1) {
@@ -271,16 +374,25 @@ impl Follower {
             None => {}
         }
         if way == 0 {
-            return (query, Some(json!({ "type": "subscribe", "id": 1, "topics": topics, "since": since })));
+            return (
+                query,
+                Some(json!({ "type": "subscribe", "id": 1, "topics": topics, "since": since })),
+            );
         }
-        query.extend(since.iter().map(|(topic, position)| format!("&since={position}:{topic}")));
+        query.extend(
+            since
+                .iter()
+                .map(|(topic, position)| format!("&since={position}:{topic}")),
+        );
         (format!("{query}&topics={}", topics.join(",")), None)
     }
 
     fn keep_id(&mut self, id: Option<String>) {
         if self.habit == Habit::EventSource && id.is_some() {
             // A browser stops at the id of a final goodbye; this client keeps the one before.
-            self.last_event_id = id.filter(|id| !id.starts_with("end.")).or(self.last_event_id.take());
+            self.last_event_id = id
+                .filter(|id| !id.starts_with("end."))
+                .or(self.last_event_id.take());
         }
     }
 
@@ -289,7 +401,10 @@ impl Follower {
         if let Some(((_, seq), newer)) = self.resume.as_mut().zip(frame["seq"].as_u64()) {
             *seq = newer;
         }
-        match (frame["type"].as_str().unwrap_or_default(), &mut self.connection) {
+        match (
+            frame["type"].as_str().unwrap_or_default(),
+            &mut self.connection,
+        ) {
             ("ping", Some(connection)) => connection.send(&json!({ "type": "pong" })).await,
             // An error refuses the topics, and a connection without them is of no use.
             ("error" | "goodbye", _) => self.connection = None,
@@ -302,12 +417,18 @@ impl Follower {
 
     fn record(&mut self, kind: &str, frame: &Value) {
         let text = |value: &Value| value.as_str().map(str::to_owned);
-        let stream =
-            text(&frame["topic"]).map_or_else(|| format!("users/{}", self.user), |topic| format!("topics/{topic}"));
+        let stream = text(&frame["topic"]).map_or_else(
+            || format!("users/{}", self.user),
+            |topic| format!("topics/{topic}"),
+        );
         let position = text(&frame["position"]);
-        self.positions.extend(position.clone().map(|position| (stream.clone(), position)));
-        let (message, recovered, reason) =
-            (text(&frame["data"]["message"]), frame["recovered"].as_bool(), text(&frame["reason"]));
+        self.positions
+            .extend(position.clone().map(|position| (stream.clone(), position)));
+        let (message, recovered, reason) = (
+            text(&frame["data"]["message"]),
+            frame["recovered"].as_bool(),
+            text(&frame["reason"]),
+        );
         self.observe(&Observation::Frame(Frame {
             kind: kind.to_owned(),
             stream,

@@ -31,9 +31,28 @@ const PATIENCE: Duration = Duration::from_secs(6);
 const FIRST: usize = 100;
 
 /// Guest of the next kind: with a stock event stream or not, and with topics from a service or not.
-fn guest(context: &Context, nth: usize, user: String, topics: impl Iterator<Item = String>) -> Follower {
-    let habit = if nth & 2 == 0 { Habit::EventSource } else { Habit::Roaming };
-    Follower::new(context, nth, Profile { user, device: "web", habit, is_served: nth & 4 != 0 }, topics)
+fn guest(
+    context: &Context,
+    nth: usize,
+    user: String,
+    topics: impl Iterator<Item = String>,
+) -> Follower {
+    let habit = if nth & 2 == 0 {
+        Habit::EventSource
+    } else {
+        Habit::Roaming
+    };
+    Follower::new(
+        context,
+        nth,
+        Profile {
+            user,
+            device: "web",
+            habit,
+            is_served: nth & 4 != 0,
+        },
+        topics,
+    )
 }
 
 /// Returns to a gateway, in half of the cases with a resume that fails, and ends.
@@ -48,7 +67,10 @@ async fn come_back(mut guest: Follower, rng: &mut Rng) {
 pub(super) async fn come_and_go(context: Context) {
     let (mut guests, mut rng) = (JoinSet::new(), Rng::with_seed(context.seed ^ 1 << 48));
     for nth in (FIRST..).step_by(2) {
-        let (mut guest, mut rng) = (guest(&context, nth, format!("guest-{nth}"), busy_topics()), rng.fork());
+        let (mut guest, mut rng) = (
+            guest(&context, nth, format!("guest-{nth}"), busy_topics()),
+            rng.fork(),
+        );
         let stop = context.stop.clone();
         guests.spawn(async move {
             guest.arrive(Instant::now() + PATIENCE).await;
@@ -79,11 +101,17 @@ pub(super) async fn meet_late_rules(context: Context) {
         // A request may take effect late, so each guest has a rule of its own.
         let url = format!("{}/v1/message-rules/{name}", service.any(&mut rng));
         let rule = json!({ "topics": [name], "users": [name] });
-        let has_rule = service.send(Method::PUT, &url, &[], Some(&rule), ANSWER_WITHIN).await.is_ok();
+        let has_rule = service
+            .send(Method::PUT, &url, &[], Some(&rule), ANSWER_WITHIN)
+            .await
+            .is_ok();
         for stream in [topic, inbox].iter().filter(|_| has_rule) {
             for _ in 0..ATTEMPTS_MAX {
                 let api = service.any(&mut rng);
-                if matches!(attempt(&service, &mut client, &api, (stream, &name, None)).await, Outcome::Ok(_)) {
+                if matches!(
+                    attempt(&service, &mut client, &api, (stream, &name, None)).await,
+                    Outcome::Ok(_)
+                ) {
                     break;
                 }
             }
@@ -95,7 +123,9 @@ pub(super) async fn meet_late_rules(context: Context) {
             guest.leave_with_positions(Instant::now()).await;
         }
         // At the limit of rules, later guests only get none.
-        let _ = service.send(Method::DELETE, &url, &[], None, ANSWER_WITHIN).await;
+        let _ = service
+            .send(Method::DELETE, &url, &[], None, ANSWER_WITHIN)
+            .await;
         if !pause(EVERY, &context.stop).await {
             return;
         }

@@ -27,7 +27,10 @@ pub(super) const EMBEDDED: Workload = Workload {
     about: "two senders store numbered messages, while clients leave and return with their positions",
     proves: &["I14"],
     plan: |plan| plan.store = Some(Engine::Embedded),
-    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |_| Box::pin(async {}) },
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |_| Box::pin(async {}),
+    },
     checkers: &[messages::embedded],
 };
 
@@ -56,7 +59,10 @@ const FOLLOWERS: [(&str, &str, Habit); 9] = [
 ];
 
 /// The same for clients whose topics come from their service.
-const SERVED: [(&str, &str, Habit); 2] = [("ida", "web", Habit::EventSource), ("joe", "phone", Habit::Roaming)];
+const SERVED: [(&str, &str, Habit); 2] = [
+    ("ida", "web", Habit::EventSource),
+    ("joe", "phone", Habit::Roaming),
+];
 
 /// Mean delay between two messages of a sender to one stream.
 const EVERY: Duration = Duration::from_millis(100);
@@ -72,8 +78,16 @@ async fn act(context: Context) {
     for (nth, (user, device, habit)) in FOLLOWERS.into_iter().chain(SERVED).enumerate() {
         // A client that returns makes its gateway read, which would find an orphan for the others.
         let quiet = (habit == Habit::Steady).then(|| QUIET_STREAM.to_owned());
-        let profile = Profile { user: user.to_owned(), device, habit, is_served: nth >= FOLLOWERS.len() };
-        followers.spawn(Follower::new(&context, nth, profile, busy_topics().chain(quiet)).follow(finished.clone()));
+        let profile = Profile {
+            user: user.to_owned(),
+            device,
+            habit,
+            is_served: nth >= FOLLOWERS.len(),
+        };
+        followers.spawn(
+            Follower::new(&context, nth, profile, busy_topics().chain(quiet))
+                .follow(finished.clone()),
+        );
     }
     senders.spawn(guests::come_and_go(context.clone()));
     senders.spawn(guests::meet_late_rules(context.clone()));
@@ -89,7 +103,10 @@ async fn act(context: Context) {
 }
 
 fn busy_topics() -> impl Iterator<Item = String> {
-    BUSY_STREAMS.into_iter().filter(|stream| stream.starts_with("topics/")).map(str::to_owned)
+    BUSY_STREAMS
+        .into_iter()
+        .filter(|stream| stream.starts_with("topics/"))
+        .map(str::to_owned)
 }
 
 /// Stores one message after the other in a stream, and repeats some of them. A frozen process so
@@ -101,14 +118,22 @@ async fn send(context: Context, sender: u64, stream: &str, mut rng: Rng) {
             return;
         }
         let message = format!("{sender}-{n}");
-        let device = rng.choice(["desk", "phone", "web"]).filter(|_| stream.starts_with("users/") && rng.u8(..4) == 0);
+        let device = rng
+            .choice(["desk", "phone", "web"])
+            .filter(|_| stream.starts_with("users/") && rng.u8(..4) == 0);
         for _ in 0..ATTEMPTS_MAX {
-            let repeated_percent =
-                match attempt(&service, &mut client, &service.any(&mut rng), (stream, &message, device)).await {
-                    Outcome::Ok(_) => 10,
-                    Outcome::Fail(_) => 50,
-                    Outcome::Info(_) => 75,
-                };
+            let repeated_percent = match attempt(
+                &service,
+                &mut client,
+                &service.any(&mut rng),
+                (stream, &message, device),
+            )
+            .await
+            {
+                Outcome::Ok(_) => 10,
+                Outcome::Fail(_) => 50,
+                Outcome::Info(_) => 75,
+            };
             if rng.u8(..100) >= repeated_percent {
                 break;
             }
@@ -128,12 +153,22 @@ async fn attempt(
         body["devices"] = json!(devices);
     }
     let pushing = async {
-        let (url, key) = (format!("{api}/v1/{stream}/push"), [("idempotency-key", message)]);
-        match service.send(Method::POST, &url, &key, Some(&body), ANSWER_WITHIN).await {
-            Ok(reply) => Outcome::Ok(json!({ "position": reply.body["position"], "status": reply.status })),
+        let (url, key) = (
+            format!("{api}/v1/{stream}/push"),
+            [("idempotency-key", message)],
+        );
+        match service
+            .send(Method::POST, &url, &key, Some(&body), ANSWER_WITHIN)
+            .await
+        {
+            Ok(reply) => {
+                Outcome::Ok(json!({ "position": reply.body["position"], "status": reply.status }))
+            }
             Err(failure) => failure.of_write(),
         }
     };
     let asked = json!({ "message": message, "devices": devices, "api": api });
-    client.perform((STORE, stream), asked, ANSWER_WITHIN * 2, pushing).await
+    client
+        .perform((STORE, stream), asked, ANSWER_WITHIN * 2, pushing)
+        .await
 }

@@ -17,18 +17,37 @@ pub(super) struct Image {
 
 fn done(command: &str, arguments: &[&str]) -> Result<(), String> {
     let failed = |why: String| format!("{command} {}: {}", arguments.join(" "), why.trim());
-    let output = Command::new(command).args(arguments).output().map_err(|e| failed(e.to_string()))?;
-    if output.status.success() { Ok(()) } else { Err(failed(String::from_utf8_lossy(&output.stderr).into_owned())) }
+    let output = Command::new(command)
+        .args(arguments)
+        .output()
+        .map_err(|e| failed(e.to_string()))?;
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(failed(String::from_utf8_lossy(&output.stderr).into_owned()))
+    }
 }
 
 impl Image {
     /// Creates and mounts an image. The error says what is missing on this machine.
     pub(super) fn new(name: &str) -> Result<Image, String> {
-        let image = Image { dir: std::env::temp_dir().join(format!("{PREFIX}{}-{name}", std::process::id())) };
+        let image = Image {
+            dir: std::env::temp_dir().join(format!("{PREFIX}{}-{name}", std::process::id())),
+        };
         fs::create_dir_all(image.place()).map_err(|e| e.to_string())?;
         let file = image.file();
-        File::create(&file).and_then(|file| file.set_len(IMAGE_BYTES)).map_err(|e| e.to_string())?;
-        done("mkfs.ext4", &["-q", "-E", "lazy_itable_init=0,lazy_journal_init=0", file.to_str().unwrap()])?;
+        File::create(&file)
+            .and_then(|file| file.set_len(IMAGE_BYTES))
+            .map_err(|e| e.to_string())?;
+        done(
+            "mkfs.ext4",
+            &[
+                "-q",
+                "-E",
+                "lazy_itable_init=0,lazy_journal_init=0",
+                file.to_str().unwrap(),
+            ],
+        )?;
         image.mount()?;
         Ok(image)
     }
@@ -43,11 +62,22 @@ impl Image {
     }
 
     fn mount(&self) -> Result<(), String> {
-        done("mount", &["-o", "loop", self.file().to_str().unwrap(), self.place().to_str().unwrap()])
+        done(
+            "mount",
+            &[
+                "-o",
+                "loop",
+                self.file().to_str().unwrap(),
+                self.place().to_str().unwrap(),
+            ],
+        )
     }
 
     /// Cuts the power: from now on nothing reaches the image, and data that had not is lost.
-    #[expect(unsafe_code, reason = "there is no other way to ask for it than an ioctl")]
+    #[expect(
+        unsafe_code,
+        reason = "there is no other way to ask for it than an ioctl"
+    )]
     pub(super) fn cut(&self) {
         let place = File::open(self.place()).unwrap();
         // SAFETY: the request reads one u32 and returns nothing.
@@ -82,7 +112,9 @@ fn remove(dir: &Path) {
 pub(super) fn sweep() {
     for found in fs::read_dir(std::env::temp_dir()).unwrap().flatten() {
         let name = found.file_name().into_string().unwrap_or_default();
-        let owner = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next());
+        let owner = name
+            .strip_prefix(PREFIX)
+            .and_then(|rest| rest.split('-').next());
         if owner.is_some_and(|pid| !Path::new("/proc").join(pid).exists()) {
             remove(&found.path());
         }

@@ -56,15 +56,33 @@ struct Subject {
 
 impl Subject {
     fn new(engine: LogEngine, long: bool, sync: bool) -> Result<Subject, String> {
-        let name =
-            format!("{engine}-{}{}", if long { "long" } else { "fresh" }, if sync { "" } else { "-without-sync" });
+        let name = format!(
+            "{engine}-{}{}",
+            if long { "long" } else { "fresh" },
+            if sync { "" } else { "-without-sync" }
+        );
         let image = Image::new(&name)?;
         let (held, created) = (LogContents::default(), false);
-        Ok(Subject { name, engine, image, long, sync, round: 0, held, created, acknowledged: 0, entries: 0 })
+        Ok(Subject {
+            name,
+            engine,
+            image,
+            long,
+            sync,
+            round: 0,
+            held,
+            created,
+            acknowledged: 0,
+            entries: 0,
+        })
     }
 
     fn dir(&self) -> PathBuf {
-        self.image.place().join(if self.long { "data".to_owned() } else { format!("data-{}", self.round) })
+        self.image.place().join(if self.long {
+            "data".to_owned()
+        } else {
+            format!("data-{}", self.round)
+        })
     }
 
     fn limits(&self) -> Limits {
@@ -101,7 +119,11 @@ impl Subject {
 
 fn limits(long: bool) -> Limits {
     if long {
-        Limits { log_chunk_bytes: 256 * 1024, log_cache_bytes: 64 * 1024, ..Limits::default() }
+        Limits {
+            log_chunk_bytes: 256 * 1024,
+            log_cache_bytes: 64 * 1024,
+            ..Limits::default()
+        }
     } else {
         Limits::default()
     }
@@ -153,10 +175,15 @@ fn pass(time: Duration) {
 
 /// Cuts the power of all subjects once. Returns the outcome for each.
 async fn round(subjects: &mut [Subject], round: u64) -> Vec<(String, Result<(), String>)> {
-    let mut writers: Vec<Writer> = subjects.iter_mut().map(|subject| subject.begin(round)).collect();
+    let mut writers: Vec<Writer> = subjects
+        .iter_mut()
+        .map(|subject| subject.begin(round))
+        .collect();
     // Every fourth cut may hit the creation of a log. All others come after at least some flushes.
     if !round.is_multiple_of(4) {
-        writers.iter().for_each(|writer| writer.has_written(WRITTEN_AT_LEAST));
+        writers
+            .iter()
+            .for_each(|writer| writer.has_written(WRITTEN_AT_LEAST));
     }
     pass(Duration::from_millis(40 + round * 7919 % 900));
     writers.iter().for_each(Writer::stop);
@@ -175,7 +202,10 @@ fn subjects() -> Result<(Vec<Subject>, Vec<Subject>), String> {
     let mut subjects = Vec::new();
     let mut controls = Vec::new();
     for engine in LogEngine::ALL {
-        subjects.extend([Subject::new(engine, false, true)?, Subject::new(engine, true, true)?]);
+        subjects.extend([
+            Subject::new(engine, false, true)?,
+            Subject::new(engine, true, true)?,
+        ]);
         controls.push(Subject::new(engine, false, false)?);
     }
     Ok((subjects, controls))
@@ -212,13 +242,19 @@ fn nothing_acknowledged_is_lost_when_the_power_is_cut() {
         }
     });
     for subject in &subjects {
-        println!("{}: {rounds} cuts, {} steps acknowledged, none lost", subject.name, subject.acknowledged);
+        println!(
+            "{}: {rounds} cuts, {} steps acknowledged, none lost",
+            subject.name, subject.acknowledged
+        );
         assert!(
             subject.acknowledged >= rounds / 2 * WRITTEN_AT_LEAST,
             "too few steps of {} to tell anything",
             subject.name
         );
     }
-    let missed: Vec<&str> = controls.iter().map(|control| control.name.as_str()).collect();
+    let missed: Vec<&str> = controls
+        .iter()
+        .map(|control| control.name.as_str())
+        .collect();
     assert!(missed.is_empty(), "not caught: {missed:?}");
 }

@@ -84,7 +84,11 @@ pub(super) struct Plan {
 
 impl Plan {
     pub(super) fn new(seed: u64, held: LogContents) -> Plan {
-        Plan { held, state: seed, new_term: true }
+        Plan {
+            held,
+            state: seed,
+            new_term: true,
+        }
     }
 
     /// A number below `n`.
@@ -135,21 +139,34 @@ impl Plan {
         self.new_term = true;
         let floor = self.held.committed.max(self.held.purged);
         let back = self.draw(30) as usize;
-        let keep = self.held.entries.iter().rev().nth(back + 1).map(|entry| entry.log_id);
+        let keep = self
+            .held
+            .entries
+            .iter()
+            .rev()
+            .nth(back + 1)
+            .map(|entry| entry.log_id);
         Step::TruncateAfter(keep.max(floor))
     }
 
     /// An entry of some bytes to some kilobytes. No two are alike.
     fn entry(&mut self, index: u64) -> Entry {
         let log_id = id(self.term(), index);
-        let length = if self.draw(50) == 0 { 20_000 } else { 8 + self.draw(1500) as usize };
+        let length = if self.draw(50) == 0 {
+            20_000
+        } else {
+            8 + self.draw(1500) as usize
+        };
         let mut word = mixed(self.state ^ index);
         let mut data = Vec::with_capacity(length + 8);
         while data.len() < length {
             word = mixed(word);
             data.extend_from_slice(&word.to_be_bytes());
         }
-        Entry { log_id, payload: openraft::EntryPayload::Normal(Data(data.into())) }
+        Entry {
+            log_id,
+            payload: openraft::EntryPayload::Normal(Data(data.into())),
+        }
     }
 }
 

@@ -47,7 +47,13 @@ impl Writer {
     pub(super) fn start(subject: &Subject, seed: u64) -> Writer {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
-            .args(["--exact", "log::tests::power_cut::writer::victim", "--ignored", "--nocapture", "--test-threads=1"])
+            .args([
+                "--exact",
+                "log::tests::power_cut::writer::victim",
+                "--ignored",
+                "--nocapture",
+                "--test-threads=1",
+            ])
             .env(DIR, subject.dir())
             .env(ENGINE, subject.engine.to_string())
             .env(SEED, seed.to_string())
@@ -76,7 +82,11 @@ impl Writer {
             }
             told
         });
-        Writer { child, told: Some(told), acknowledgements }
+        Writer {
+            child,
+            told: Some(told),
+            acknowledgements,
+        }
     }
 
     fn signal(&self, signal: Signal) {
@@ -101,7 +111,11 @@ impl Writer {
     pub(super) fn stands_still(&self) {
         let began = Instant::now();
         while self.threads().iter().any(|state| *state != 'T') {
-            assert!(began.elapsed() < patience(), "it does not stand still: {:?}", self.threads());
+            assert!(
+                began.elapsed() < patience(),
+                "it does not stand still: {:?}",
+                self.threads()
+            );
             std::thread::yield_now();
         }
     }
@@ -109,9 +123,12 @@ impl Writer {
     /// The state of each thread, as the kernel abbreviates it.
     fn threads(&self) -> Vec<char> {
         let threads = std::fs::read_dir(format!("/proc/{}/task", self.child.id())).unwrap();
-        let stats = threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+        let stats = threads
+            .filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
         // The name in parentheses may contain anything, so the state follows the last parenthesis.
-        stats.filter_map(|stat| stat.rsplit_once(") ")?.1.chars().next()).collect()
+        stats
+            .filter_map(|stat| stat.rsplit_once(") ")?.1.chars().next())
+            .collect()
     }
 
     /// Kills the process with SIGKILL. Returns its report.
@@ -133,13 +150,16 @@ impl Drop for Writer {
 fn say(word: &str, nth: u64) {
     let mut out = std::io::stdout().lock();
     // The test harness begins the first line with the name of this test.
-    out.write_all(format!("\n{word} {nth}\n").as_bytes()).unwrap();
+    out.write_all(format!("\n{word} {nth}\n").as_bytes())
+        .unwrap();
 }
 
 #[test]
 #[ignore = "started by the test of cut power"]
 fn victim() {
-    let Ok(dir) = std::env::var(DIR).map(PathBuf::from) else { return };
+    let Ok(dir) = std::env::var(DIR).map(PathBuf::from) else {
+        return;
+    };
     // If the test is killed, a stopped process would stay forever.
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).unwrap();
     let said = |name| std::env::var(name).unwrap();

@@ -57,7 +57,11 @@ const FIELDS: [Field; 9] = [
     ("topics", "a list of texts", is::<Option<Vec<String>>>),
     ("users", "a list of texts", is::<Option<Vec<String>>>),
     ("presence", "true or false", is::<bool>),
-    ("resume", "an object with a text \"token\" and a whole number \"seq\"", is::<Option<ResumeFrom>>),
+    (
+        "resume",
+        "an object with a text \"token\" and a whole number \"seq\"",
+        is::<Option<ResumeFrom>>,
+    ),
 ];
 
 fn is<T: DeserializeOwned>(json: &str) -> bool {
@@ -72,19 +76,31 @@ pub(super) fn explain(text: &str) -> ClientRequest {
         #[serde(borrow, default)]
         id: Option<&'a RawValue>,
     }
-    let (fields, Request { id }) = match fields(text).and_then(|fields| Ok((fields, serde_json::from_str(text)?))) {
+    let (fields, Request { id }) = match fields(text)
+        .and_then(|fields| Ok((fields, serde_json::from_str(text)?)))
+    {
         Ok(read) => read,
         Err(error) => return ClientRequest::Garbage(format!("a frame is a JSON object: {error}")),
     };
-    if let Some((name, _)) = fields.iter().find(|(name, value)| is_oversized(name, value)) {
-        let why =
-            format!("{name:?} has more than {FIELD_BYTES_MAX} bytes, and is no list of at most {ENTRIES_MAX} texts");
+    if let Some((name, _)) = fields
+        .iter()
+        .find(|(name, value)| is_oversized(name, value))
+    {
+        let why = format!(
+            "{name:?} has more than {FIELD_BYTES_MAX} bytes, and is no list of at most {ENTRIES_MAX} texts"
+        );
         return ClientRequest::Answer(Box::new(error(id, "bad_request", why)));
     }
-    let is_wrong = |(name, _, is_valid): &&Field| fields.get(*name).is_some_and(|value| !is_valid(value.get()));
+    let is_wrong = |(name, _, is_valid): &&Field| {
+        fields
+            .get(*name)
+            .is_some_and(|value| !is_valid(value.get()))
+    };
     let why = match FIELDS.iter().find(is_wrong) {
         // No response contains a part of a token.
-        Some((name, expected, _)) if matches!(*name, "token" | "resume") => format!("{name:?} is {expected}"),
+        Some((name, expected, _)) if matches!(*name, "token" | "resume") => {
+            format!("{name:?} is {expected}")
+        }
         Some((name, expected, _)) => {
             let value: String = fields[*name].get().chars().take(SHOWN_MAX).collect();
             format!("{name:?} is {expected}, not {value}")
@@ -105,7 +121,8 @@ pub(super) fn has_oversized_field(text: &str) -> bool {
 
 fn is_oversized(name: &str, value: &RawValue) -> bool {
     let json = value.get();
-    let is_short = || serde_json::from_str::<Vec<IgnoredAny>>(json).is_ok_and(|all| all.len() <= ENTRIES_MAX);
+    let is_short =
+        || serde_json::from_str::<Vec<IgnoredAny>>(json).is_ok_and(|all| all.len() <= ENTRIES_MAX);
     let is_list = || matches!(name, "topics" | "users") && json.starts_with('[') && is_short();
     json.len() > FIELD_BYTES_MAX && is_typed(name) && !is_list()
 }
@@ -147,10 +164,16 @@ fn fields(text: &str) -> serde_json::Result<BTreeMap<String, &RawValue>> {
 
 /// Returns a hint at the field of this frame that may be a misspelling of the missing one.
 pub(crate) fn meant(text: &str, missing: &str) -> String {
-    let Ok(fields) = fields(text) else { return String::new() };
+    let Ok(fields) = fields(text) else {
+        return String::new();
+    };
     let is_known = |name: &str| ANY.contains(&name) || is_typed(name);
-    let misspelt = fields.keys().find(|name| !is_known(name) && is_near(name, missing));
-    misspelt.map_or_else(String::new, |name| format!("; is {name:?} meant to be {missing:?}?"))
+    let misspelt = fields
+        .keys()
+        .find(|name| !is_known(name) && is_near(name, missing));
+    misspelt.map_or_else(String::new, |name| {
+        format!("; is {name:?} meant to be {missing:?}?")
+    })
 }
 
 /// Returns a hint at the frame type that was probably meant.
@@ -163,7 +186,10 @@ pub(super) fn meant_kind(kind: &str) -> String {
 fn is_near(name: &str, known: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let is_part = name.len() > 1 && (name.starts_with(known) || known.starts_with(&name));
-    is_part || (known.len() > MISSPELT_MAX + 1 && name.len() <= SHOWN_MAX && distance(&name, known) <= MISSPELT_MAX)
+    is_part
+        || (known.len() > MISSPELT_MAX + 1
+            && name.len() <= SHOWN_MAX
+            && distance(&name, known) <= MISSPELT_MAX)
 }
 
 /// Levenshtein distance in bytes.
@@ -186,49 +212,105 @@ mod tests {
     use crate::protocol::native::json_frames::read;
 
     fn answer(frame: &str) -> serde_json::Value {
-        let ClientRequest::Answer(answer) = read(frame) else { panic!("{frame}") };
+        let ClientRequest::Answer(answer) = read(frame) else {
+            panic!("{frame}")
+        };
         serde_json::from_str(&answer.to_json()).unwrap()
     }
 
     #[test]
     fn a_wrong_field_is_named_with_its_expected_type() {
         for (frame, words) in [
-            (r#"{"type":"ack","id":7,"seq":"3"}"#, "\"seq\" is a whole number from 0, not \"3\""),
-            (r#"{"type":"ack","id":7,"seq":-3}"#, "\"seq\" is a whole number from 0, not -3"),
-            (r#"{"type":"subscribe","id":7,"topics":"room"}"#, "\"topics\" is a list of texts, not \"room\""),
-            (r#"{"type":"follow","id":7,"users":"bob"}"#, "\"users\" is a list of texts, not \"bob\""),
-            (r#"{"type":"subscribe","id":7,"topics":["a"],"presence":1}"#, "\"presence\" is true or false, not 1"),
-            (r#"{"type":"connect","id":7,"resume":{"seq":1}}"#, "\"resume\" is an object with a text \"token\""),
+            (
+                r#"{"type":"ack","id":7,"seq":"3"}"#,
+                "\"seq\" is a whole number from 0, not \"3\"",
+            ),
+            (
+                r#"{"type":"ack","id":7,"seq":-3}"#,
+                "\"seq\" is a whole number from 0, not -3",
+            ),
+            (
+                r#"{"type":"subscribe","id":7,"topics":"room"}"#,
+                "\"topics\" is a list of texts, not \"room\"",
+            ),
+            (
+                r#"{"type":"follow","id":7,"users":"bob"}"#,
+                "\"users\" is a list of texts, not \"bob\"",
+            ),
+            (
+                r#"{"type":"subscribe","id":7,"topics":["a"],"presence":1}"#,
+                "\"presence\" is true or false, not 1",
+            ),
+            (
+                r#"{"type":"connect","id":7,"resume":{"seq":1}}"#,
+                "\"resume\" is an object with a text \"token\"",
+            ),
             (r#"{"type":7,"id":7}"#, "\"type\" is a text, not 7"),
             (r#"{"id":7}"#, "the frame has no \"type\""),
         ] {
             let answer = answer(frame);
-            assert_eq!((&answer["re"], &answer["code"]), (&7.into(), &"bad_request".into()), "{frame}");
-            assert!(answer["message"].as_str().unwrap().starts_with(words), "{frame}: {answer}");
+            assert_eq!(
+                (&answer["re"], &answer["code"]),
+                (&7.into(), &"bad_request".into()),
+                "{frame}"
+            );
+            assert!(
+                answer["message"].as_str().unwrap().starts_with(words),
+                "{frame}: {answer}"
+            );
         }
     }
 
     #[test]
     fn a_token_in_a_wrong_form_is_not_quoted() {
-        for field in [r#""token":{"token":"eyJ"}"#, r#""token":["eyJ"]"#, r#""resume":"eyJ""#] {
+        for field in [
+            r#""token":{"token":"eyJ"}"#,
+            r#""token":["eyJ"]"#,
+            r#""resume":"eyJ""#,
+        ] {
             let answer = answer(&format!(r#"{{"type":"connect",{field}}}"#));
-            assert!(answer["code"] == "bad_request" && !answer.to_string().contains("eyJ"), "{answer}");
+            assert!(
+                answer["code"] == "bad_request" && !answer.to_string().contains("eyJ"),
+                "{answer}"
+            );
         }
     }
 
     #[test]
     fn a_misspelt_name_is_recognized() {
         for (frame, words) in [
-            (r#"{"type":"ack","sequence":3}"#, "; is \"sequence\" meant to be \"seq\"?"),
-            (r#"{"type":"subscribe","topic":"room"}"#, "; is \"topic\" meant to be \"topics\"?"),
+            (
+                r#"{"type":"ack","sequence":3}"#,
+                "; is \"sequence\" meant to be \"seq\"?",
+            ),
+            (
+                r#"{"type":"subscribe","topic":"room"}"#,
+                "; is \"topic\" meant to be \"topics\"?",
+            ),
             (r#"{"typ":"pong"}"#, "; is \"typ\" meant to be \"type\"?"),
-            (r#"{"type":"subscibe","topics":["a"]}"#, "; is \"subscribe\" meant?"),
-            (r#"{"type":"folow","users":["a"]}"#, "; is \"follow\" meant?"),
+            (
+                r#"{"type":"subscibe","topics":["a"]}"#,
+                "; is \"subscribe\" meant?",
+            ),
+            (
+                r#"{"type":"folow","users":["a"]}"#,
+                "; is \"follow\" meant?",
+            ),
             (r#"{"type":"dance"}"#, "\"dance\""),
         ] {
             let answer = answer(frame);
-            assert!(answer["message"].as_str().unwrap().ends_with(words), "{frame}: {answer}");
+            assert!(
+                answer["message"].as_str().unwrap().ends_with(words),
+                "{frame}: {answer}"
+            );
         }
-        assert_eq!((distance("kitten", "sitting"), distance("", "abc"), distance("abc", "abc")), (3, 3, 0));
+        assert_eq!(
+            (
+                distance("kitten", "sitting"),
+                distance("", "abc"),
+                distance("abc", "abc")
+            ),
+            (3, 3, 0)
+        );
     }
 }

@@ -9,7 +9,10 @@ use super::raw::RawClient;
 use super::*;
 
 fn behind_loopback(settings: &mut Settings) {
-    settings.proxies = Proxies { trusted: ["127.0.0.0/8".parse().unwrap()].into(), proxy_protocol: false };
+    settings.proxies = Proxies {
+        trusted: ["127.0.0.0/8".parse().unwrap()].into(),
+        proxy_protocol: false,
+    };
 }
 
 #[tokio::test]
@@ -29,7 +32,11 @@ async fn behind_a_balancer_each_address_has_its_own_limit_and_is_shown() {
     bob.expect("welcome").await;
     let (_, head) = ask("carol", "198.51.100.1").await;
     assert!(head.starts_with("HTTP/1.1 429 "), "{head}");
-    let remote = |user: &str| bench.world.read(|d| d.connections_of(user)[0].connection.remote.clone());
+    let remote = |user: &str| {
+        bench
+            .world
+            .read(|d| d.connections_of(user)[0].connection.remote.clone())
+    };
     assert_eq!(remote("alice").as_deref(), Some("198.51.100.1"));
     assert_eq!(remote("bob").as_deref(), Some("2001:db8::2"));
 }
@@ -75,7 +82,10 @@ async fn a_slow_consumer_is_told_so_if_it_reads_at_last() {
         }
         assert_eq!(frame["type"], "push");
     };
-    assert_eq!((&goodbye["code"], &goodbye["reconnect"]), (&4130.into(), &true.into()));
+    assert_eq!(
+        (&goodbye["code"], &goodbye["reconnect"]),
+        (&4130.into(), &true.into())
+    );
     bench.held(0).await;
 }
 
@@ -85,12 +95,21 @@ async fn a_full_gateway_lets_a_client_pass_to_tell_it_so_and_keeps_no_place_for_
     let (alice, _) = bench.welcomed("alice").await;
     for target in ["/ws?user=bob", "/ws"] {
         let mut beyond = RawClient::open(bench.address, target).await;
-        assert_eq!(beyond.expect_end(4101).await["reconnect"], true, "web pages see no answer but this");
+        assert_eq!(
+            beyond.expect_end(4101).await["reconnect"],
+            true,
+            "web pages see no answer but this"
+        );
     }
     assert_eq!(bench.driver.entrance.connection_limit.taken(), 1);
     drop(alice);
     bench.held(0).await;
-    tokio::time::timeout(patience(), bench.driver.entrance.connection_limit.all_left()).await.unwrap();
+    tokio::time::timeout(
+        patience(),
+        bench.driver.entrance.connection_limit.all_left(),
+    )
+    .await
+    .unwrap();
     bench.welcomed("bob").await;
 }
 
@@ -105,14 +124,21 @@ async fn too_many_topics_in_the_upgrade_are_refused_as_anywhere_else_and_the_cli
 #[tokio::test]
 async fn a_client_at_its_limit_is_served_and_one_above_it_is_closed() {
     let bench = Bench::start(|settings| {
-        (settings.clients.messages_per_second, settings.clients.messages_burst) = (1, 20);
+        (
+            settings.clients.messages_per_second,
+            settings.clients.messages_burst,
+        ) = (1, 20);
     })
     .await;
     let (mut client, _) = bench.welcomed("alice").await;
-    client.write(&frame(0x81, br#"{"type":"pong"}"#).repeat(19)).await;
+    client
+        .write(&frame(0x81, br#"{"type":"pong"}"#).repeat(19))
+        .await;
     client.say(r#"{"type":"what","id":20}"#).await;
     assert_eq!(client.expect("error").await["re"], 20);
-    client.write(&frame(0x81, br#"{"type":"pong"}"#).repeat(5)).await;
+    client
+        .write(&frame(0x81, br#"{"type":"pong"}"#).repeat(5))
+        .await;
     client.expect_end(4129).await;
 }
 

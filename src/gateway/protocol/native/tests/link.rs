@@ -23,9 +23,13 @@ struct Sender {
 impl Sender {
     /// Sends frames in one write. Their ids count from 1.
     async fn send(&mut self, frames: &[&[Delivery]]) {
-        let frame =
-            |(id, deliveries): (u64, &&[Delivery])| encode(&LinkRequest::new(self.version, id, deliveries, None));
-        let bytes: Vec<u8> = (1..).zip(frames).flat_map(|numbered| frame(numbered).to_vec()).collect();
+        let frame = |(id, deliveries): (u64, &&[Delivery])| {
+            encode(&LinkRequest::new(self.version, id, deliveries, None))
+        };
+        let bytes: Vec<u8> = (1..)
+            .zip(frames)
+            .flat_map(|numbered| frame(numbered).to_vec())
+            .collect();
         self.writer.write_all(&bytes).await.unwrap();
     }
 
@@ -37,11 +41,22 @@ impl Sender {
 /// Runs `talk` on a link to the gateway.
 async fn over_link(bench: &Bench, version: u8, talk: impl AsyncFnOnce(Sender)) {
     let listener = Listener::bind("127.0.0.1:0").await.unwrap();
-    let (reader, writer) = net::connect(&listener.address().to_string()).await.unwrap().into_split();
+    let (reader, writer) = net::connect(&listener.address().to_string())
+        .await
+        .unwrap()
+        .into_split();
     let (from, to) = listener.accept().await.0.into_split();
-    let served =
-        link::serve((FrameReader::new(from, FRAME_BYTES_MAX), to), ("a test", version), &bench.deliveries, 1024);
-    let talked = talk(Sender { version, reader: FrameReader::new(reader, FRAME_BYTES_MAX), writer });
+    let served = link::serve(
+        (FrameReader::new(from, FRAME_BYTES_MAX), to),
+        ("a test", version),
+        &bench.deliveries,
+        1024,
+    );
+    let talked = talk(Sender {
+        version,
+        reader: FrameReader::new(reader, FRAME_BYTES_MAX),
+        writer,
+    });
     tokio::select! {
         biased;
         talked = tokio::time::timeout(patience(), talked) => talked.expect("an answer is held up"),
@@ -50,12 +65,23 @@ async fn over_link(bench: &Bench, version: u8, talk: impl AsyncFnOnce(Sender)) {
 }
 
 fn to_topic(topic: &str, id: &str) -> Delivery {
-    let message = Message { id: id.into(), topic: Some(topic.into()), ack: Ack::None, ..Message::default() };
-    Delivery { message: Arc::new(message), to: Recipients::Broadcast(Arc::default()), resolved: 0, granted: 0 }
+    let message = Message {
+        id: id.into(),
+        topic: Some(topic.into()),
+        ack: Ack::None,
+        ..Message::default()
+    };
+    Delivery {
+        message: Arc::new(message),
+        to: Recipients::Broadcast(Arc::default()),
+        resolved: 0,
+        granted: 0,
+    }
 }
 
 async fn subscriber(bench: &Bench, user: usize, topic: &str) -> RawClient {
-    let mut client = RawClient::open(bench.address, &format!("/ws?user=u{user}&topics={topic}")).await;
+    let mut client =
+        RawClient::open(bench.address, &format!("/ws?user=u{user}&topics={topic}")).await;
     client.expect("welcome").await;
     client
 }
@@ -64,13 +90,23 @@ async fn subscriber(bench: &Bench, user: usize, topic: &str) -> RawClient {
 async fn no_push_waits_for_a_broadcast_to_another_topic_unless_its_sender_relies_on_that() {
     let bench = Bench::start(|_| {}).await;
     let (_alice, serial) = bench.welcomed("alice").await;
-    let mut crowd = futures_util::future::join_all((0..200).map(|user| subscriber(&bench, user, "large"))).await;
+    let mut crowd =
+        futures_util::future::join_all((0..200).map(|user| subscriber(&bench, user, "large")))
+            .await;
     for (version, expected) in [(14, [3, 4, 1, 2]), (13, [1, 2, 3, 4])] {
         let [first, second] = ["a", "b"].map(|name| format!("{name}{version}"));
-        let (named, small) =
-            (delivery(&bench, "m-1", "1", Ack::None, serial), to_topic("small", &format!("c{version}")));
+        let (named, small) = (
+            delivery(&bench, "m-1", "1", Ack::None, serial),
+            to_topic("small", &format!("c{version}")),
+        );
         over_link(&bench, version, async |mut link| {
-            link.send(&[&[to_topic("large", &first)], &[to_topic("large", &second)], &[named], &[small]]).await;
+            link.send(&[
+                &[to_topic("large", &first)],
+                &[to_topic("large", &second)],
+                &[named],
+                &[small],
+            ])
+            .await;
             let mut answers = Vec::new();
             for _ in 0..4 {
                 answers.push(link.answered().await);
@@ -79,23 +115,51 @@ async fn no_push_waits_for_a_broadcast_to_another_topic_unless_its_sender_relies
         })
         .await;
         for client in &mut crowd {
-            assert_eq!([&client.expect("push").await["id"], &client.expect("push").await["id"]], [&*first, &*second]);
+            assert_eq!(
+                [
+                    &client.expect("push").await["id"],
+                    &client.expect("push").await["id"]
+                ],
+                [&*first, &*second]
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn no_push_waits_for_the_replica_of_another_one() {
-    let bench = Bench::start(|settings| settings.peers.reach = Duration::from_millis(HOUR_MS.into())).await;
+    let bench =
+        Bench::start(|settings| settings.peers.reach = Duration::from_millis(HOUR_MS.into())).await;
     let (mut alice, serial) = bench.welcomed("alice").await;
-    let message = Arc::new(Message { timeout_ms: HOUR_MS, ..Message::default() });
-    let to = Recipients::Connections([ConnectionId { epoch: bench.epoch, serial: serial + 1 }].into());
-    let early = Delivery { message, to, resolved: u64::MAX, granted: 0 };
-    let [same_frame, next_frame] = ["m-1", "m-2"].map(|id| delivery(&bench, id, "1", Ack::Written, serial));
+    let message = Arc::new(Message {
+        timeout_ms: HOUR_MS,
+        ..Message::default()
+    });
+    let to = Recipients::Connections(
+        [ConnectionId {
+            epoch: bench.epoch,
+            serial: serial + 1,
+        }]
+        .into(),
+    );
+    let early = Delivery {
+        message,
+        to,
+        resolved: u64::MAX,
+        granted: 0,
+    };
+    let [same_frame, next_frame] =
+        ["m-1", "m-2"].map(|id| delivery(&bench, id, "1", Ack::Written, serial));
     over_link(&bench, 14, async |mut link| {
         link.send(&[&[early, same_frame], &[next_frame]]).await;
         assert_eq!(link.answered().await, 2);
-        assert_eq!([&alice.expect("push").await["id"], &alice.expect("push").await["id"]], ["m-1", "m-2"]);
+        assert_eq!(
+            [
+                &alice.expect("push").await["id"],
+                &alice.expect("push").await["id"]
+            ],
+            ["m-1", "m-2"]
+        );
     })
     .await;
 }
@@ -106,11 +170,21 @@ async fn each_message_of_a_batch_has_its_own_timeout() {
     let (_silent, serial) = bench.welcomed("alice").await;
     let within = |ack, timeout_ms| {
         let named = delivery(&bench, "m-1", "1", ack, serial);
-        Delivery { message: Arc::new(Message { timeout_ms, ..Message::clone(&named.message) }), ..named }
+        Delivery {
+            message: Arc::new(Message {
+                timeout_ms,
+                ..Message::clone(&named.message)
+            }),
+            ..named
+        }
     };
     let batch = [within(Ack::Written, HOUR_MS), within(Ack::Client, 10)];
     let results = tokio::time::timeout(patience(), bench.deliveries.deliver(&batch)).await;
-    let statuses: Vec<_> = results.unwrap().iter().map(|result| result.receipts[0].status).collect();
+    let statuses: Vec<_> = results
+        .unwrap()
+        .iter()
+        .map(|result| result.receipts[0].status)
+        .collect();
     assert_eq!(statuses, [TargetStatus::Written, TargetStatus::Timeout]);
 }
 
@@ -133,15 +207,38 @@ async fn many_frames_at_once_do_not_make_a_client_slow_that_reads() {
 #[tokio::test]
 async fn the_end_of_a_link_cuts_no_broadcast_short() {
     let bench = Bench::start(|_| {}).await;
-    let mut crowd = futures_util::future::join_all((0..200).map(|user| subscriber(&bench, user, "large"))).await;
+    let mut crowd =
+        futures_util::future::join_all((0..200).map(|user| subscriber(&bench, user, "large")))
+            .await;
     let listener = Listener::bind("127.0.0.1:0").await.unwrap();
-    let (reader, writer) = net::connect(&listener.address().to_string()).await.unwrap().into_split();
+    let (reader, writer) = net::connect(&listener.address().to_string())
+        .await
+        .unwrap()
+        .into_split();
     let (from, to) = listener.accept().await.0.into_split();
-    let mut sender = Sender { version: 14, reader: FrameReader::new(reader, FRAME_BYTES_MAX), writer };
-    sender.send(&[&[to_topic("large", "m-1")], &[to_topic("large", "m-2")]]).await;
+    let mut sender = Sender {
+        version: 14,
+        reader: FrameReader::new(reader, FRAME_BYTES_MAX),
+        writer,
+    };
+    sender
+        .send(&[&[to_topic("large", "m-1")], &[to_topic("large", "m-2")]])
+        .await;
     drop(sender);
-    let _ = link::serve((FrameReader::new(from, FRAME_BYTES_MAX), to), ("a test", 14), &bench.deliveries, 1024).await;
+    let _ = link::serve(
+        (FrameReader::new(from, FRAME_BYTES_MAX), to),
+        ("a test", 14),
+        &bench.deliveries,
+        1024,
+    )
+    .await;
     for client in &mut crowd {
-        assert_eq!([&client.expect("push").await["id"], &client.expect("push").await["id"]], ["m-1", "m-2"]);
+        assert_eq!(
+            [
+                &client.expect("push").await["id"],
+                &client.expect("push").await["id"]
+            ],
+            ["m-1", "m-2"]
+        );
     }
 }

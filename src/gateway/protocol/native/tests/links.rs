@@ -26,7 +26,11 @@ async fn a_long_message_arrives_however_slowly_its_client_takes_it() {
         client.trickle(3 << 20, 32 << 10, Duration::from_millis(30))
     );
     assert_eq!(statuses, [TargetStatus::Written]);
-    assert!(bytes >= 3 << 20 && began.elapsed() > Duration::from_millis(1800), "{bytes} after {:?}", began.elapsed());
+    assert!(
+        bytes >= 3 << 20 && began.elapsed() > Duration::from_millis(1800),
+        "{bytes} after {:?}",
+        began.elapsed()
+    );
     bench.held(1).await;
 }
 
@@ -35,7 +39,12 @@ async fn a_client_that_takes_nothing_is_closed_in_the_middle_of_a_message() {
     let bench = impatient().await;
     let (_silent, serial) = bench.welcomed("silent").await;
     let payload = format!("\"{}\"", "x".repeat(8 << 20));
-    assert_eq!(bench.deliver(delivery(&bench, "m-1", &payload, Ack::None, serial)).await, [TargetStatus::Written]);
+    assert_eq!(
+        bench
+            .deliver(delivery(&bench, "m-1", &payload, Ack::None, serial))
+            .await,
+        [TargetStatus::Written]
+    );
     bench.held(0).await;
 }
 

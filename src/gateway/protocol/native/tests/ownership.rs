@@ -6,7 +6,10 @@ use switchboard_wire::peer::{Ack, Payload, TargetStatus};
 use super::*;
 use crate::{Handover, Per};
 
-const NEWEST: Policy = Policy::NewestWins { per: Per::User, handover: Handover::Wait };
+const NEWEST: Policy = Policy::NewestWins {
+    per: Per::User,
+    handover: Handover::Wait,
+};
 
 async fn exclusive() -> Bench {
     Bench::start(|settings| settings.policy = NEWEST).await
@@ -14,13 +17,21 @@ async fn exclusive() -> Bench {
 
 fn message(data: &str, ack: Ack) -> Arc<Message> {
     let data = Payload::Json(data.to_owned().into());
-    Arc::new(Message { id: "m".into(), data, ack, timeout_ms: 300, ..Message::default() })
+    Arc::new(Message {
+        id: "m".into(),
+        data,
+        ack,
+        timeout_ms: 300,
+        ..Message::default()
+    })
 }
 
 impl Bench {
     async fn push(&self, serial: u64, data: &str, ack: Ack) -> TargetStatus {
-        let targets =
-            vec![switchboard_directory::ConnectionId { epoch: *self.session.borrow().as_ref().unwrap(), serial }];
+        let targets = vec![switchboard_directory::ConnectionId {
+            epoch: *self.session.borrow().as_ref().unwrap(),
+            serial,
+        }];
         self.deliver(Delivery {
             message: message(data, ack),
             to: Recipients::Connections(targets.into()),
@@ -37,7 +48,12 @@ impl Bench {
 
     /// Extends the lease by a late renewal.
     pub(super) fn confirm(&self) {
-        assert!(self.driver.peers.lease.extend(clock::boottime() + Duration::from_secs(3600)));
+        assert!(
+            self.driver
+                .peers
+                .lease
+                .extend(clock::boottime() + Duration::from_secs(3600))
+        );
         self.driver.table().wake_all();
     }
 
@@ -56,12 +72,22 @@ async fn a_newcomer_is_welcomed_when_the_other_has_stopped() {
     let (mut first, _) = bench.welcomed("alice").await;
     let mut second = RawClient::open(bench.address, "/ws?user=alice&device=tv").await;
     let goodbye = first.expect_end(4004).await;
-    assert_eq!((&goodbye["reason"], &goodbye["reconnect"]), (&"superseded".into(), &false.into()));
-    assert_eq!(bench.owner("alice"), Some(2), "it was unregistered before it was told");
+    assert_eq!(
+        (&goodbye["reason"], &goodbye["reconnect"]),
+        (&"superseded".into(), &false.into())
+    );
+    assert_eq!(
+        bench.owner("alice"),
+        Some(2),
+        "it was unregistered before it was told"
+    );
     let welcome = second.expect("welcome").await;
     assert_eq!(welcome["connection"], format!("c-{}-2", bench.epoch));
     assert_eq!(bench.push(1, "1", Ack::Written).await, TargetStatus::Gone);
-    assert_eq!(bench.push(2, "1", Ack::Written).await, TargetStatus::Written);
+    assert_eq!(
+        bench.push(2, "1", Ack::Written).await,
+        TargetStatus::Written
+    );
     assert_eq!(second.expect("push").await["granted"], welcome["granted"]);
     assert_eq!(bench.driver.peers.common.pending(), 0);
 }
@@ -71,7 +97,9 @@ async fn a_pending_client_is_welcomed_after_the_release_even_if_the_watch_has_a_
     let bench = exclusive().await;
     let elsewhere = bench.world.open_session_of("gw-2", 1);
     for (serial, user) in [(1, "alice"), (2, "bob"), (3, "carol"), (4, "dave")] {
-        bench.world.register_elsewhere(elsewhere, serial, user, NEWEST);
+        bench
+            .world
+            .register_elsewhere(elsewhere, serial, user, NEWEST);
     }
     let mut alice = RawClient::open(bench.address, "/ws?user=alice").await;
     let mut bob = RawClient::open(bench.address, "/ws?user=bob").await;
@@ -84,12 +112,18 @@ async fn a_pending_client_is_welcomed_after_the_release_even_if_the_watch_has_a_
     // The watch fails now and continues after a gap.
     bench.world.watched_by(None);
     bench.world.unregister_elsewhere(elsewhere, 2);
-    bench.world.register_elsewhere(elsewhere, 5, "carol", NEWEST);
+    bench
+        .world
+        .register_elsewhere(elsewhere, 5, "carol", NEWEST);
     bench.ours.missed_some();
     carol.expect_end(4004).await;
     assert_eq!(bob.expect("welcome").await["user"], "bob");
     alice.expect_silence().await;
-    assert_eq!(bench.driver.peers.common.pending(), 1, "dave waits as before");
+    assert_eq!(
+        bench.driver.peers.common.pending(),
+        1,
+        "dave waits as before"
+    );
 }
 
 impl Bench {
@@ -113,7 +147,9 @@ async fn a_pending_client_ends_when_it_is_superseded_or_leaves_or_waits_too_long
     })
     .await;
     let elsewhere = bench.world.open_session_of("gw-2", 1);
-    bench.world.register_elsewhere(elsewhere, 1, "alice", NEWEST);
+    bench
+        .world
+        .register_elsewhere(elsewhere, 1, "alice", NEWEST);
     let mut first = RawClient::open(bench.address, "/ws?user=alice").await;
     bench.pending(1).await;
     let leaving = RawClient::open(bench.address, "/ws?user=alice").await;
@@ -124,7 +160,11 @@ async fn a_pending_client_ends_when_it_is_superseded_or_leaves_or_waits_too_long
     let goodbye = patient.expect_end(4100).await;
     assert_eq!(goodbye["reconnect"], true);
     bench.world.unregister_elsewhere(elsewhere, 1);
-    assert_eq!(bench.owner("alice"), None, "a client that stopped waiting gets no grant");
+    assert_eq!(
+        bench.owner("alice"),
+        None,
+        "a client that stopped waiting gets no grant"
+    );
 }
 
 #[tokio::test]
@@ -135,7 +175,9 @@ async fn newcomers_that_wait_are_limited() {
     })
     .await;
     let elsewhere = bench.world.open_session_of("gw-2", 1);
-    bench.world.register_elsewhere(elsewhere, 1, "alice", NEWEST);
+    bench
+        .world
+        .register_elsewhere(elsewhere, 1, "alice", NEWEST);
     bench.world.register_elsewhere(elsewhere, 2, "bob", NEWEST);
     let _waits = RawClient::open(bench.address, "/ws?user=alice").await;
     bench.pending(1).await;
@@ -145,14 +187,20 @@ async fn newcomers_that_wait_are_limited() {
 
 #[tokio::test]
 async fn a_newcomer_is_refused_without_information_about_the_owner() {
-    let bench = Bench::start(|settings| settings.policy = Policy::OldestWins { per: Per::Device }).await;
+    let bench =
+        Bench::start(|settings| settings.policy = Policy::OldestWins { per: Per::Device }).await;
     let (mut first, _) = bench.welcomed("alice").await;
     let mut second = RawClient::open(bench.address, "/ws?user=alice&device=web").await;
-    let Some((PING, ping)) = first.frame().await else { panic!("the owner is pinged") };
+    let Some((PING, ping)) = first.frame().await else {
+        panic!("the owner is pinged")
+    };
     first.send(PONG, &ping).await;
     let goodbye = second.expect_end(4004).await;
     let message = goodbye["message"].as_str().unwrap();
-    assert!(message.contains("policy") && !message.contains("gw-1") && !message.contains("c-"), "{message}");
+    assert!(
+        message.contains("policy") && !message.contains("gw-1") && !message.contains("c-"),
+        "{message}"
+    );
     let mut other = RawClient::open(bench.address, "/ws?user=alice&device=tv").await;
     other.expect("welcome").await;
 }
@@ -161,17 +209,37 @@ async fn a_newcomer_is_refused_without_information_about_the_owner() {
 async fn a_requested_close_has_the_given_code_and_reason_and_counts_as_handled() {
     let bench = Bench::start(|_| {}).await;
     let (mut alice, serial) = bench.welcomed("alice").await;
-    let id = switchboard_directory::ConnectionId { epoch: bench.epoch, serial };
-    let release = Release { code: 4500, reason: Some("moved".into()) };
-    bench.world.apply(Command::Disconnect(Disconnect { whom: Whom::Connection(id), release: release.clone() }));
+    let id = switchboard_directory::ConnectionId {
+        epoch: bench.epoch,
+        serial,
+    };
+    let release = Release {
+        code: 4500,
+        reason: Some("moved".into()),
+    };
+    bench.world.apply(Command::Disconnect(Disconnect {
+        whom: Whom::Connection(id),
+        release: release.clone(),
+    }));
     let goodbye = alice.expect_end(4500).await;
-    assert_eq!((&goodbye["reason"], &goodbye["reconnect"]), (&"moved".into(), &true.into()));
+    assert_eq!(
+        (&goodbye["reason"], &goodbye["reconnect"]),
+        (&"moved".into(), &true.into())
+    );
     bench.held(0).await;
 
     // The watch does not report this request, but the answer to a renewal does.
     let (mut bob, serial) = bench.welcomed("bob").await;
-    let (id, release) =
-        (switchboard_directory::ConnectionId { epoch: bench.epoch, serial }, Release { code: 4003, ..release });
+    let (id, release) = (
+        switchboard_directory::ConnectionId {
+            epoch: bench.epoch,
+            serial,
+        },
+        Release {
+            code: 4003,
+            ..release
+        },
+    );
     bench.ours.asked(bench.epoch, 90, &[(id, release.clone())]);
     assert_eq!(bob.expect_end(4003).await["reason"], "moved");
     assert_eq!(bench.ours.handled(), 90);
@@ -179,8 +247,14 @@ async fn a_requested_close_has_the_given_code_and_reason_and_counts_as_handled()
     bench.ours.asked(bench.epoch, 93, &[]);
     assert_eq!(bench.ours.handled(), 95, "answers may overtake each other");
 
-    let ban = Ban { until_ms: None, reason: Some("spam".into()) };
-    bench.world.apply(Command::Ban { user: "eve".into(), ban });
+    let ban = Ban {
+        until_ms: None,
+        reason: Some("spam".into()),
+    };
+    bench.world.apply(Command::Ban {
+        user: "eve".into(),
+        ban,
+    });
     let mut eve = RawClient::open(bench.address, "/ws?user=eve").await;
     assert_eq!(eve.expect_end(4003).await["reason"], "spam");
 }
@@ -188,11 +262,20 @@ async fn a_requested_close_has_the_given_code_and_reason_and_counts_as_handled()
 #[tokio::test]
 async fn a_connection_that_only_the_directory_has_is_unregistered_when_it_is_to_be_released() {
     let bench = exclusive().await;
-    let OpOutcome::Registered { .. } = bench.world.register_elsewhere(bench.epoch, 700, "ghost", NEWEST) else {
+    let OpOutcome::Registered { .. } =
+        bench
+            .world
+            .register_elsewhere(bench.epoch, 700, "ghost", NEWEST)
+    else {
         panic!("the user has no other connection")
     };
-    let id = switchboard_directory::ConnectionId { epoch: bench.epoch, serial: 700 };
-    bench.ours.asked(bench.epoch, 9, &[(id, Release::superseded())]);
+    let id = switchboard_directory::ConnectionId {
+        epoch: bench.epoch,
+        serial: 700,
+    };
+    bench
+        .ours
+        .asked(bench.epoch, 9, &[(id, Release::superseded())]);
     bench.held(0).await;
 }
 
@@ -211,13 +294,23 @@ async fn past_the_deadline_nothing_is_written_or_passed_on_and_then_it_goes_on()
         },
         asked
     );
-    assert_eq!(status.unwrap(), TargetStatus::Timeout, "an acknowledgement is not passed on");
-    assert_eq!(bench.push(serial, "2", Ack::Written).await, TargetStatus::Fenced);
+    assert_eq!(
+        status.unwrap(),
+        TargetStatus::Timeout,
+        "an acknowledgement is not passed on"
+    );
+    assert_eq!(
+        bench.push(serial, "2", Ack::Written).await,
+        TargetStatus::Fenced
+    );
     alice.expect_silence().await;
     bench.confirm();
     assert_eq!(alice.expect("error").await["re"], 1);
     assert_eq!(alice.frame().await, Some((PONG, b"still there?".to_vec())));
-    assert_eq!(bench.push(serial, "3", Ack::Written).await, TargetStatus::Written);
+    assert_eq!(
+        bench.push(serial, "3", Ack::Written).await,
+        TargetStatus::Written
+    );
     assert_eq!(alice.expect("push").await["data"], 3);
 }
 
@@ -231,7 +324,9 @@ async fn without_a_lease_a_client_waits_for_a_while_and_is_then_refused() {
     .await;
     bench.expire();
     let first = tokio::spawn(RawClient::ask(bench.address, "/ws?user=alice", ""));
-    let refused = |head: &str| head.starts_with("HTTP/1.1 503 ") && head.to_ascii_lowercase().contains("retry-after");
+    let refused = |head: &str| {
+        head.starts_with("HTTP/1.1 503 ") && head.to_ascii_lowercase().contains("retry-after")
+    };
     let (_, head) = first.await.unwrap();
     assert!(refused(&head), "it waited in vain: {head}");
 
@@ -240,7 +335,10 @@ async fn without_a_lease_a_client_waits_for_a_while_and_is_then_refused() {
         tokio::task::yield_now().await;
     }
     let (_, head) = RawClient::ask(bench.address, "/ws?user=bob", "").await;
-    assert!(refused(&head) && !waits.is_finished(), "no place among those who wait: {head}");
+    assert!(
+        refused(&head) && !waits.is_finished(),
+        "no place among those who wait: {head}"
+    );
     bench.confirm();
     let (mut alice, head) = waits.await.unwrap();
     assert!(head.starts_with("HTTP/1.1 101 "), "{head}");
@@ -252,7 +350,10 @@ async fn shared_connections_are_served_without_a_lease() {
     let bench = Bench::start(|_| {}).await;
     let (mut alice, serial) = bench.welcomed("alice").await;
     bench.expire();
-    assert_eq!(bench.push(serial, "1", Ack::Written).await, TargetStatus::Written);
+    assert_eq!(
+        bench.push(serial, "1", Ack::Written).await,
+        TargetStatus::Written
+    );
     assert_eq!(alice.expect("push").await["data"], 1);
 }
 
@@ -278,7 +379,10 @@ async fn queued_messages_are_written_when_the_lease_is_valid_again() {
     let (after, ended) = alice.drain().await;
     assert!(!after.is_empty() && !ended);
     let whole = [before, after].concat();
-    let frames = whole.windows(12).filter(|window| window == b"\"type\":\"push").count();
+    let frames = whole
+        .windows(12)
+        .filter(|window| window == b"\"type\":\"push")
+        .count();
     assert_eq!(frames, written + 1, "the torn frame is completed");
 }
 
@@ -294,20 +398,41 @@ async fn messages_for_a_client_that_lost_its_ownership_are_never_written() {
     bench.world.end_session(bench.epoch);
     let elsewhere = bench.world.open_session_of("gw-2", 1);
     for (serial, user) in [(1, "alice"), (2, "bob")] {
-        let outcome = bench.world.register_elsewhere(elsewhere, serial, user, NEWEST);
-        assert!(matches!(outcome, OpOutcome::Registered { .. }), "{outcome:?}");
+        let outcome = bench
+            .world
+            .register_elsewhere(elsewhere, serial, user, NEWEST);
+        assert!(
+            matches!(outcome, OpOutcome::Registered { .. }),
+            "{outcome:?}"
+        );
     }
     let (before, _) = alice.drain().await;
-    assert!(before.len() < (written + 1) * (200 << 10), "{written} were written, and a part of the next");
+    assert!(
+        before.len() < (written + 1) * (200 << 10),
+        "{written} were written, and a part of the next"
+    );
     let epoch = bench.world.open_session(2);
     bench.lease(epoch);
     bob.expect_end(4004).await;
     let (after, ended) = alice.drain().await;
     let torn = String::from_utf8_lossy(&after);
-    assert!(ended && !torn.contains('x') && !torn.contains("push"), "{} bytes", after.len());
+    assert!(
+        ended && !torn.contains('x') && !torn.contains("push"),
+        "{} bytes",
+        after.len()
+    );
     // A client that still owns its place continues.
-    assert_eq!(carol.expect("rebound").await["connection"], format!("c-{epoch}-{kept}"));
-    assert_eq!(bench.push(kept, "1", Ack::Written).await, TargetStatus::Written);
+    assert_eq!(
+        carol.expect("rebound").await["connection"],
+        format!("c-{epoch}-{kept}")
+    );
+    assert_eq!(
+        bench.push(kept, "1", Ack::Written).await,
+        TargetStatus::Written
+    );
     assert_eq!(carol.expect("push").await["data"], 1);
-    assert_eq!((bench.owner("alice"), bench.owner("bob")), (Some(1), Some(2)));
+    assert_eq!(
+        (bench.owner("alice"), bench.owner("bob")),
+        (Some(1), Some(2))
+    );
 }

@@ -59,7 +59,9 @@ impl RawClient {
 
     /// Sends a request without an upgrade.
     pub(super) async fn send_plain(address: SocketAddr, request: &str) -> Self {
-        let mut raw = Self { stream: TcpStream::connect(address).await.unwrap() };
+        let mut raw = Self {
+            stream: TcpStream::connect(address).await.unwrap(),
+        };
         raw.write(request.as_bytes()).await;
         raw
     }
@@ -70,7 +72,11 @@ impl RawClient {
         while !event.ends_with(b"\n\n") {
             event.push(self.byte().await?);
             if let Some(line) = event.strip_suffix(b"\r\n") {
-                event.truncate(line.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1));
+                event.truncate(
+                    line.iter()
+                        .rposition(|byte| *byte == b'\n')
+                        .map_or(0, |end| end + 1),
+                );
             }
         }
         Some(String::from_utf8(event).unwrap())
@@ -94,7 +100,10 @@ impl RawClient {
     pub(super) async fn frame(&mut self) -> Option<(u8, Vec<u8>)> {
         let opcode = self.byte().await? & 0x0f;
         let length = match self.byte().await.unwrap() {
-            126 => u64::from(u16::from_be_bytes([self.byte().await.unwrap(), self.byte().await.unwrap()])),
+            126 => u64::from(u16::from_be_bytes([
+                self.byte().await.unwrap(),
+                self.byte().await.unwrap(),
+            ])),
             127 => {
                 let mut bytes = [0; 8];
                 self.stream.read_exact(&mut bytes).await.unwrap();
@@ -132,12 +141,18 @@ impl RawClient {
             if frame["type"] == "goodbye" {
                 break frame;
             }
-            assert!(frame["type"] == "error" || frame["type"] == "ping", "{frame}");
+            assert!(
+                frame["type"] == "error" || frame["type"] == "ping",
+                "{frame}"
+            );
         };
         assert_eq!(goodbye["code"], code, "{goodbye}");
         let (opcode, payload) = self.frame().await.expect("a close frame");
         assert_eq!((opcode, &payload[..2]), (CLOSE, &code.to_be_bytes()[..]));
-        assert_eq!(&payload[2..], goodbye["reason"].as_str().unwrap().as_bytes());
+        assert_eq!(
+            &payload[2..],
+            goodbye["reason"].as_str().unwrap().as_bytes()
+        );
         assert_eq!(self.frame().await, None, "the stream ends");
         goodbye
     }
@@ -145,7 +160,10 @@ impl RawClient {
     /// Waits until data arrives, and leaves it in the socket.
     pub(super) async fn peek(&mut self) {
         let read = tokio::time::timeout(patience(), self.stream.peek(&mut [0])).await;
-        assert!(read.is_ok_and(|read| read.is_ok_and(|bytes| bytes > 0)), "something arrives");
+        assert!(
+            read.is_ok_and(|read| read.is_ok_and(|bytes| bytes > 0)),
+            "something arrives"
+        );
     }
 
     /// Reads this number of bytes in pieces, with a pause after each. Returns the number of bytes
@@ -166,7 +184,8 @@ impl RawClient {
     /// Checks that nothing arrives for 150 ms.
     pub(super) async fn expect_silence(&mut self) {
         let mut byte = [0];
-        let read = tokio::time::timeout(Duration::from_millis(150), self.stream.peek(&mut byte)).await;
+        let read =
+            tokio::time::timeout(Duration::from_millis(150), self.stream.peek(&mut byte)).await;
         assert!(read.is_err(), "something arrived: {read:?}");
     }
 
@@ -186,7 +205,9 @@ impl RawClient {
 
     async fn byte(&mut self) -> Option<u8> {
         let mut byte = [0];
-        let read = tokio::time::timeout(patience(), self.stream.read(&mut byte)).await.expect("data in time");
+        let read = tokio::time::timeout(patience(), self.stream.read(&mut byte))
+            .await
+            .expect("data in time");
         (read.expect("no reset") > 0).then_some(byte[0])
     }
 }

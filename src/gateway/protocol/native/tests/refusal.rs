@@ -34,7 +34,11 @@ async fn a_message_that_is_too_large_for_its_client_is_given_up_and_newer_ones_f
         known.client.peek().await;
         bench.refuse(known, 1009).await
     });
-    assert_eq!(statuses, [TargetStatus::Refused], "the sender gets the result");
+    assert_eq!(
+        statuses,
+        [TargetStatus::Refused],
+        "the sender gets the result"
+    );
 
     let (mut known, welcome) = bench.come(&format!("resume={token}&seq=1")).await;
     assert_eq!(welcome["resumed"], true);
@@ -44,7 +48,11 @@ async fn a_message_that_is_too_large_for_its_client_is_given_up_and_newer_ones_f
         (&notice["seq"], &notice["id"], &notice["event"]),
         (&2.into(), &"m-large".into(), &DROPPED_EVENT.into())
     );
-    assert_eq!((&notice["data"]["event"], &notice["data"]["close_code"]), (&json!("e"), &json!(1009)), "{notice}");
+    assert_eq!(
+        (&notice["data"]["event"], &notice["data"]["close_code"]),
+        (&json!("e"), &json!(1009)),
+        "{notice}"
+    );
     assert_eq!(known.heard().await, (3, "b".into()));
 }
 
@@ -62,13 +70,19 @@ async fn a_message_that_a_client_can_not_process_is_tried_a_few_times() {
         let token = bench.refuse(known, 1007).await;
         known = bench.come(&format!("resume={token}&seq=1")).await.0;
         let push = known.client.expect("push").await;
-        assert_eq!((&push["id"], &push["attempt"], &push["seq"]), (&"bad".into(), &attempt.into(), &2.into()));
+        assert_eq!(
+            (&push["id"], &push["attempt"], &push["seq"]),
+            (&"bad".into(), &attempt.into(), &2.into())
+        );
         assert_eq!(known.heard().await, (3, "c".into()));
     }
     let token = bench.refuse(known, 1003).await;
     let (mut known, _) = bench.come(&format!("resume={token}&seq=1")).await;
     let notice = known.client.expect("push").await;
-    assert_eq!((&notice["id"], &notice["event"]), (&"bad".into(), &DROPPED_EVENT.into()));
+    assert_eq!(
+        (&notice["id"], &notice["event"]),
+        (&"bad".into(), &DROPPED_EVENT.into())
+    );
     assert_eq!(known.heard().await, (3, "c".into()));
 }
 
@@ -79,9 +93,20 @@ async fn another_gateway_is_told_of_the_attempts() {
     bench.say(&known, "bad").await;
     let (serial, token) = (known.serial, known.token.clone());
     bench.refuse(known, 1011).await;
-    let away = ConnectedClient { client: RawClient::open(bench.address, "/ws?user=bob").await, serial, token };
+    let away = ConnectedClient {
+        client: RawClient::open(bench.address, "/ws?user=bob").await,
+        serial,
+        token,
+    };
     let missed = bench.hand_over(&away, "gw-2", 1, 0).await;
-    assert_eq!((missed.complete, missed.tails[0].id(), missed.tails[0].attempt()), (true, "bad", 2));
+    assert_eq!(
+        (
+            missed.complete,
+            missed.tails[0].id(),
+            missed.tails[0].attempt()
+        ),
+        (true, "bad", 2)
+    );
 }
 
 #[tokio::test]
@@ -92,6 +117,10 @@ async fn a_client_that_closes_for_other_reasons_gets_its_missed_messages_unchang
     for code in [1000, 1001, 4000] {
         let token = bench.refuse(known, code).await;
         known = bench.come(&format!("resume={token}")).await.0;
-        assert_eq!(known.client.expect("push").await.get("attempt"), None, "{code}");
+        assert_eq!(
+            known.client.expect("push").await.get("attempt"),
+            None,
+            "{code}"
+        );
     }
 }

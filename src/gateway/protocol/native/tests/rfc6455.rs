@@ -45,7 +45,9 @@ impl RawClient {
             let (opcode, payload) = self.frame().await.expect("a close frame");
             if opcode == CLOSE {
                 assert_eq!(self.frame().await, None, "the stream ends");
-                return payload.first_chunk().map_or(0, |code| u16::from_be_bytes(*code));
+                return payload
+                    .first_chunk()
+                    .map_or(0, |code| u16::from_be_bytes(*code));
             }
         }
     }
@@ -63,7 +65,9 @@ async fn messages_of_every_length_are_read_however_they_arrive() {
             if piece == 1 && request.len() > 1000 {
                 continue;
             }
-            client.write_in_pieces(&frame(0x80 | TEXT, request.as_bytes()), piece).await;
+            client
+                .write_in_pieces(&frame(0x80 | TEXT, request.as_bytes()), piece)
+                .await;
             client.expect_echo(&text).await;
         }
     }
@@ -77,7 +81,9 @@ async fn pings_are_answered_with_their_payload_and_pongs_are_not() {
     client.send(PONG, b"").await;
     for piece in PIECES {
         for said in [&b""[..], b"Hello", &[0, 255, 254, 253, 0], &[0xfe; 125]] {
-            client.write_in_pieces(&frame(0x80 | PING, said), piece).await;
+            client
+                .write_in_pieces(&frame(0x80 | PING, said), piece)
+                .await;
             assert_eq!(client.frame().await, Some((PONG, said.to_vec())));
         }
     }
@@ -86,7 +92,9 @@ async fn pings_are_answered_with_their_payload_and_pongs_are_not() {
     // If several pings arrive together, the server has to answer only the last one.
     let mut answered = Vec::new();
     while answered.last() != Some(&9) {
-        let Some((PONG, said)) = client.frame().await else { panic!("not a pong after {answered:?}") };
+        let Some((PONG, said)) = client.frame().await else {
+            panic!("not a pong after {answered:?}")
+        };
         answered.extend(said);
     }
     assert!(answered.is_sorted(), "{answered:?}");
@@ -136,13 +144,31 @@ async fn fragments_make_one_message_with_control_frames_between_them() {
     }
     let (begun, last) = (frame(TEXT, b"{"), frame(0x80 | TEXT, b"}"));
     for (what, bytes) in [
-        ("a continuation of nothing, the last", frame(last_part, b"x")),
+        (
+            "a continuation of nothing, the last",
+            frame(last_part, b"x"),
+        ),
         ("a continuation of nothing", frame(continued, b"x")),
-        ("a continuation of what is complete", [frame(0x80 | PING, b""), frame(last_part, b"x")].concat()),
-        ("a message within another", [begun.clone(), last.clone()].concat()),
-        ("a message begun within another", [begun.clone(), begun].concat()),
-        ("a ping in parts", [frame(PING, b"a"), frame(last_part, b"b")].concat()),
-        ("a pong in parts", [frame(PONG, b"a"), frame(last_part, b"b")].concat()),
+        (
+            "a continuation of what is complete",
+            [frame(0x80 | PING, b""), frame(last_part, b"x")].concat(),
+        ),
+        (
+            "a message within another",
+            [begun.clone(), last.clone()].concat(),
+        ),
+        (
+            "a message begun within another",
+            [begun.clone(), begun].concat(),
+        ),
+        (
+            "a ping in parts",
+            [frame(PING, b"a"), frame(last_part, b"b")].concat(),
+        ),
+        (
+            "a pong in parts",
+            [frame(PONG, b"a"), frame(last_part, b"b")].concat(),
+        ),
     ] {
         let mut client = bench.client().await;
         client.write(&bytes).await;
@@ -160,7 +186,9 @@ async fn text_is_utf_8_also_where_it_is_cut() {
         if cut % 150 == 0 {
             client = bench.client().await;
         }
-        client.write(&[frame(TEXT, &asked[..cut]), frame(0x80, &asked[cut..])].concat()).await;
+        client
+            .write(&[frame(TEXT, &asked[..cut]), frame(0x80, &asked[cut..])].concat())
+            .await;
         client.expect_echo(text).await;
     }
     for wrong in [
@@ -175,7 +203,9 @@ async fn text_is_utf_8_also_where_it_is_cut() {
         b"\xff",
     ] {
         let mut client = bench.client().await;
-        client.write(&[frame(TEXT, b"{\""), frame(0x80, wrong)].concat()).await;
+        client
+            .write(&[frame(TEXT, b"{\""), frame(0x80, wrong)].concat())
+            .await;
         assert_eq!(client.closed().await, 1007, "{wrong:?}");
     }
 }
@@ -184,7 +214,9 @@ async fn text_is_utf_8_also_where_it_is_cut() {
 async fn a_close_is_answered_with_its_code_and_a_wrong_one_with_1002() {
     let bench = Bench::crowded().await;
     let close = |code: u16, reason: &[u8]| [&code.to_be_bytes()[..], reason].concat();
-    let good = [1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 3000, 3999, 4000, 4999];
+    let good = [
+        1000, 1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 3000, 3999, 4000, 4999,
+    ];
     for code in good {
         for reason in [&b""[..], b"Hello", &[b'*'; 123]] {
             let mut client = bench.client().await;
@@ -197,8 +229,14 @@ async fn a_close_is_answered_with_its_code_and_a_wrong_one_with_1002() {
     let mut client = bench.client().await;
     client.send(CLOSE, b"").await;
     client.send(PING, b"after").await;
-    assert_eq!(client.closed().await, 0, "a close without a code is answered without one");
-    for code in [0, 999, 1004, 1005, 1006, 1016, 1100, 2000, 2999, 5000, 65_535] {
+    assert_eq!(
+        client.closed().await,
+        0,
+        "a close without a code is answered without one"
+    );
+    for code in [
+        0, 999, 1004, 1005, 1006, 1016, 1100, 2000, 2999, 5000, 65_535,
+    ] {
         let mut client = bench.client().await;
         client.send(CLOSE, &close(code, b"")).await;
         assert_eq!(client.closed().await, 1002, "{code}");

@@ -13,12 +13,26 @@ use crate::transport::websocket::WebSocket;
 
 /// Size of the task that serves this socket.
 fn task_bytes(bench: &Bench, socket: impl Transport) -> usize {
-    let permit = bench.driver.entrance.connection_limit.take([127, 0, 0, 1].into()).unwrap();
+    let permit = bench
+        .driver
+        .entrance
+        .connection_limit
+        .take([127, 0, 0, 1].into())
+        .unwrap();
     let (deadline, request) = (
         switchboard_deadline::Deadline::after(patience()),
-        OpeningRequest { attributes: None, connect: ConnectRequest::default() },
+        OpeningRequest {
+            attributes: None,
+            connect: ConnectRequest::default(),
+        },
     );
-    let arrival = Box::new(Arrival { permit, remote: None, deadline, trace: None, request });
+    let arrival = Box::new(Arrival {
+        permit,
+        remote: None,
+        deadline,
+        trace: None,
+        request,
+    });
     size_of_val(&client::serve(Arc::clone(&bench.native), socket, arrival))
 }
 
@@ -26,16 +40,34 @@ fn task_bytes(bench: &Bench, socket: impl Transport) -> usize {
 async fn an_idle_event_stream_is_no_larger_than_a_websocket() {
     let (bench, stream) = (Bench::start(|_| {}).await, || tokio::io::duplex(1).0);
     let socket = task_bytes(&bench, WebSocket::new(stream(), bench.driver.limits()));
-    let events = task_bytes(&bench, SseTransport::new(stream(), BodyCoding::Chunked, None, EventId::default(), true));
+    let events = task_bytes(
+        &bench,
+        SseTransport::new(
+            stream(),
+            BodyCoding::Chunked,
+            None,
+            EventId::default(),
+            true,
+        ),
+    );
     // Token and mailbox take the place of the read buffer.
-    assert!(events <= socket, "{events} bytes for an event stream, {socket} for a WebSocket");
+    assert!(
+        events <= socket,
+        "{events} bytes for an event stream, {socket} for a WebSocket"
+    );
 }
 
 #[tokio::test]
 async fn an_idle_client_stays_small() {
     let bench = Bench::start(|_| {}).await;
-    let task = task_bytes(&bench, WebSocket::new(tokio::io::duplex(1).0, bench.driver.limits()));
+    let task = task_bytes(
+        &bench,
+        WebSocket::new(tokio::io::duplex(1).0, bench.driver.limits()),
+    );
     let handle = size_of::<Handle>();
     // The read buffer, names and map entries come on top. The goal for the total is 3.5 KiB.
-    assert!(task + handle <= 1400, "a task of {task} bytes, a handle of {handle}");
+    assert!(
+        task + handle <= 1400,
+        "a task of {task} bytes, a handle of {handle}"
+    );
 }

@@ -16,7 +16,12 @@ impl Bench {
     /// Returns the topics that the directory has for this gateway.
     fn topics(&self) -> Vec<String> {
         let epoch = self.driver.peers.lease.epoch().unwrap();
-        self.world.read(|directory| directory.topics_of(epoch, None).map(ToString::to_string).collect())
+        self.world.read(|directory| {
+            directory
+                .topics_of(epoch, None)
+                .map(ToString::to_string)
+                .collect()
+        })
     }
 
     /// Waits until the directory has exactly these topics.
@@ -26,7 +31,9 @@ impl Bench {
                 tokio::task::yield_now().await;
             }
         });
-        reached.await.unwrap_or_else(|_| panic!("{:?} instead of {topics:?}", self.topics()));
+        reached
+            .await
+            .unwrap_or_else(|_| panic!("{:?} instead of {topics:?}", self.topics()));
     }
 }
 
@@ -34,15 +41,27 @@ impl Bench {
 async fn a_subscription_is_confirmed_when_the_directory_knows_and_ends_at_once() {
     let bench = Bench::start(|settings| settings.clients.resume_window = Duration::ZERO).await;
     let (mut client, _) = bench.welcomed("alice").await;
-    client.say(r#"{"type":"subscribe","id":1,"topics":["room:7","b","room:7"]}"#).await;
+    client
+        .say(r#"{"type":"subscribe","id":1,"topics":["room:7","b","room:7"]}"#)
+        .await;
     let ok = client.expect("ok").await;
-    assert_eq!((&ok["re"], bench.topics()), (&json!(1), vec!["b".to_owned(), "room:7".to_owned()]));
-    assert_eq!(ok["revision"].as_u64(), Some(bench.world.read(|directory| directory.revision())));
+    assert_eq!(
+        (&ok["re"], bench.topics()),
+        (&json!(1), vec!["b".to_owned(), "room:7".to_owned()])
+    );
+    assert_eq!(
+        ok["revision"].as_u64(),
+        Some(bench.world.read(|directory| directory.revision()))
+    );
     let (mut other, _) = bench.welcomed("bob").await;
-    other.say(r#"{"type":"subscribe","id":"x","topics":["room:7"]}"#).await;
+    other
+        .say(r#"{"type":"subscribe","id":"x","topics":["room:7"]}"#)
+        .await;
     assert_eq!(other.expect("ok").await["re"], "x");
     // The gateway leaves a topic when the last subscriber does, and not before.
-    client.say(r#"{"type":"unsubscribe","id":2,"topics":["room:7","b","c"]}"#).await;
+    client
+        .say(r#"{"type":"unsubscribe","id":2,"topics":["room:7","b","c"]}"#)
+        .await;
     assert_eq!(client.expect("ok").await["re"], 2);
     bench.joined(&["room:7"]).await;
     drop(other);
@@ -61,42 +80,72 @@ async fn subscriptions_that_can_not_be_had_are_refused_and_change_nothing() {
         (json!(["a\nb"]), "bad_request"),
         (json!(["x".repeat(129)]), "bad_request"),
     ] {
-        client.say(&json!({"type": "subscribe", "id": 5, "topics": topics}).to_string()).await;
+        client
+            .say(&json!({"type": "subscribe", "id": 5, "topics": topics}).to_string())
+            .await;
         let error = client.expect("error").await;
-        assert_eq!((&error["re"], &error["code"]), (&json!(5), &json!(code)), "{error}");
+        assert_eq!(
+            (&error["re"], &error["code"]),
+            (&json!(5), &json!(code)),
+            "{error}"
+        );
     }
     assert_eq!(bench.driver.table().subscriptions().figures(), (0, 0));
 
     let claims = json!({"sub": "carol", "topics": ["mine"], "subscribe": ["room:*"]});
     let grant = Grant::read(claims.as_object().unwrap().clone(), "sub").unwrap();
     let (user, device) = ("carol".into(), "".into());
-    let who = ClientInfo { user, device, remote: None, meta: None, connected_at_ms: 0 };
-    let handle = Arc::new(Handle::new(who, Arc::clone(&bench.driver.peers.common), 0).with_token(&grant));
+    let who = ClientInfo {
+        user,
+        device,
+        remote: None,
+        meta: None,
+        connected_at_ms: 0,
+    };
+    let handle =
+        Arc::new(Handle::new(who, Arc::clone(&bench.driver.peers.common), 0).with_token(&grant));
     assert!(handle.permissions.may_subscribe("mine"));
-    let ClientRequest::Topics(request) = json_frames::read(r#"{"type":"subscribe","topics":["room:7","news"]}"#) else {
+    let ClientRequest::Topics(request) =
+        json_frames::read(r#"{"type":"subscribe","topics":["room:7","news"]}"#)
+    else {
         panic!()
     };
-    let refused = subscribe::take(&bench.native, &handle, request).await.unwrap().to_json();
-    assert!(refused.contains("forbidden") && refused.contains("news"), "{refused}");
+    let refused = subscribe::take(&bench.native, &handle, request)
+        .await
+        .unwrap()
+        .to_json();
+    assert!(
+        refused.contains("forbidden") && refused.contains("news"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
 async fn topics_of_the_connect_request_are_subscribed_before_the_welcome() {
     let bench = Bench::start(|_| {}).await;
-    let mut client = RawClient::open(bench.address, "/ws?user=alice&topics=a,room%3A7&topics=c").await;
+    let mut client =
+        RawClient::open(bench.address, "/ws?user=alice&topics=a,room%3A7&topics=c").await;
     client.expect("welcome").await;
     assert_eq!(bench.topics(), ["a", "c", "room:7"]);
     let mut second = RawClient::open(bench.address, "/ws").await;
     second.expect("hello").await;
-    second.say(r#"{"type":"connect","user":"bob","topics":["d"],"id":1}"#).await;
+    second
+        .say(r#"{"type":"connect","user":"bob","topics":["d"],"id":1}"#)
+        .await;
     second.expect("welcome").await;
     assert_eq!(bench.topics(), ["a", "c", "d", "room:7"]);
     let mut wrong = RawClient::open(bench.address, "/ws").await;
     wrong.expect("hello").await;
-    wrong.say(r#"{"type":"connect","user":"carol","topics":["d",""],"id":9}"#).await;
+    wrong
+        .say(r#"{"type":"connect","user":"carol","topics":["d",""],"id":9}"#)
+        .await;
     wrong.expect("welcome").await;
     let error = wrong.expect("error").await;
-    assert_eq!((&error["re"], &error["code"]), (&json!(9), &json!("bad_request")), "the client stays");
+    assert_eq!(
+        (&error["re"], &error["code"]),
+        (&json!(9), &json!("bad_request")),
+        "the client stays"
+    );
 }
 
 #[tokio::test]
@@ -110,7 +159,9 @@ async fn a_new_session_joins_topics_before_it_registers_clients() {
     bench.lease(epoch);
     client.expect("rebound").await;
     assert_eq!(bench.topics(), ["a", "b"]);
-    client.say(r#"{"type":"subscribe","id":1,"topics":["a"]}"#).await;
+    client
+        .say(r#"{"type":"subscribe","id":1,"topics":["a"]}"#)
+        .await;
     client.expect("ok").await;
 }
 
@@ -119,30 +170,57 @@ async fn presence_shows_the_metadata_that_a_connection_has_now_and_a_new_session
     let bench = Bench::start(|_| {}).await;
     let mut client = RawClient::open(bench.address, "/ws").await;
     client.expect("hello").await;
-    client.say(r#"{"type":"connect","user":"alice","topics":["a"],"meta":{"v":1}}"#).await;
+    client
+        .say(r#"{"type":"connect","user":"alice","topics":["a"],"meta":{"v":1}}"#)
+        .await;
     client.expect("welcome").await;
     let replace = |meta: &str| {
-        let op = Op::Meta { serial: 1, meta: meta.into(), if_version: None };
-        bench.world.apply(Command::Batch(Batch { epoch: bench.epoch, seq: None, ops: vec![op] }));
+        let op = Op::Meta {
+            serial: 1,
+            meta: meta.into(),
+            if_version: None,
+        };
+        bench.world.apply(Command::Batch(Batch {
+            epoch: bench.epoch,
+            seq: None,
+            ops: vec![op],
+        }));
     };
     let shown = async |known: Option<u64>| {
-        let ask = GatewayAsk::Presence { topic: "a".into(), known, timeout_ms: 10_000 };
+        let ask = GatewayAsk::Presence {
+            topic: "a".into(),
+            known,
+            timeout_ms: 10_000,
+        };
         match queries::answer(&bench.driver.peers, ask).await {
-            GatewayAnswer::Subscribers { version, members: Some(all), .. } => (version, all[0].member.meta.clone()),
+            GatewayAnswer::Subscribers {
+                version,
+                members: Some(all),
+                ..
+            } => (version, all[0].member.meta.clone()),
             other => panic!("{other:?}"),
         }
     };
     let (version, first) = shown(None).await;
     replace(r#"{"v":2}"#);
     let (version, second) = shown(Some(version)).await;
-    assert_eq!((first.as_deref(), second.as_deref()), (Some(r#"{"v":1}"#), Some(r#"{"v":2}"#)));
+    assert_eq!(
+        (first.as_deref(), second.as_deref()),
+        (Some(r#"{"v":1}"#), Some(r#"{"v":2}"#))
+    );
     replace(&json!({"v": "x".repeat(600)}).to_string());
-    assert_eq!(shown(Some(version)).await.1, None, "too long to be shown to everybody");
+    assert_eq!(
+        shown(Some(version)).await.1,
+        None,
+        "too long to be shown to everybody"
+    );
     replace(r#"{"v":3}"#);
     bench.world.end_session(bench.epoch);
     bench.lease(bench.world.open_session(2));
     client.expect("rebound").await;
-    let kept = bench.world.read(|directory| directory.connections_of("alice")[0].connection.meta.clone());
+    let kept = bench
+        .world
+        .read(|directory| directory.connections_of("alice")[0].connection.meta.clone());
     assert_eq!(kept.as_deref(), Some(r#"{"v":3}"#));
 }
 
@@ -158,7 +236,12 @@ fn to_many(topic: Option<&str>, data: u64, ack: Ack, filter: BroadcastFilter) ->
         keep_ms: u32::MAX,
         ..Message::default()
     };
-    Delivery { message: Arc::new(message), to: Recipients::Broadcast(Arc::new(filter)), resolved: 0, granted: 0 }
+    Delivery {
+        message: Arc::new(message),
+        to: Recipients::Broadcast(Arc::new(filter)),
+        resolved: 0,
+        granted: 0,
+    }
 }
 
 impl Bench {
@@ -178,15 +261,26 @@ async fn a_message_for_a_topic_reaches_its_subscribers_and_nobody_else() {
     let (mut ios, _) = bench.subscribed("bob", "ios", "room:7").await;
     let (mut other, _) = bench.subscribed("carol", "web", "b").await;
     let all = BroadcastFilter::default;
-    let DeliveryResult { totals: Some(reached), receipts, .. } =
-        bench.result(to_many(Some("room:7"), 1, Ack::Written, all())).await
+    let DeliveryResult {
+        totals: Some(reached),
+        receipts,
+        ..
+    } = bench
+        .result(to_many(Some("room:7"), 1, Ack::Written, all()))
+        .await
     else {
         panic!()
     };
-    assert_eq!((reached.delivered, reached.failed, receipts.len()), (2, 0, 2));
+    assert_eq!(
+        (reached.delivered, reached.failed, receipts.len()),
+        (2, 0, 2)
+    );
     for client in [&mut web, &mut ios] {
         let push = client.expect("push").await;
-        assert_eq!((&push["topic"], &push["data"], &push["seq"]), (&json!("room:7"), &json!(1), &json!(1)));
+        assert_eq!(
+            (&push["topic"], &push["data"], &push["seq"]),
+            (&json!("room:7"), &json!(1), &json!(1))
+        );
     }
     // Only one device, and without this connection.
     let filter = BroadcastFilter {
@@ -194,7 +288,10 @@ async fn a_message_for_a_topic_reaches_its_subscribers_and_nobody_else() {
         except: [id.parse().unwrap()].into(),
         ..BroadcastFilter::default()
     };
-    let DeliveryResult { totals: Some(reached), .. } = bench.result(to_many(Some("b"), 2, Ack::None, filter)).await
+    let DeliveryResult {
+        totals: Some(reached),
+        ..
+    } = bench.result(to_many(Some("b"), 2, Ack::None, filter)).await
     else {
         panic!()
     };
@@ -205,22 +302,49 @@ async fn a_message_for_a_topic_reaches_its_subscribers_and_nobody_else() {
     let (delivery, ()) = tokio::join!(bench.result(broadcast), async {
         for client in [&mut web, &mut ios, &mut other] {
             let push = client.expect("push").await;
-            assert_eq!((&push["ack"], push["topic"].is_null()), (&json!(true), true));
-            client.say(&json!({"type": "ack", "seq": push["seq"]}).to_string()).await;
+            assert_eq!(
+                (&push["ack"], push["topic"].is_null()),
+                (&json!(true), true)
+            );
+            client
+                .say(&json!({"type": "ack", "seq": push["seq"]}).to_string())
+                .await;
         }
     });
-    let DeliveryResult { totals: Some(reached), receipts, .. } = delivery else { panic!() };
-    assert!(reached.delivered == 3 && receipts.iter().all(|receipt| receipt.status == TargetStatus::Acked));
+    let DeliveryResult {
+        totals: Some(reached),
+        receipts,
+        ..
+    } = delivery
+    else {
+        panic!()
+    };
+    assert!(
+        reached.delivered == 3
+            && receipts
+                .iter()
+                .all(|receipt| receipt.status == TargetStatus::Acked)
+    );
     // A client that has unsubscribed receives nothing more.
-    ios.say(r#"{"type":"unsubscribe","id":1,"topics":["room:7"]}"#).await;
+    ios.say(r#"{"type":"unsubscribe","id":1,"topics":["room:7"]}"#)
+        .await;
     ios.expect("ok").await;
-    let DeliveryResult { totals: Some(reached), .. } =
-        bench.result(to_many(Some("room:7"), 4, Ack::Written, all())).await
+    let DeliveryResult {
+        totals: Some(reached),
+        ..
+    } = bench
+        .result(to_many(Some("room:7"), 4, Ack::Written, all()))
+        .await
     else {
         panic!()
     };
     assert_eq!(reached.delivered, 1);
-    assert_eq!(bench.result(to_many(Some("x"), 5, Ack::Written, all())).await, BroadcastTotals::default().into());
+    assert_eq!(
+        bench
+            .result(to_many(Some("x"), 5, Ack::Written, all()))
+            .await,
+        BroadcastTotals::default().into()
+    );
     ios.expect_silence().await;
 }
 
@@ -230,7 +354,10 @@ async fn messages_of_one_batch_arrive_in_order_and_each_has_its_own_answer() {
     let (mut web, id) = bench.subscribed("alice", "web", "a,b").await;
     let (mut ios, _) = bench.subscribed("bob", "ios", "a").await;
     let (_, serial) = bench.welcomed("carol").await;
-    let only_ios = BroadcastFilter { except: [id.parse().unwrap()].into(), ..BroadcastFilter::default() };
+    let only_ios = BroadcastFilter {
+        except: [id.parse().unwrap()].into(),
+        ..BroadcastFilter::default()
+    };
     let together = vec![
         to_many(Some("a"), 1, Ack::Written, BroadcastFilter::default()),
         to_many(Some("a"), 2, Ack::None, BroadcastFilter::default()),
@@ -241,7 +368,11 @@ async fn messages_of_one_batch_arrive_in_order_and_each_has_its_own_answer() {
     ];
     let mut reached = Vec::new();
     for result in bench.deliveries.deliver(&together).await {
-        reached.push(result.totals.map_or(result.receipts.len() as u64, |totals| totals.delivered));
+        reached.push(
+            result
+                .totals
+                .map_or(result.receipts.len() as u64, |totals| totals.delivered),
+        );
     }
     assert_eq!(reached, [2, 2, 1, 1, 1, 2]);
     for (client, expected) in [(&mut web, vec![1, 2, 5, 6]), (&mut ios, vec![1, 2, 3, 6])] {
@@ -255,11 +386,14 @@ async fn messages_of_one_batch_arrive_in_order_and_each_has_its_own_answer() {
 async fn a_batch_may_be_larger_than_the_outbox_of_a_client_that_reads() {
     let bench = Bench::start(|settings| settings.clients.outbox_bytes_max = 256 << 10).await;
     let (mut client, serial) = bench.welcomed("alice").await;
-    client.say(r#"{"type":"subscribe","id":1,"topics":["a"]}"#).await;
+    client
+        .say(r#"{"type":"subscribe","id":1,"topics":["a"]}"#)
+        .await;
     client.expect("ok").await;
     let text = format!("\"{}\"", "x".repeat(16 << 10));
-    let mut batch: Vec<Delivery> =
-        (0..64).map(|n| to_many(Some("a"), n, Ack::Written, BroadcastFilter::default())).collect();
+    let mut batch: Vec<Delivery> = (0..64)
+        .map(|n| to_many(Some("a"), n, Ack::Written, BroadcastFilter::default()))
+        .collect();
     for delivery in &mut batch {
         Arc::make_mut(&mut delivery.message).data = Payload::Json(text.clone().into());
     }
@@ -270,7 +404,14 @@ async fn a_batch_may_be_larger_than_the_outbox_of_a_client_that_reads() {
         }
     });
     for answer in answers {
-        assert_eq!(answer.receipts.iter().map(|receipt| receipt.status).collect::<Vec<_>>(), [TargetStatus::Written]);
+        assert_eq!(
+            answer
+                .receipts
+                .iter()
+                .map(|receipt| receipt.status)
+                .collect::<Vec<_>>(),
+            [TargetStatus::Written]
+        );
     }
 }
 
@@ -282,24 +423,67 @@ async fn a_paced_message_is_answered_at_once_and_written_at_its_rate() {
         clients.push(bench.subscribed(&user.to_string(), "", "a").await.0);
     }
     let began = tokio::time::Instant::now();
-    let filter = BroadcastFilter { rate_per_s: 20, ..BroadcastFilter::default() };
-    let nobody = BroadcastFilter { devices: ["another".into()].into(), ..filter.clone() };
+    let filter = BroadcastFilter {
+        rate_per_s: 20,
+        ..BroadcastFilter::default()
+    };
+    let nobody = BroadcastFilter {
+        devices: ["another".into()].into(),
+        ..filter.clone()
+    };
     let taken = bench.result(to_many(Some("a"), 0, Ack::None, nobody)).await;
     assert_eq!(taken, BroadcastTotals::default().into());
-    let except = (1..=4).map(|serial| ConnectionId { epoch: bench.epoch, serial }).collect();
-    let others = BroadcastFilter { except, ..filter.clone() };
+    let except = (1..=4)
+        .map(|serial| ConnectionId {
+            epoch: bench.epoch,
+            serial,
+        })
+        .collect();
+    let others = BroadcastFilter {
+        except,
+        ..filter.clone()
+    };
     let taken = bench.result(to_many(Some("a"), 5, Ack::None, others)).await;
-    assert_eq!(taken, BroadcastTotals { excepted: 4, ..BroadcastTotals::default() }.into());
-    let taken = bench.result(to_many(Some("a"), 1, Ack::None, filter.clone())).await;
-    assert_eq!(taken, BroadcastTotals { delivered: 4, ..BroadcastTotals::default() }.into());
-    assert_eq!(bench.result(to_many(None, 2, Ack::None, filter.clone())).await, DeliveryFailure::Busy.into());
+    assert_eq!(
+        taken,
+        BroadcastTotals {
+            excepted: 4,
+            ..BroadcastTotals::default()
+        }
+        .into()
+    );
+    let taken = bench
+        .result(to_many(Some("a"), 1, Ack::None, filter.clone()))
+        .await;
+    assert_eq!(
+        taken,
+        BroadcastTotals {
+            delivered: 4,
+            ..BroadcastTotals::default()
+        }
+        .into()
+    );
+    assert_eq!(
+        bench
+            .result(to_many(None, 2, Ack::None, filter.clone()))
+            .await,
+        DeliveryFailure::Busy.into()
+    );
     for client in &mut clients {
         assert_eq!(client.expect("push").await["data"], 1);
     }
-    assert!(began.elapsed() >= Duration::from_millis(140), "{:?} for four at 20 a second", began.elapsed());
+    assert!(
+        began.elapsed() >= Duration::from_millis(140),
+        "{:?} for four at 20 a second",
+        began.elapsed()
+    );
     // The end of the first message makes room for another one.
     let freed = tokio::time::timeout(patience(), async {
-        while bench.result(to_many(Some("a"), 3, Ack::None, filter.clone())).await == DeliveryFailure::Busy.into() {
+        while bench
+            .result(to_many(Some("a"), 3, Ack::None, filter.clone()))
+            .await
+            == DeliveryFailure::Busy.into()
+        {
             tokio::task::yield_now().await;
         }
     });
@@ -310,15 +494,25 @@ async fn a_paced_message_is_answered_at_once_and_written_at_its_rate() {
 async fn presence_follows_the_answer_to_the_subscription() {
     let bench = Bench::start(|_| {}).await;
     let (mut client, _) = bench.welcomed("alice").await;
-    client.say(r#"{"type":"subscribe","id":1,"topics":["a"],"presence":true}"#).await;
+    client
+        .say(r#"{"type":"subscribe","id":1,"topics":["a"],"presence":true}"#)
+        .await;
     client.expect("ok").await;
     let presence = client.expect("presence").await;
-    assert_eq!((&presence["topic"], presence["state"].is_object()), (&json!("a"), true), "{presence}");
+    assert_eq!(
+        (&presence["topic"], presence["state"].is_object()),
+        (&json!("a"), true),
+        "{presence}"
+    );
     // Each request with `presence` gets the list again, and a request without it gets none.
-    client.say(r#"{"type":"subscribe","id":2,"topics":["a"],"presence":true}"#).await;
+    client
+        .say(r#"{"type":"subscribe","id":2,"topics":["a"],"presence":true}"#)
+        .await;
     client.expect("ok").await;
     client.expect("presence").await;
-    client.say(r#"{"type":"subscribe","id":3,"topics":["b"]}"#).await;
+    client
+        .say(r#"{"type":"subscribe","id":3,"topics":["b"]}"#)
+        .await;
     client.expect("ok").await;
     client.expect_silence().await;
 }
@@ -328,29 +522,58 @@ async fn a_subscription_right_behind_the_connect_request_counts() {
     let bench = Bench::start(|_| {}).await;
     for user in 0..20 {
         let mut client = RawClient::open(bench.address, "/ws").await;
-        let connect = frame(0x81, format!(r#"{{"type":"connect","user":"{user}"}}"#).as_bytes());
+        let connect = frame(
+            0x81,
+            format!(r#"{{"type":"connect","user":"{user}"}}"#).as_bytes(),
+        );
         let subscribe = frame(0x81, br#"{"type":"subscribe","id":1,"topics":["a"]}"#);
         client.write(&[connect, subscribe].concat()).await;
         client.expect("hello").await;
         client.expect("welcome").await;
         client.expect("ok").await;
-        assert_eq!(bench.driver.table().subscriptions().of_connection(user + 1).len(), 1, "client {user}");
+        assert_eq!(
+            bench
+                .driver
+                .table()
+                .subscriptions()
+                .of_connection(user + 1)
+                .len(),
+            1,
+            "client {user}"
+        );
     }
 }
 
 #[tokio::test]
 async fn a_broadcast_waits_for_a_fenced_client_and_its_sender_does_not() {
-    let policy = Policy::NewestWins { per: crate::Per::User, handover: crate::Handover::Wait };
+    let policy = Policy::NewestWins {
+        per: crate::Per::User,
+        handover: crate::Handover::Wait,
+    };
     let bench = Bench::start(|settings| settings.policy = policy).await;
     let (mut alice, _) = bench.subscribed("alice", "web", "a").await;
 
     bench.expire();
-    let paused = bench.result(to_many(Some("a"), 1, Ack::Written, BroadcastFilter::default())).await;
+    let paused = bench
+        .result(to_many(
+            Some("a"),
+            1,
+            Ack::Written,
+            BroadcastFilter::default(),
+        ))
+        .await;
     assert_eq!(paused.receipts[0].status, TargetStatus::Timeout);
     alice.expect_silence().await;
 
     bench.confirm();
-    bench.result(to_many(Some("a"), 2, Ack::Written, BroadcastFilter::default())).await;
+    bench
+        .result(to_many(
+            Some("a"),
+            2,
+            Ack::Written,
+            BroadcastFilter::default(),
+        ))
+        .await;
     for data in [1, 2] {
         assert_eq!(alice.expect("push").await["data"], data);
     }

@@ -75,7 +75,8 @@ impl Channel {
 
 impl Channels {
     fn position(&self, name: &str) -> Result<usize, usize> {
-        self.sorted.binary_search_by(|channel| scope::bare(&channel.topic).cmp(name))
+        self.sorted
+            .binary_search_by(|channel| scope::bare(&channel.topic).cmp(name))
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&Channel> {
@@ -83,7 +84,11 @@ impl Channels {
     }
 
     /// Changes a channel, if the client has it.
-    pub(super) fn change<T>(&mut self, name: &str, change: impl FnOnce(&mut Channel) -> T) -> Option<T> {
+    pub(super) fn change<T>(
+        &mut self,
+        name: &str,
+        change: impl FnOnce(&mut Channel) -> T,
+    ) -> Option<T> {
         let at = self.position(name).ok()?;
         let channel = &mut self.sorted[at];
         self.waiting_bytes -= channel.waiting_bytes();
@@ -121,28 +126,50 @@ impl Channels {
 }
 
 impl Client<'_> {
-    pub(super) async fn subscribe(&mut self, connection: &mut Connection<'_>, request: &Subscribe) -> Step {
+    pub(super) async fn subscribe(
+        &mut self,
+        connection: &mut Connection<'_>,
+        request: &Subscribe,
+    ) -> Step {
         let name = &request.channel;
         if self.channels.get(name).is_some() {
-            return send(connection, &frames::error(None, &format!("Existing subscription to channel {name}"))).await;
+            return send(
+                connection,
+                &frames::error(None, &format!("Existing subscription to channel {name}")),
+            )
+            .await;
         }
-        let entered = match authorization::subscription(&self.app, &self.socket_id, self.user.as_deref(), request) {
+        let entered = match authorization::subscription(
+            &self.app,
+            &self.socket_id,
+            self.user.as_deref(),
+            request,
+        ) {
             // Events to a user follow the sign-in.
-            Ok(_) if name.starts_with(USER_CHANNEL) => return send(connection, &frames::subscribed(name, None)).await,
+            Ok(_) if name.starts_with(USER_CHANNEL) => {
+                return send(connection, &frames::subscribed(name, None)).await;
+            }
             Ok(membership) => {
                 // The application has signed the user, so terminations and bans have to find it.
                 let mut pin = None;
                 if let Some(member) = membership.as_deref().and_then(Membership::of) {
                     self.list_as(connection, member.user).await?;
                     let replica = self.pusher.driver.replica();
-                    let pin = pin.insert(Box::new(replica.pin_topic(&scope::scoped(member.app, name))));
-                    let _ = Box::pin(Deadline::after(MEMBERS_WITHIN).limit(replica.until_held(pin))).await;
+                    let pin = pin.insert(Box::new(
+                        replica.pin_topic(&scope::scoped(member.app, name)),
+                    ));
+                    let _ =
+                        Box::pin(Deadline::after(MEMBERS_WITHIN).limit(replica.until_held(pin)))
+                            .await;
                 }
-                self.enter(&connection.handle, name, membership, pin).map_err(|why| (LIMIT_REACHED, why))
+                self.enter(&connection.handle, name, membership, pin)
+                    .map_err(|why| (LIMIT_REACHED, why))
             }
             Err(why) => Err((AUTH_ERROR, why)),
         };
-        let Err((kind, why)) = entered else { return Ok(()) };
+        let Err((kind, why)) = entered else {
+            return Ok(());
+        };
         send(connection, &frames::error(None, &why)).await?;
         send(connection, &frames::subscription_error(name, kind, &why)).await
     }
@@ -160,7 +187,8 @@ impl Client<'_> {
             && let Some(members) = peers.replica.held_members(std::slice::from_ref(&topic))
         {
             let max = self.app.settings.presence_members_max;
-            if !members.contains(&own) && members.of_channel(own.app, name).count() >= max as usize {
+            if !members.contains(&own) && members.of_channel(own.app, name).count() >= max as usize
+            {
                 return Err(format!(
                     "The presence channel has its maximum of {max} members; see presence_members_max of the app"
                 ));
@@ -178,24 +206,50 @@ impl Client<'_> {
         submit(&peers.table, &peers.commands, subscription);
         self.subscriptions += 1;
         let (number, is_member) = (self.subscriptions, membership.is_some());
-        self.work.add_subscription(Box::pin(settle(self.pusher, Arc::clone(&topic), number, is_member, committed)));
-        let phase = Phase::Pending { number, frames: Socket::frames(), has_event: false };
-        self.channels.insert(Channel { topic, membership, _pin: pin, phase });
+        self.work.add_subscription(Box::pin(settle(
+            self.pusher,
+            Arc::clone(&topic),
+            number,
+            is_member,
+            committed,
+        )));
+        let phase = Phase::Pending {
+            number,
+            frames: Socket::frames(),
+            has_event: false,
+        };
+        self.channels.insert(Channel {
+            topic,
+            membership,
+            _pin: pin,
+            phase,
+        });
         Ok(())
     }
 
     /// Confirms a subscription, unless the client has ended it meanwhile.
-    pub(super) async fn confirm(&mut self, connection: &mut Connection<'_>, confirmation: Confirmation) -> Step {
+    pub(super) async fn confirm(
+        &mut self,
+        connection: &mut Connection<'_>,
+        confirmation: Confirmation,
+    ) -> Step {
         connection.write_queued(self).await?;
         let activate = |channel: &mut Channel| match channel.phase {
-            Phase::Pending { number, .. } if number == confirmation.number => {
-                Some((std::mem::replace(&mut channel.phase, Phase::Active), channel.membership.clone()))
-            }
+            Phase::Pending { number, .. } if number == confirmation.number => Some((
+                std::mem::replace(&mut channel.phase, Phase::Active),
+                channel.membership.clone(),
+            )),
             _ => None,
         };
         let topic = &confirmation.topic;
-        let Some((Phase::Pending { frames: waiting, has_event, .. }, membership)) =
-            self.channels.change(scope::bare(topic), activate).flatten()
+        let Some((
+            Phase::Pending {
+                frames: waiting,
+                has_event,
+                ..
+            },
+            membership,
+        )) = self.channels.change(scope::bare(topic), activate).flatten()
         else {
             return Ok(());
         };
@@ -208,20 +262,35 @@ impl Client<'_> {
             // An event since the subscription replaces the cached one.
             _ if has_event || !is_cache(name) => {}
             Some(cached) => {
-                frames::event(&cached.message, None).into_iter().for_each(|event| out.parts(&[&event]));
-                self.channels.change(name, |channel| channel.phase = Phase::Replayed((*cached.message.id).into()));
+                frames::event(&cached.message, None)
+                    .into_iter()
+                    .for_each(|event| out.parts(&[&event]));
+                self.channels.change(name, |channel| {
+                    channel.phase = Phase::Replayed((*cached.message.id).into())
+                });
             }
             None => {
                 out.text(&frames::cache_miss(name));
-                pusher.webhooks.post(&self.app, AppEvent::CacheMiss, name, json!({}));
+                pusher
+                    .webhooks
+                    .post(&self.app, AppEvent::CacheMiss, name, json!({}));
             }
         }
         out.append(waiting);
         connection.write(out).await
     }
 
-    pub(super) async fn unsubscribe(&mut self, connection: &mut Connection<'_>, name: &str) -> Step {
-        let Some(Channel { topic, membership, .. }) = self.channels.remove(name) else { return Ok(()) };
+    pub(super) async fn unsubscribe(
+        &mut self,
+        connection: &mut Connection<'_>,
+        name: &str,
+    ) -> Step {
+        let Some(Channel {
+            topic, membership, ..
+        }) = self.channels.remove(name)
+        else {
+            return Ok(());
+        };
         let serial = connection.handle.serial();
         let subscriptions = self.pusher.driver.peers.table.subscriptions();
         if let Some(membership) = membership {
@@ -236,14 +305,22 @@ impl Client<'_> {
     /// Ends all memberships. Those of a client that is about to return last for the grace.
     pub(super) fn leave_channels(&mut self, handle: &Handle, returns: bool) {
         let (table, mut memberships) = (Arc::clone(&self.pusher.driver.peers.table), Vec::new());
-        for Channel { topic, membership, .. } in
-            std::mem::take(&mut self.channels).sorted.into_iter().filter(|of| of.membership.is_some())
+        for Channel {
+            topic, membership, ..
+        } in std::mem::take(&mut self.channels)
+            .sorted
+            .into_iter()
+            .filter(|of| of.membership.is_some())
         {
             self.pusher.presence.leave(&topic, handle.serial());
             memberships.extend(membership);
         }
         let has_grace = returns && !memberships.is_empty();
-        let release = move || memberships.into_iter().for_each(|membership| table.subscriptions().release(membership));
+        let release = move || {
+            memberships
+                .into_iter()
+                .for_each(|membership| table.subscriptions().release(membership))
+        };
         if !has_grace {
             return release();
         }
@@ -264,17 +341,34 @@ async fn settle(
     is_member: bool,
     committed: Commit,
 ) -> Result<Confirmation, DisconnectCause> {
-    let (peers, failed) = (&pusher.driver.peers, || DisconnectCause::Closed(CloseCode::Overloaded.into()));
-    let revision = confirmed(&*peers.replica, committed, std::slice::from_ref(&topic)).await.map_err(|_| failed())?;
+    let (peers, failed) = (&pusher.driver.peers, || {
+        DisconnectCause::Closed(CloseCode::Overloaded.into())
+    });
+    let revision = confirmed(&*peers.replica, committed, std::slice::from_ref(&topic))
+        .await
+        .map_err(|_| failed())?;
     if is_member {
-        let (deadline, mut pin) =
-            (Deadline::after(peers.settings.registrar.register_wait), peers.replica.pin_topic(&topic));
-        deadline.limit(peers.replica.until_held(&mut pin)).await.map_err(|_| failed())?;
-        peers.replica.reach(revision, deadline.left()).await.map_err(|_| failed())?;
+        let (deadline, mut pin) = (
+            Deadline::after(peers.settings.registrar.register_wait),
+            peers.replica.pin_topic(&topic),
+        );
+        deadline
+            .limit(peers.replica.until_held(&mut pin))
+            .await
+            .map_err(|_| failed())?;
+        peers
+            .replica
+            .reach(revision, deadline.left())
+            .await
+            .map_err(|_| failed())?;
     }
     let cached = match is_cache(scope::bare(&topic)) {
         true => Box::pin(cache::recall(&*pusher.backend, &topic)).await,
         false => None,
     };
-    Ok(Confirmation { topic, number, cached })
+    Ok(Confirmation {
+        topic,
+        number,
+        cached,
+    })
 }

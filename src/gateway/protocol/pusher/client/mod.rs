@@ -41,7 +41,10 @@ use work::{Confirmation, Work};
 const ANONYMOUS: &str = "pusher:";
 
 /// The protocol has no limit for the connections of a user.
-const POLICY: Policy = Policy::Multi { max: u32::MAX, per: Per::User };
+const POLICY: Policy = Policy::Multi {
+    max: u32::MAX,
+    per: Per::User,
+};
 
 /// Bytes of a client event besides its data.
 const ENVELOPE_BYTES: usize = 4096;
@@ -71,7 +74,12 @@ pub(super) fn socket_on(stream: Upgraded, limits: &ClientLimits) -> Socket {
 }
 
 /// Serves one client until its connection ends.
-pub(super) async fn serve(pusher: Arc<Pusher>, upgraded: OnUpgrade, app: Arc<App>, arrival: Box<Arrival<()>>) {
+pub(super) async fn serve(
+    pusher: Arc<Pusher>,
+    upgraded: OnUpgrade,
+    app: Arc<App>,
+    arrival: Box<Arrival<()>>,
+) {
     // The client may disconnect before the upgrade is complete.
     let Ok(stream) = upgraded.await else { return };
     let mut socket = socket_on(stream, &limits_of(&app, pusher.driver.limits()));
@@ -83,7 +91,10 @@ pub(super) async fn serve(pusher: Arc<Pusher>, upgraded: OnUpgrade, app: Arc<App
         subscriptions: 0,
         work: Work::default(),
         events: None,
-        event_rate: TokenBucket::new(app.settings.client_events_per_second, pusher.driver.now_ms()),
+        event_rate: TokenBucket::new(
+            app.settings.client_events_per_second,
+            pusher.driver.now_ms(),
+        ),
         app,
     };
     driver::serve(&pusher.driver, &mut socket, &mut client, arrival).await;
@@ -91,8 +102,15 @@ pub(super) async fn serve(pusher: Arc<Pusher>, upgraded: OnUpgrade, app: Arc<App
 
 /// Limits whose frames hold the largest client event of an app. JSON escapes a byte as up to six.
 fn limits_of(app: &App, limits: &ClientLimits) -> ClientLimits {
-    let event = if app.settings.client_events { 6 * app.settings.event_bytes_max as usize + ENVELOPE_BYTES } else { 0 };
-    ClientLimits { frame_bytes_max: limits.frame_bytes_max.max(event), ..limits.clone() }
+    let event = if app.settings.client_events {
+        6 * app.settings.event_bytes_max as usize + ENVELOPE_BYTES
+    } else {
+        0
+    };
+    ClientLimits {
+        frame_bytes_max: limits.frame_bytes_max.max(event),
+        ..limits.clone()
+    }
 }
 
 /// Silence after which a client should send a ping, in seconds.
@@ -107,7 +125,10 @@ async fn send(connection: &mut Connection<'_>, frame: &str) -> Step {
 }
 
 fn connection_id(handle: &Handle) -> ConnectionId {
-    ConnectionId { epoch: handle.grant().expect("the client is registered").epoch, serial: handle.serial() }
+    ConnectionId {
+        epoch: handle.grant().expect("the client is registered").epoch,
+        serial: handle.serial(),
+    }
 }
 
 impl Protocol<Socket> for Client<'_> {
@@ -116,23 +137,50 @@ impl Protocol<Socket> for Client<'_> {
 
     /// After a reconnect a client sends one frame for each channel.
     fn frame_burst(limits: &ClientLimits) -> u32 {
-        limits.messages_burst.saturating_add(u32::try_from(limits.subscriptions_max).unwrap_or(u32::MAX))
+        limits
+            .messages_burst
+            .saturating_add(u32::try_from(limits.subscriptions_max).unwrap_or(u32::MAX))
     }
 
-    async fn admit(&mut self, newcomer: &mut Newcomer<'_, Socket>, (): ()) -> Step<(Handle, Vec<Arc<str>>)> {
+    async fn admit(
+        &mut self,
+        newcomer: &mut Newcomer<'_, Socket>,
+        (): (),
+    ) -> Step<(Handle, Vec<Arc<str>>)> {
         let (limits, remote) = (self.pusher.driver.limits(), newcomer.remote.take());
         let user = scope::scoped(&self.app.id, &format!("{ANONYMOUS}{}", random::nonce()));
-        let who = ClientInfo { user, device: Arc::default(), remote, meta: None, connected_at_ms: clock::wall_ms() };
-        let liveness = Liveness::expected(Duration::from_secs(activity_timeout_s(limits) + 1), limits.pong_timeout);
-        let handle = self.pusher.driver.handle_of(who, None).speaking(ClientKind::Pusher, liveness);
+        let who = ClientInfo {
+            user,
+            device: Arc::default(),
+            remote,
+            meta: None,
+            connected_at_ms: clock::wall_ms(),
+        };
+        let liveness = Liveness::expected(
+            Duration::from_secs(activity_timeout_s(limits) + 1),
+            limits.pong_timeout,
+        );
+        let handle = self
+            .pusher
+            .driver
+            .handle_of(who, None)
+            .speaking(ClientKind::Pusher, liveness);
         Ok((handle.with_policy(POLICY), Vec::new()))
     }
 
-    async fn announce(&mut self, handle: &Arc<Handle>, _: GrantNotice, frames: &mut Frames) -> Step {
+    async fn announce(
+        &mut self,
+        handle: &Arc<Handle>,
+        _: GrantNotice,
+        frames: &mut Frames,
+    ) -> Step {
         if self.socket_id.is_empty() {
             self.refresh_app()?;
             self.socket_id = socket_id(connection_id(handle));
-            frames.text(&frames::established(&self.socket_id, activity_timeout_s(self.pusher.driver.limits())));
+            frames.text(&frames::established(
+                &self.socket_id,
+                activity_timeout_s(self.pusher.driver.limits()),
+            ));
         }
         Ok(())
     }
@@ -142,7 +190,10 @@ impl Protocol<Socket> for Client<'_> {
     }
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
-        burst.replies.drain(..).for_each(|reply| self.add_notice(reply, frames));
+        burst
+            .replies
+            .drain(..)
+            .for_each(|reply| self.add_notice(reply, frames));
         frames.append(burst.frames.take());
         if burst.pings.control {
             frames.ping();
@@ -173,20 +224,33 @@ impl Protocol<Socket> for Client<'_> {
         })
     }
 
-    fn poll_work(&mut self, _: &Arc<Handle>, context: &mut Context<'_>) -> Poll<Step<Confirmation>> {
+    fn poll_work(
+        &mut self,
+        _: &Arc<Handle>,
+        context: &mut Context<'_>,
+    ) -> Poll<Step<Confirmation>> {
         self.work.poll(context)
     }
 
-    async fn complete(&mut self, connection: &mut Connection<'_>, confirmation: Step<Confirmation>) -> Step {
+    async fn complete(
+        &mut self,
+        connection: &mut Connection<'_>,
+        confirmation: Step<Confirmation>,
+    ) -> Step {
         self.confirm(connection, confirmation?).await
     }
 
     async fn leave(&mut self, handle: &Handle, end: &DisconnectCause) {
         // Others get the last events of a member before they learn that it has left.
         if let Some(events) = &self.events {
-            let _ = Deadline::after(self.pusher.driver.limits().commit_wait).limit(events.flush()).await;
+            let _ = Deadline::after(self.pusher.driver.limits().commit_wait)
+                .limit(events.flush())
+                .await;
         }
-        self.leave_channels(handle, self.close_for(end).is_some_and(Close::expects_return));
+        self.leave_channels(
+            handle,
+            self.close_for(end).is_some_and(Close::expects_return),
+        );
     }
 
     fn farewell(&self, end: &DisconnectCause) -> Option<Frames> {
@@ -196,7 +260,13 @@ impl Protocol<Socket> for Client<'_> {
 
 impl Client<'_> {
     fn refresh_app(&mut self) -> Step {
-        let app = self.pusher.backend.apps().get(&self.app.id).filter(|app| app.settings.enabled).cloned();
+        let app = self
+            .pusher
+            .backend
+            .apps()
+            .get(&self.app.id)
+            .filter(|app| app.settings.enabled)
+            .cloned();
         self.app = app.ok_or_else(|| DisconnectCause::Closed(CloseCode::Unauthorized.into()))?;
         Ok(())
     }

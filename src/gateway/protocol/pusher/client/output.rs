@@ -16,17 +16,21 @@ use crate::transport::frames::Frames;
 impl Client<'_> {
     /// Adds a push to the frames, or to those of its pending subscription. `None` if the client
     /// does not get it.
-    pub(super) fn add_event(&mut self, of: &Handle, push: OutgoingPush<'_>, out: &mut Frames) -> Option<()> {
+    pub(super) fn add_event(
+        &mut self,
+        of: &Handle,
+        push: OutgoingPush<'_>,
+        out: &mut Frames,
+    ) -> Option<()> {
         let publication = push.publication?;
         let own;
         let message = &publication.message;
         let event = if of.is_alias() {
             // The libraries ignore channels to which a service has subscribed their user, and
             // events to a user who has not signed in.
-            let user = self
-                .user
-                .as_ref()
-                .filter(|user| *user.id == *scope::bare(&of.client.user) && !push.tail.is_shared())?;
+            let user = self.user.as_ref().filter(|user| {
+                *user.id == *scope::bare(&of.client.user) && !push.tail.is_shared()
+            })?;
             own = frames::event(message, Some(&user.id))?;
             &own
         } else {
@@ -52,7 +56,11 @@ impl Client<'_> {
             Reply::Notice(Notice::Users(users)) => out.text(&frames::watchlist(&users)),
             Reply::Notice(Notice::Channel(notice)) => {
                 self.channels.change(&notice.channel, |channel| {
-                    let out = if let Phase::Pending { frames, .. } = &mut channel.phase { frames } else { out };
+                    let out = if let Phase::Pending { frames, .. } = &mut channel.phase {
+                        frames
+                    } else {
+                        out
+                    };
                     notice.frames.iter().for_each(|frame| out.text(frame));
                 });
             }
@@ -64,8 +72,16 @@ impl Client<'_> {
 
     /// Ends a client whose pending subscriptions hold more than an outbox may.
     pub(super) fn check_waiting_bytes(&self) -> Step {
-        let (waiting, common) = (self.channels.waiting_bytes(), &self.pusher.driver.peers.common);
-        let is_full = waiting > 0 && waiting > common.outbox_bytes_max(&scope::scoped(&self.app.id, ""), waiting);
-        if is_full { Err(DisconnectCause::Closed(CloseCode::Overloaded.into())) } else { Ok(()) }
+        let (waiting, common) = (
+            self.channels.waiting_bytes(),
+            &self.pusher.driver.peers.common,
+        );
+        let is_full = waiting > 0
+            && waiting > common.outbox_bytes_max(&scope::scoped(&self.app.id, ""), waiting);
+        if is_full {
+            Err(DisconnectCause::Closed(CloseCode::Overloaded.into()))
+        } else {
+            Ok(())
+        }
     }
 }

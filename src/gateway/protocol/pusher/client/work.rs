@@ -29,8 +29,13 @@ impl<'a> Work<'a> {
     }
 
     /// Advances all subscriptions. Ready with the next one.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<Confirmation, DisconnectCause>> {
-        let Some(subscriptions) = &mut self.0 else { return Poll::Pending };
+    pub(super) fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Confirmation, DisconnectCause>> {
+        let Some(subscriptions) = &mut self.0 else {
+            return Poll::Pending;
+        };
         match subscriptions.poll_next_unpin(cx) {
             Poll::Ready(Some(confirmation)) => return Poll::Ready(confirmation),
             Poll::Ready(None) => self.0 = None,

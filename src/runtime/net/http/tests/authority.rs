@@ -24,7 +24,11 @@ impl Authority {
     }
 
     /// TLS acceptor with a certificate for `name`.
-    pub(crate) fn acceptor(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> TlsAcceptor {
+    pub(crate) fn acceptor(
+        &self,
+        name: &str,
+        change: impl FnOnce(&mut CertificateParams),
+    ) -> TlsAcceptor {
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         change(&mut params);
         let key = KeyPair::generate().unwrap();
@@ -43,7 +47,12 @@ pub(crate) fn acceptor(
     #[expect(deprecated, reason = "as in the client")]
     let mut provider = rustls::crypto::ring::default_provider();
     provider.kx_groups = group.map_or(provider.kx_groups, |group| vec![group]);
-    let config = ServerConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions().unwrap();
-    let config = config.with_no_client_auth().with_single_cert(vec![certificate.into()], key).unwrap();
+    let config = ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_safe_default_protocol_versions()
+        .unwrap();
+    let config = config
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate.into()], key)
+        .unwrap();
     TlsAcceptor::from(Arc::new(config))
 }

@@ -20,7 +20,14 @@ async fn counting() -> (Server, Arc<AtomicUsize>) {
         counted.fetch_add(1, Ordering::Relaxed);
         [(CONNECTION, "close")]
     };
-    (Server::start(Router::new().route("/", get(answer)), ServeLimits::default()).await, count)
+    (
+        Server::start(
+            Router::new().route("/", get(answer)),
+            ServeLimits::default(),
+        )
+        .await,
+        count,
+    )
 }
 
 fn allowing(address: &str) -> Destinations {
@@ -29,7 +36,10 @@ fn allowing(address: &str) -> Destinations {
 
 async fn refused(client: &Client, url: &str) -> String {
     let refused = get_from(client, url, patience()).await.unwrap_err();
-    assert!(matches!(refused, ClientError::Forbidden { .. }) && refused.not_sent(), "{refused}");
+    assert!(
+        matches!(refused, ClientError::Forbidden { .. }) && refused.not_sent(),
+        "{refused}"
+    );
     refused.to_string()
 }
 
@@ -38,13 +48,28 @@ async fn a_request_goes_only_to_allowed_addresses() {
     let (server, count) = counting().await;
     let url = server.url("/");
     for rule in [Destinations::default(), allowing("127.0.0.0/8")] {
-        assert_eq!(get_from(&Client::to_callers(Arc::new(rule)), &url, patience()).await.unwrap().status, 200);
+        assert_eq!(
+            get_from(&Client::to_callers(Arc::new(rule)), &url, patience())
+                .await
+                .unwrap()
+                .status,
+            200
+        );
     }
     let elsewhere = Arc::new(allowing("127.0.0.2"));
     let why = refused(&Client::to_callers(Arc::clone(&elsewhere)), &url).await;
-    assert_eq!(why, format!("{} is refused: 127.0.0.1 is not among --callback-allow", server.address));
+    assert_eq!(
+        why,
+        format!(
+            "{} is refused: 127.0.0.1 is not among --callback-allow",
+            server.address
+        )
+    );
 
-    let encrypting = Client::encrypting(Arc::new(Tls::trusting(authorities())), Dialer::Limited(elsewhere));
+    let encrypting = Client::encrypting(
+        Arc::new(Tls::trusting(authorities())),
+        Dialer::Limited(elsewhere),
+    );
     refused(&encrypting, &url.replace("http:", "https:")).await;
     assert_eq!(count.load(Ordering::Relaxed), 2);
 }
@@ -61,15 +86,26 @@ async fn a_name_is_checked_again_at_every_connection() {
     let port = server.address.rsplit_once(':').unwrap().1;
     let at = |ip: &str| -> SocketAddr { format!("{ip}:{port}").parse().unwrap() };
     // Addresses of the name, the last one first.
-    let answers = Mutex::new(vec![vec![at("127.0.0.2")], vec![at("127.0.0.2"), at("127.0.0.1")]]);
+    let answers = Mutex::new(vec![
+        vec![at("127.0.0.2")],
+        vec![at("127.0.0.2"), at("127.0.0.1")],
+    ]);
     let resolve: ResolveFn = Arc::new(move |name| {
         assert!(name.starts_with("hooks.example.com:"), "{name}");
-        Box::pin(ready(Ok(answers.lock().unwrap().pop().expect("two connections are made"))))
+        Box::pin(ready(Ok(answers
+            .lock()
+            .unwrap()
+            .pop()
+            .expect("two connections are made"))))
     });
     let allowed = ["127.0.0.1".parse().unwrap()];
     let client = Client::to_callers(Arc::new(Destinations::new(allowed.into(), None, resolve)));
     let url = format!("http://hooks.example.com:{port}/");
-    assert_eq!(get_from(&client, &url, patience()).await.unwrap().status, 200, "one of its addresses is allowed");
+    assert_eq!(
+        get_from(&client, &url, patience()).await.unwrap().status,
+        200,
+        "one of its addresses is allowed"
+    );
     let why = refused(&client, &url).await;
     assert!(why.contains("127.0.0.2 is not among"), "{why}");
     assert_eq!(count.load(Ordering::Relaxed), 1);
@@ -78,14 +114,30 @@ async fn a_name_is_checked_again_at_every_connection() {
 #[tokio::test]
 async fn the_cluster_itself_gets_no_request_even_if_its_network_is_allowed() {
     let ((here, count), (there, other)) = (counting().await, counting().await);
-    let (bound, listed) = (vec![here.address.parse().unwrap()], vec![there.address.clone()]);
-    let rule = allowing("127.0.0.1").except_cluster(bound, Arc::new(move || Box::pin(ready(listed.clone()))));
+    let (bound, listed) = (
+        vec![here.address.parse().unwrap()],
+        vec![there.address.clone()],
+    );
+    let rule = allowing("127.0.0.1")
+        .except_cluster(bound, Arc::new(move || Box::pin(ready(listed.clone()))));
     let client = Client::to_callers(Arc::new(rule));
     for server in [&here, &there] {
         let why = refused(&client, &server.url("/")).await;
-        assert!(why.contains(&format!("the cluster itself listens on {}", server.address)), "{why}");
+        assert!(
+            why.contains(&format!("the cluster itself listens on {}", server.address)),
+            "{why}"
+        );
     }
-    assert_eq!(count.load(Ordering::Relaxed) + other.load(Ordering::Relaxed), 0);
+    assert_eq!(
+        count.load(Ordering::Relaxed) + other.load(Ordering::Relaxed),
+        0
+    );
     let (receiver, _) = counting().await;
-    assert_eq!(get_from(&client, &receiver.url("/"), patience()).await.unwrap().status, 200);
+    assert_eq!(
+        get_from(&client, &receiver.url("/"), patience())
+            .await
+            .unwrap()
+            .status,
+        200
+    );
 }

@@ -12,9 +12,20 @@ const MOMENT: Duration = Duration::from_millis(300);
 
 /// Drains the gateway as a process does that shuts down, while another gateway is available.
 fn end(bench: &Bench) -> JoinSet<bool> {
-    bench.driver.replica().load_gateway(1, "gw-2", "ws://gw-2/ws");
-    let (driver, deadline) = (Arc::clone(&bench.driver), Deadline::after(Duration::from_secs(600)));
-    let plan = DrainPlan { rate_per_s: 0, deadline_ms: 600_000, jitter_ms: 0, redirect_to: Vec::new() };
+    bench
+        .driver
+        .replica()
+        .load_gateway(1, "gw-2", "ws://gw-2/ws");
+    let (driver, deadline) = (
+        Arc::clone(&bench.driver),
+        Deadline::after(Duration::from_secs(600)),
+    );
+    let plan = DrainPlan {
+        rate_per_s: 0,
+        deadline_ms: 600_000,
+        jitter_ms: 0,
+        redirect_to: Vec::new(),
+    };
     let mut ending = JoinSet::new();
     ending.spawn(async move { drain::send_away_for_good(&driver, &plan, deadline).await });
     ending
@@ -28,16 +39,27 @@ async fn a_gateway_that_ends_waits_until_its_last_client_has_resumed_elsewhere()
     let mut ending = end(&bench);
     known.client.expect("goodbye").await;
     bench.say(&known, "a").await;
-    assert!(bench.asks_for(&known).await, "its new gateway looks whether it can resume");
-    bench.world.register_elsewhere(elsewhere, 1, "alice", Policy::multi(16));
+    assert!(
+        bench.asks_for(&known).await,
+        "its new gateway looks whether it can resume"
+    );
+    bench
+        .world
+        .register_elsewhere(elsewhere, 1, "alice", Policy::multi(16));
     known.heard().await;
     assert_eq!(known.client.frame().await.unwrap().0, CLOSE);
     known.client.send(CLOSE, &4200_u16.to_be_bytes()).await;
     bench.driver.entrance.connection_limit.all_left().await;
-    assert!(timeout(MOMENT, ending.join_next()).await.is_err(), "its replay buffer was not fetched yet");
+    assert!(
+        timeout(MOMENT, ending.join_next()).await.is_err(),
+        "its replay buffer was not fetched yet"
+    );
     let missed = bench.hand_over(&known, "gw-2", 1, 0).await;
     assert_eq!((missed.complete, missed.tails.len()), (true, 1));
-    assert!(ending.join_next().await.unwrap().unwrap(), "nobody is left to wait for");
+    assert!(
+        ending.join_next().await.unwrap().unwrap(),
+        "nobody is left to wait for"
+    );
 }
 
 #[tokio::test]
@@ -49,16 +71,27 @@ async fn a_gateway_that_ends_does_not_wait_for_a_client_that_begins_anew_elsewhe
     known.client.expect("goodbye").await;
     drop(known);
     bench.held(0).await;
-    assert!(timeout(MOMENT, ending.join_next()).await.is_err(), "it may come back");
-    bench.world.register_elsewhere(elsewhere, 1, "alice", Policy::multi(16));
+    assert!(
+        timeout(MOMENT, ending.join_next()).await.is_err(),
+        "it may come back"
+    );
+    bench
+        .world
+        .register_elsewhere(elsewhere, 1, "alice", Policy::multi(16));
     let ended = timeout(patience(), ending.join_next()).await;
-    assert!(ended.expect("it does not wait for the end of the resume window").unwrap().unwrap());
+    assert!(
+        ended
+            .expect("it does not wait for the end of the resume window")
+            .unwrap()
+            .unwrap()
+    );
 }
 
 #[tokio::test]
 async fn a_gateway_that_ends_does_not_wait_when_its_clients_have_nowhere_to_go() {
     for loses_directory in [false, true] {
-        let bench = Bench::start(|settings| settings.clients.drain_grace = Duration::from_secs(600)).await;
+        let bench =
+            Bench::start(|settings| settings.clients.drain_grace = Duration::from_secs(600)).await;
         let (mut known, _) = bench.come("device=web").await;
         let mut ending = end(&bench);
         known.client.expect("goodbye").await;
@@ -66,9 +99,18 @@ async fn a_gateway_that_ends_does_not_wait_when_its_clients_have_nowhere_to_go()
             true => bench.driver.peers.lease.lose(),
             false => bench.driver.replica().load_nothing(),
         }
-        assert_eq!(known.client.frame().await.unwrap().0, CLOSE, "loses its directory: {loses_directory}");
+        assert_eq!(
+            known.client.frame().await.unwrap().0,
+            CLOSE,
+            "loses its directory: {loses_directory}"
+        );
         drop(known);
         let ended = timeout(patience(), ending.join_next()).await;
-        assert!(ended.expect("it does not wait for the end of the resume window").unwrap().unwrap());
+        assert!(
+            ended
+                .expect("it does not wait for the end of the resume window")
+                .unwrap()
+                .unwrap()
+        );
     }
 }

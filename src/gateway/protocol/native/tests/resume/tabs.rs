@@ -26,7 +26,10 @@ async fn a_copy_of_a_client_that_is_there_gets_a_connection_of_its_own() {
     let token = first.token;
     drop(first.client);
     bench.held(1).await;
-    assert_eq!(bench.come(&format!("resume={token}&seq=2")).await.1["resumed"], true);
+    assert_eq!(
+        bench.come(&format!("resume={token}&seq=2")).await.1["resumed"],
+        true
+    );
 }
 
 #[tokio::test]
@@ -41,7 +44,8 @@ async fn a_client_that_closes_its_socket_with_any_code_soon_leaves_its_topics() 
                 tokio::task::yield_now().await;
             }
         });
-        left.await.expect("much earlier than the end of the resume window");
+        left.await
+            .expect("much earlier than the end of the resume window");
         let (_, welcome) = bench.come(&format!("resume={}", known.token)).await;
         assert_eq!(welcome["resumed"], false, "it has to subscribe anew");
         bench.held(0).await;
@@ -52,7 +56,10 @@ async fn a_client_that_closes_its_socket_with_any_code_soon_leaves_its_topics() 
 async fn a_client_that_resumes_sees_the_presence_of_its_topics_again() {
     let bench = Bench::with_itself(|_| {}).await;
     let (mut known, _) = bench.come("topics=quiet").await;
-    known.client.say(r#"{"type":"subscribe","id":1,"topics":["room"],"presence":true}"#).await;
+    known
+        .client
+        .say(r#"{"type":"subscribe","id":1,"topics":["room"],"presence":true}"#)
+        .await;
     known.client.expect("ok").await;
     known.client.expect("presence").await;
     drop(known.client);
@@ -60,5 +67,13 @@ async fn a_client_that_resumes_sees_the_presence_of_its_topics_again() {
     let (mut known, welcome) = bench.come(&format!("resume={}", known.token)).await;
     assert_eq!(welcome["resumed"], true);
     assert_eq!(known.client.expect("presence").await["topic"], "room");
-    assert_eq!(bench.driver.table().subscriptions().of_connection(known.serial).len(), 2);
+    assert_eq!(
+        bench
+            .driver
+            .table()
+            .subscriptions()
+            .of_connection(known.serial)
+            .len(),
+        2
+    );
 }
