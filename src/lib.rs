@@ -6,7 +6,7 @@
 pub mod cli;
 pub mod command_line;
 pub mod config;
-#[cfg(any(test, feature = "fuzzing"))]
+#[cfg(any(feature = "fuzzing", all(test, feature = "testing")))]
 #[doc(hidden)]
 pub mod fuzz;
 mod installation;

@@ -14,7 +14,7 @@ mod dev;
 mod directory;
 mod environment;
 mod file;
-#[cfg(any(test, feature = "fuzzing"))]
+#[cfg(any(feature = "fuzzing", all(test, feature = "testing")))]
 pub(crate) mod fuzz;
 mod gateway;
 mod goim;

@@ -101,6 +101,7 @@ impl WaitLog {
 }
 
 #[cfg(test)]
+#[cfg(feature = "testing")]
 mod tests {
     use std::cell::RefCell;
 

@@ -82,8 +82,9 @@ async fn a_released_cluster_that_has_gone_blind_is_upgraded_while_its_clients_st
     let mut alice = cluster.connect("gw-1", "alice").await;
     assert_pushed(&cluster, "gw-2", "alice", &mut alice).await;
     grow_old(&cluster).await;
-    // Each new watch of that release may echo a stamp before it fails, and one that began after
-    // the last election may last until the next.
+    // A watch of that release fails at the frame with the leader, and may echo a stamp before.
+    // Its node may also send no such frame until the next election: it wakes when openraft
+    // publishes the leader in one channel, and reads it from another that is written later.
     let status = async || {
         cluster
             .http

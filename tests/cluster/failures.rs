@@ -4,156 +4,14 @@
 use std::time::Duration;
 
 use axum::http::Method;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, LEASE, Load, Socket, eventually, scaled, within};
+use crate::harness::{Cluster, LEASE, Load, eventually, scaled};
 
 /// Maximum time from the silence of a gateway until its connections disappear: the lease and 0.5 s,
 /// plus 3.5 s of tolerance.
 const CLEAN_UP: Duration = Duration::from_millis(3000 + 500 + 3500);
-
-/// Maximum time until the end of a process is noticed. The lease is much longer here, one minute.
-const NOTICED: Duration = Duration::from_secs(10);
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_leader_is_killed_under_load_and_nothing_acknowledged_is_lost() {
-    let mut cluster = Cluster::start(3, 0).await;
-    cluster.start_steady_gateways(1).await;
-    let mut client = cluster.connect("gw-1", "stays").await;
-    let nodes: Vec<String> = cluster.nodes.values().map(|node| node.api()).collect();
-    let load = Load::start(&nodes, 4);
-    for _ in 0..2 {
-        load.more(200).await;
-        let leader = cluster.leader().await;
-        cluster.nodes.get_mut(&leader).unwrap().kill();
-        load.more(200).await;
-        cluster.nodes.get_mut(&leader).unwrap().restart().await;
-        cluster.wait_ready().await;
-    }
-    let users = load.finish().await;
-    cluster.assert_all_online(&users).await;
-
-    // Neither failover fenced the gateway, and its client noticed nothing.
-    let user = cluster.user(&cluster.gateway("gw-1").api(), "stays").await;
-    assert_eq!(user["connections"][0]["id"], client.id);
-    cluster
-        .http
-        .post(
-            &nodes[0],
-            "/v1/users/stays/push",
-            json!({ "data": "still here" }),
-        )
-        .await;
-    assert_eq!(client.expect_push().await, "still here");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_are_killed_and_come_back_with_everything_acknowledged() {
-    all_nodes_are_killed("raft-log").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_are_killed_and_come_back_with_everything_acknowledged_with_sled() {
-    all_nodes_are_killed("sled").await;
-}
-
-async fn all_nodes_are_killed(engine: &str) {
-    let mut cluster = Cluster::start_with(3, 1, &["--log-engine", engine]).await;
-    let mut client = cluster.connect("gw-1", "stays").await;
-    let nodes: Vec<String> = cluster.nodes.values().map(|node| node.api()).collect();
-    let load = Load::start(&nodes, 4);
-    load.more(400).await;
-    cluster.nodes.values_mut().for_each(|node| node.kill());
-    for node in cluster.nodes.values_mut() {
-        node.restart().await;
-    }
-    cluster.wait_ready().await;
-    load.more(100).await;
-    cluster.assert_all_online(&load.finish().await).await;
-
-    // The client kept its socket, even if the gateway lost its lease, and can be reached again.
-    let api = cluster.gateway("gw-1").api();
-    eventually("the client is registered", async || {
-        let answer = cluster
-            .http
-            .post(
-                &api,
-                "/v1/users/stays/push",
-                json!({ "data": "still here" }),
-            )
-            .await;
-        (answer.status == 200 && answer.body["outcome"] == "delivered").then_some(())
-    })
-    .await;
-    loop {
-        match client.next().await.expect("the socket stays open")["type"].as_str() {
-            Some("push") => break,
-            other => assert_eq!(other, Some("rebound")),
-        }
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_killed_gateway_takes_its_entries_with_it_and_no_others() {
-    let mut cluster = Cluster::start(3, 0).await;
-    for gateway in ["gw-1", "gw-2"] {
-        cluster
-            .start_gateway_with(gateway, &["--lease", "60s"])
-            .await;
-    }
-    cluster.wait_ready().await;
-    let mut lost = Vec::new();
-    for n in 0..20 {
-        lost.push(cluster.connect("gw-1", &format!("lost-{n}")).await);
-    }
-    let mut kept = cluster.connect("gw-2", "kept").await;
-    let api = cluster.gateway("gw-2").api();
-    cluster.gateways.get_mut("gw-1").unwrap().kill();
-
-    // Until the session's end is in the log, the user's state is unknown, and the answer is never
-    // `offline`.
-    let answer = cluster
-        .http
-        .post(&api, "/v1/users/lost-0/push", json!({ "data": 1 }))
-        .await;
-    if answer.status == 200 {
-        assert_eq!(
-            answer.body["results"][0]["status"], "unreachable",
-            "{}",
-            answer.body
-        );
-    } else {
-        assert_eq!(
-            (answer.status, &answer.body["error"]["code"]),
-            (404, &json!("offline")),
-            "{}",
-            answer.body
-        );
-    }
-
-    for api in cluster.apis() {
-        within(NOTICED, "the entries are gone", async || {
-            (cluster.user(&api, "lost-0").await["online"] == false).then_some(())
-        })
-        .await;
-        let stats = cluster.http.get(&api, "/v1/stats").await.body;
-        assert_eq!(
-            stats["connections"], 1,
-            "all of them went together: {stats}"
-        );
-    }
-    cluster
-        .http
-        .post(&api, "/v1/users/kept/push", json!({ "data": 1 }))
-        .await;
-    assert_eq!(kept.expect_push().await, 1);
-
-    // The gateway returns with the same name, and accepts clients.
-    cluster.gateways.get_mut("gw-1").unwrap().restart().await;
-    cluster.wait_ready().await;
-    cluster.connect("gw-1", "lost-0").await;
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_is_restarted_at_once_replaces_its_former_self() {
@@ -172,141 +30,6 @@ async fn a_gateway_that_is_restarted_at_once_replaces_its_former_self() {
         "{:?}",
         restarted.elapsed()
     );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_gateway_loses_its_entries_and_registers_its_clients_again_when_it_thaws() {
-    let cluster = Cluster::start(3, 2).await;
-    let mut clients = Vec::new();
-    for n in 0..20 {
-        clients.push(cluster.connect("gw-1", &format!("cold-{n}")).await);
-    }
-    let before = cluster.gateway("gw-1").api();
-    let node = cluster.node(1).api();
-    cluster.gateway("gw-1").freeze();
-    within(CLEAN_UP, "the entries are gone", async || {
-        (cluster.user(&node, "cold-0").await["online"] == false).then_some(())
-    })
-    .await;
-    cluster.gateway("gw-1").thaw();
-
-    for client in &mut clients {
-        let rebound = client.frame("rebound").await;
-        let id = rebound["connection"].as_str().unwrap();
-        assert_ne!(id, client.id);
-        assert_eq!(
-            id,
-            format!("c-{}-{}", rebound["epoch"], id.rsplit('-').next().unwrap())
-        );
-        client.id = id.to_owned();
-    }
-    let user = cluster.user(&node, "cold-0").await;
-    assert_eq!(
-        user["connections"][0]["id"], clients[0].id,
-        "it is registered under the new session"
-    );
-    assert_eq!(
-        cluster.http.get(&before, "/v1/stats").await.body["connections"],
-        20
-    );
-    let answer = cluster
-        .http
-        .post(&node, "/v1/users/cold-19/push", json!({ "data": "warm" }))
-        .await;
-    assert_eq!(answer.body["outcome"], "delivered", "{}", answer.body);
-    assert_eq!(clients[19].expect_push().await, "warm");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_quorum_what_is_known_is_told_and_what_is_not_is_never_called_offline() {
-    let mut cluster = Cluster::start(3, 2).await;
-    let mut client = cluster.connect("gw-1", "here").await;
-    let api = cluster.gateway("gw-2").api();
-    cluster.user(&api, "here").await;
-    let lost: Vec<u64> = cluster.nodes.keys().copied().take(2).collect();
-    for id in &lost {
-        cluster.nodes.get_mut(id).unwrap().kill();
-    }
-
-    // Cached reads and pushes to known connections still work. Cached answers state their age.
-    let cached = cluster
-        .http
-        .get(&api, "/v1/users/here?consistency=cached")
-        .await;
-    assert_eq!((cached.status, &cached.body["online"]), (200, &json!(true)));
-    let age: u64 = cached.headers["x-staleness-ms"]
-        .to_str()
-        .unwrap()
-        .parse()
-        .unwrap();
-    assert!(age < 60_000);
-    let answer = cluster
-        .http
-        .post(&api, "/v1/users/here/push", json!({ "data": "known" }))
-        .await;
-    assert_eq!(answer.body["outcome"], "delivered", "{}", answer.body);
-    assert_eq!(client.expect_push().await, "known");
-
-    // Requests that need a quorum are refused with the reason.
-    let read = cluster.http.get(&api, "/v1/users/here").await;
-    assert_eq!(
-        (read.status, &read.body["error"]["code"]),
-        (503, &json!("unavailable"))
-    );
-    let push = cluster
-        .http
-        .post(&api, "/v1/users/nobody/push", json!({ "data": 1 }))
-        .await;
-    assert_eq!(
-        (push.status, &push.body["error"]["code"]),
-        (503, &json!("unavailable")),
-        "{}",
-        push.body
-    );
-    let stale = eventually("the bound is exceeded", async || {
-        let answer = cluster
-            .http
-            .get(&api, "/v1/users/here?consistency=cached&max_stale_ms=1000")
-            .await;
-        (answer.status == 503).then_some(answer)
-    })
-    .await;
-    assert_eq!(stale.body["error"]["code"], "unavailable");
-    eventually("new clients are refused before the upgrade", async || {
-        match Socket::try_open(cluster.gateway("gw-2"), "/ws?user=new").await {
-            Err(tokio_tungstenite::tungstenite::Error::Http(answer)) => {
-                assert_eq!(answer.status(), 503);
-                answer.headers().contains_key("retry-after").then_some(())
-            }
-            // The gateway had not noticed the problem yet, and closes the client when it does.
-            Ok(mut early) => {
-                early.expect_close(4100).await;
-                None
-            }
-            Err(_) => None,
-        }
-    })
-    .await;
-
-    // After the return of the nodes, all sockets are still open.
-    for id in lost {
-        cluster.nodes.get_mut(&id).unwrap().restart().await;
-    }
-    cluster.wait_ready().await;
-    eventually("the client is reached again", async || {
-        let answer = cluster
-            .http
-            .post(&api, "/v1/users/here/push", json!({ "data": "back" }))
-            .await;
-        (answer.status == 200 && answer.body["outcome"] == "delivered").then_some(())
-    })
-    .await;
-    loop {
-        let frame = client.next().await.expect("the socket stays open");
-        if frame["type"] == "push" {
-            break assert_eq!(frame["data"], "back");
-        }
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -408,45 +131,6 @@ async fn two_processes_under_one_gateway_id_do_not_fight() {
     let gateway = cluster.gateways.get_mut("gw-1").unwrap();
     assert_eq!(gateway.ended().await, 1);
     assert!(gateway.log().contains("gw-1"), "{}", gateway.log());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_leader_is_replaced_and_its_gateways_notice_nothing() {
-    let cluster = Cluster::start(3, 1).await;
-    let mut client = cluster.connect("gw-1", "calm").await;
-    let frozen = cluster.leader().await;
-    let others: Vec<String> = cluster
-        .nodes
-        .iter()
-        .filter(|(id, _)| **id != frozen)
-        .map(|(_, node)| node.api())
-        .collect();
-    let load = Load::start(&others, 2);
-    load.more(100).await;
-    cluster.node(frozen).freeze();
-    load.more(200).await;
-    // Longer than every lease that the frozen leader knew.
-    let froze = Instant::now();
-    eventually("a lease and more goes by", async || {
-        (froze.elapsed() > scaled(LEASE * 4 / 3)).then_some(())
-    })
-    .await;
-    cluster.node(frozen).thaw();
-    load.more(100).await;
-    cluster.wait_ready().await;
-    cluster.assert_all_online(&load.finish().await).await;
-
-    let user = cluster.user(&cluster.node(frozen).api(), "calm").await;
-    assert_eq!(
-        user["connections"][0]["id"], client.id,
-        "its session lived through it"
-    );
-    let pushed = cluster
-        .http
-        .post(&others[0], "/v1/users/calm/push", json!({ "data": 1 }))
-        .await;
-    assert_eq!(pushed.body["outcome"], "delivered", "{}", pushed.body);
-    assert_eq!(client.expect_push().await, 1);
 }
 
 /// Restarts all nodes in turn, as an upgrade does, while services register users and a client stays
@@ -636,4 +320,28 @@ async fn a_frozen_gateway_holds_up_no_push_to_the_others() {
         assert_eq!(awake.expect_push().await, n);
     }
     cluster.gateway("gw-1").thaw();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_left_alone_reports_no_leases() {
+    let mut cluster = Cluster::start(3, 1).await;
+    let leader = cluster.leader().await;
+    let (api, http) = (cluster.node(leader).api(), cluster.http.clone());
+    let lease = async || {
+        let listed = http.get(&api, "/v1/gateways?consistency=cached").await.body;
+        listed["gateways"][0].get("lease_remaining_ms").cloned()
+    };
+    eventually("the leader reports the lease", async || {
+        lease().await?.as_u64()
+    })
+    .await;
+    cluster
+        .nodes
+        .iter_mut()
+        .filter(|(id, _)| **id != leader)
+        .for_each(|(_, node)| node.kill());
+    eventually("the lease is unknown", async || {
+        lease().await.filter(Value::is_null)
+    })
+    .await;
 }

@@ -88,5 +88,4 @@ mod upstream;
 mod waiting;
 mod webhook_losses;
 mod webhooks;
-mod without_majority;
 mod workers;

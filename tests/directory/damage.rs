@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use switchboard::directory::{
+use switchboard_directory::{
     Batch, Command, Directory, Entry, GatewayAddresses, Op, OpenSession, Register, SnapshotError,
 };
 

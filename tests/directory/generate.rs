@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use fastrand::Rng;
-use switchboard::directory::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
-use switchboard::directory::{
+use switchboard_directory::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
+use switchboard_directory::{
     ApiKey, AuditRecord, Ban, Batch, Command, DeadLetter, Disconnect, Drain, DrainPlan, Entry,
     Epoch, FeedPlace, GatewayAddresses, Handover, KeyHash, Op, OpenSession, Per, Policy, Reason,
     Register, Release, Revision, Revocation, Role, Secret, Webhook, Whom,

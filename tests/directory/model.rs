@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use switchboard::directory::limits::{
+use switchboard_directory::limits::{
     BATCHES_IN_FLIGHT_MAX, CODE_BANNED, TEXT_BYTES_MAX, is_name, is_user,
 };
-use switchboard::directory::{
+use switchboard_directory::{
     ApiKey, AuditRecord, Ban, Batch, BatchDone, BatchRefused, Command, Connection, ConnectionId,
     DeadLetter, Disconnect, Drain, DrainMark, DrainRefused, Entry, Epoch, Event, FeedPlace,
     Invalid, KeyHash, KeyRefused, Op, OpOutcome, OpRefused, OpenRefused, OpenSession, Outcome,

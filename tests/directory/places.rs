@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use switchboard::directory::limits::{TEXT_BYTES_MAX, is_optional_name};
-use switchboard::directory::{
+use switchboard_directory::limits::{TEXT_BYTES_MAX, is_optional_name};
+use switchboard_directory::{
     Connection, ConnectionId, Event, Handover, Invalid, OpOutcome, OpRefused, Owner, Per, Policy,
     Reason, Register, Release, Revision,
 };

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use switchboard::directory::{
+use switchboard_directory::{
     Applied, AuditRecord, Command, Connection, ConnectionId, Directory, Entry, Epoch, Event, Op,
     Stats,
 };

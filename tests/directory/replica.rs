@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use switchboard::directory::{
+use switchboard_directory::{
     Connection, ConnectionId, Directory, DrainMark, Epoch, Event, Session,
 };
 

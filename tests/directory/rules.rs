@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use fastrand::Rng;
-use switchboard::directory::{
+use switchboard_directory::{
     MessageRule, MessageRules, Retention, RuleCommand, RuleRefused, StoreChoice, Stream, StreamKind,
 };
 

@@ -13,8 +13,8 @@ use std::fmt::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-use switchboard::directory::limits::{BATCHES_IN_FLIGHT_MAX, NAME_BYTES_MAX, TEXT_BYTES_MAX};
-use switchboard::directory::{
+use switchboard_directory::limits::{BATCHES_IN_FLIGHT_MAX, NAME_BYTES_MAX, TEXT_BYTES_MAX};
+use switchboard_directory::{
     ApiKey, Applied, AuditRecord, Ban, Batch, BatchDone, Command, ConnectionId, DeadLetter,
     Directory, Disconnect, Drain, DrainPlan, Entry, Event, FeedPlace, GatewayAddresses, Handover,
     KeyHash, Op, OpOutcome, OpenSession, Outcome, Per, Policy, Reason, Register, Release,
@@ -23,7 +23,7 @@ use switchboard::directory::{
 
 #[test]
 fn stories() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/directory/stories");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/directory/stories");
     let rewrite = std::env::var_os("SWITCHBOARD_REWRITE").is_some();
     let mut count = 0;
     for file in std::fs::read_dir(folder).unwrap() {

@@ -186,6 +186,12 @@ fn calls_stay_in_their_homes() {
             if homes.iter().any(|home| source.path.starts_with(home)) {
                 continue;
             }
+            if !words
+                .iter()
+                .any(|word| source.code.contains(word.trim_start_matches("std::time::")))
+            {
+                continue;
+            }
             for (line, text) in source.lines() {
                 let looked_at = match code {
                     Where::All => true,

@@ -57,6 +57,7 @@ struct Server {
 }
 
 /// Measures connections, events and presence.
+#[expect(clippy::too_many_lines, reason = "its steps share their values")]
 pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let gateways = [

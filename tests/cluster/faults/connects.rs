@@ -1,7 +1,7 @@
 //! Preloaded library that records every attempt to connect to an IPv4 address.
 //!
-//! It is compiled like `shim.rs`. Each call of `connect` appends a line to the file
-//! `CONNECTS_FILE`: the id of the process, a space, and `ip:port`.
+//! Each call of `connect` appends a line to the file `CONNECTS_FILE`: the id of the process, a
+//! space, and `ip:port`.
 
 use std::ffi::{c_char, c_int, c_uint, c_void};
 use std::fs::{File, OpenOptions};

@@ -1,8 +1,8 @@
 //! Disks that fail on command. `faults/shim.rs` documents the rules.
 
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::sync::OnceLock;
+
+use super::preloaded;
 
 /// Control of the disk of one process.
 #[derive(Debug, Clone)]
@@ -25,7 +25,7 @@ impl Disk {
     pub fn environment(&self) -> Vec<(String, String)> {
         let text = |path: &Path| path.to_str().unwrap().to_owned();
         vec![
-            ("LD_PRELOAD".to_owned(), text(shim())),
+            ("LD_PRELOAD".to_owned(), preloaded("shim")),
             ("FAULTS_FILE".to_owned(), text(&self.rules)),
             ("FAULTS_BELOW".to_owned(), text(&self.below)),
         ]
@@ -51,38 +51,4 @@ impl Disk {
         let _ = std::fs::remove_file(&noted);
         lines.lines().map(str::to_owned).collect()
     }
-}
-
-/// Path of the preloaded library, which is compiled once per run.
-fn shim() -> &'static Path {
-    static SHIM: OnceLock<PathBuf> = OnceLock::new();
-    SHIM.get_or_init(|| {
-        let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/faults/shim.rs");
-        let library = Path::new(env!("CARGO_TARGET_TMPDIR"))
-            .join(format!("faults-{}.so", std::process::id()));
-        let compiler = std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-        let arguments = [
-            "--edition",
-            "2024",
-            "--crate-type",
-            "cdylib",
-            "-C",
-            "opt-level=1",
-            "-D",
-            "warnings",
-            "-o",
-        ];
-        let made = Command::new(compiler)
-            .args(arguments)
-            .arg(&library)
-            .arg(source)
-            .output()
-            .unwrap();
-        assert!(
-            made.status.success(),
-            "{}",
-            String::from_utf8_lossy(&made.stderr)
-        );
-        library
-    })
 }

@@ -13,6 +13,7 @@ mod https;
 mod lag;
 mod load;
 pub mod packages;
+mod preload;
 mod process;
 mod socket;
 
@@ -35,6 +36,7 @@ pub use http::{Answer, Http};
 pub use https::Https;
 pub use lag::LaggingLink;
 pub use load::Load;
+pub use preload::preloaded;
 pub use process::{CommandOutput, PROGRAM, Process, verb};
 pub use socket::{Socket, connect_from, while_they_stay};
 pub use switchboard_test_kit::pause;

@@ -4,8 +4,6 @@
 //! `connect`. Refusing stand-ins close each connection, so every request is such a call.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -14,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::harness::{Cluster, Process, effort};
+use crate::harness::{Cluster, Process, effort, preloaded};
 
 /// Maximum attempts per second from one process to one address.
 const ATTEMPTS_PER_SECOND_MAX: f64 = 20.0;
@@ -39,44 +37,11 @@ const STALLED: &str = "this node was stalled";
 /// File with the attempts of all processes of a cluster.
 const CONNECTS: &str = "connects";
 
-/// Path of the preloaded library.
-static LIBRARY: LazyLock<PathBuf> = LazyLock::new(|| {
-    let source = concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/tests/cluster/faults/connects.rs"
-    );
-    let library =
-        Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("connects-{}.so", std::process::id()));
-    let arguments = [
-        "--edition",
-        "2024",
-        "--crate-type",
-        "cdylib",
-        "-C",
-        "opt-level=1",
-        "-D",
-        "warnings",
-        "-o",
-    ];
-    let made = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()))
-        .args(arguments)
-        .arg(&library)
-        .arg(source)
-        .output()
-        .unwrap();
-    assert!(
-        made.status.success(),
-        "{}",
-        String::from_utf8_lossy(&made.stderr)
-    );
-    library
-});
-
 /// Creates a cluster whose processes are measured, without starting any process.
 pub fn found(nodes: u64) -> Cluster {
     let mut cluster = Cluster::found(nodes);
     let variables = [
-        ("LD_PRELOAD", LIBRARY.display().to_string()),
+        ("LD_PRELOAD", preloaded("connects")),
         (
             "CONNECTS_FILE",
             cluster.file(CONNECTS).display().to_string(),

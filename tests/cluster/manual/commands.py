@@ -41,7 +41,7 @@ VARYING = {"id", "connection", "epoch", "granted", "revision", "as_of_revision"}
 # Stand-in for Cargo. `cargo test` would run this script again, so only its arguments are checked.
 CARGO = """#!/bin/sh
 case "$*" in
-"test --workspace --locked") exit 0 ;;
+"test --profile quick --locked") exit 0 ;;
 "run --profile quick -- "*) {run} ;;
 esac
 echo "unexpected command: cargo $*" >&2
