@@ -1,18 +1,27 @@
 /** Command line of the suite. README.md has its options and the contract of the server. */
 import { parseArgs } from 'node:util';
-import { CASES } from './cases/index.js';
+import { CASES, FAULTS, MINORITY, STEADY } from './cases/index.js';
 import { cause, report } from './harness/report.js';
 import { Testbed } from './harness/testbed.js';
+import { LEASE_MS, STEADY_LEASE_MS } from './harness/time.js';
 import { Trial } from './harness/trial.js';
 
-const USAGE = `Usage: node run.js --program PATH --server COMMAND [--beside COMMAND] [CASE...]
+const GROUPS = new Map([
+  ['steady', [...STEADY.keys()]],
+  ['minority', [...MINORITY.keys()]],
+  ['faults', [...FAULTS.keys()]],
+]);
+
+const USAGE = `Usage: node run.js --program PATH --server COMMAND [--beside COMMAND] [GROUP|CASE...]
+Groups: ${[...GROUPS.keys()].join(' ')}
 Cases: ${[...CASES.keys()].join(' ')}`;
 
 /** Failed cases after which the run ends, because each may wait for a whole deadline. */
 const FAILURES_MAX = 3;
 
 const { program, server, beside, names } = readArguments();
-const testbed = await Testbed.create(program, server, beside);
+const stopsNodes = names.some((name) => MINORITY.has(name));
+const testbed = await Testbed.create(program, server, { poolCommand: beside, stopsNodes });
 const hasPassed = await runAll(testbed, names).catch((error) => report('the cluster', error, testbed));
 await testbed.close();
 // Writes to a pipe are synchronous on Linux, so no output is lost.
@@ -34,9 +43,12 @@ function readArguments() {
       process.exit(0);
     }
     if (!values.program || !values.server) throw new Error('--program and --server are required');
-    const unknown = positionals.find((name) => !CASES.has(name));
+
+    const chosen = positionals.flatMap((name) => GROUPS.get(name) ?? name);
+    const unknown = chosen.find((name) => !CASES.has(name));
     if (unknown !== undefined) throw new Error(`there is no case ${unknown}`);
-    const names = positionals.length > 0 ? positionals : [...CASES.keys()];
+
+    const names = chosen.length > 0 ? chosen : [...CASES.keys()];
     return { program: values.program, server: values.server, beside: values.beside, names };
   } catch (error) {
     console.error(`${cause(error)}\n${USAGE}`);
@@ -66,6 +78,7 @@ async function runAll(testbed, names) {
  */
 async function runCase(testbed, name) {
   const began = performance.now();
+  await testbed.useLease(STEADY.has(name) ? STEADY_LEASE_MS : LEASE_MS);
   await testbed.reset();
   const trial = new Trial(testbed);
   try {

@@ -14,6 +14,8 @@ export const CLOSE = { kicked: 4003, superseded: 4004, limit: 4105, restart: 101
 
 /** @param {Trial} trial */
 export async function newestWins(trial) {
+  await trial.warmUp('pool');
+
   const identity = { user: trial.name('user'), policy: 'newest_wins' };
   let owner = await trial.connect('single', identity);
   for (const role of /** @type {const} */ (['pool', 'single', 'single', 'pool', 'pool', 'single'])) {

@@ -1,4 +1,4 @@
-/** All cases by name. Those that stop a server come last, so that a run starts few servers. */
+/** All cases by name, in three groups. The gate runs each group as a test of its own. */
 import * as calls from './calls.js';
 import * as carriers from './carriers.js';
 import * as control from './control.js';
@@ -9,8 +9,13 @@ import * as payloads from './payloads.js';
 import * as rooms from './rooms.js';
 import * as workers from './workers.js';
 
-/** @type {Map<string, import('../harness/trial.js').Case>} */
-export const CASES = new Map([
+/** @import { Case } from '../harness/trial.js' */
+
+/**
+ * Cases that stop no member of the cluster, and wait for no lease.
+ * @type {Map<string, Case>}
+ */
+export const STEADY = new Map([
   ['workers', delivery.severalWorkers],
   ['welcome', delivery.pushAfterWelcome],
   ['session', delivery.pushToSession],
@@ -36,17 +41,33 @@ export const CASES = new Map([
   ['limits', mistakes.limits],
   ['awkward-payloads', payloads.awkwardPayloads],
   ['wrong-key', mistakes.wrongKey],
-  ['unreachable', mistakes.unreachableCluster],
   ['apps', control.apps],
+]);
+
+/**
+ * Cases that stop two of three directory nodes.
+ * @type {Map<string, Case>}
+ */
+export const MINORITY = new Map([
+  ['lost-majority', carriers.lostMajority],
+  ['paused-socket', outages.pausedSocket],
+]);
+
+/**
+ * All other cases. Those that stop a server come last, so that a run starts few servers.
+ * @type {Map<string, Case>}
+ */
+export const FAULTS = new Map([
+  ['unreachable', mistakes.unreachableCluster],
   ['abandoned-socket', outages.abandonedSocket],
   ['empty-cluster', outages.emptyCluster],
   ['slow-carrier', carriers.slowCarrier],
   ['rolling-restart', carriers.rollingRestart],
   ['killed-carrier', carriers.killedCarrier],
   ['frozen-carrier', carriers.frozenCarrier],
-  ['lost-majority', carriers.lostMajority],
-  ['paused-socket', outages.pausedSocket],
   ['frozen-worker', workers.frozenWorker],
   ['killed-worker', workers.killedWorker],
   ['shutdown', workers.shutdown],
 ]);
+
+export const CASES = new Map([...STEADY, ...MINORITY, ...FAULTS]);

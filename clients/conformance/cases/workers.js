@@ -19,6 +19,8 @@ const GIVE_UP_MS = 1000;
  * @param {Trial} trial
  */
 export async function frozenWorker(trial) {
+  await trial.warmUp('pool');
+
   const { service, pushes } = trial;
   const identity = { user: trial.name('user'), policy: 'newest_wins' };
   const [owner, sleeper] = [await trial.connect('single', identity), await trial.connect('single')];
@@ -58,6 +60,8 @@ export async function frozenWorker(trial) {
 
 /** @param {Trial} trial */
 export async function killedWorker(trial) {
+  await trial.warmUp('single');
+
   const identity = { user: trial.name('user'), policy: 'newest_wins' };
   const [server, refuge] = [await trial.testbed.server('pool'), await trial.testbed.server('single')];
   const owner = await trial.connect('pool', identity);

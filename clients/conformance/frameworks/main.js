@@ -19,7 +19,8 @@ const { program, framework, steps, show } = await readArguments().catch((error) 
   console.error(`${cause(error)}\n${USAGE}`);
   process.exit(1);
 });
-const testbed = await Testbed.create(program, framework.command);
+const stopsNodes = steps.some(({ kind }) => kind === 'fault');
+const testbed = await Testbed.create(program, framework.command, { stopsNodes });
 const hasPassed = await new Runner(testbed, framework, show)
   .run(steps)
   .catch((error) => report('the cluster or a server', error, testbed));

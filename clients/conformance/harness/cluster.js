@@ -1,4 +1,4 @@
-/** Cluster with keys: three directory nodes and three gateways, each with its own address. */
+/** Cluster with keys: up to three directory nodes and three gateways, each with its own address. */
 import { createHmac, randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -32,18 +32,20 @@ export class Cluster {
    * @param {string} program
    * @param {string} network
    * @param {string} folder
+   * @param {number} nodeCount
    */
-  constructor(program, network, folder) {
+  constructor(program, network, folder, nodeCount) {
     this.#program = program;
     this.#folder = folder;
     writeFileSync(join(folder, 'cluster.secret'), randomBytes(32).toString('base64url'), { mode: 0o600 });
     writeFileSync(join(folder, 'first.key'), this.key, { mode: 0o600 });
     writeFileSync(join(folder, 'token.secret'), this.#tokenSecret, { mode: 0o600 });
     const peer = (/** @type {number} */ id) => `${network}.${id}:${PORTS.peer}`;
-    this.nodes = NUMBERS.map((id) =>
+    const founders = NUMBERS.slice(0, nodeCount);
+    this.nodes = founders.map((id) =>
       this.#start('directory', `node-${id}`, `${network}.${id}`, {
         id,
-        peers: NUMBERS.map((founder) => `${founder}=${peer(founder)}`).join(),
+        peers: founders.map((founder) => `${founder}=${peer(founder)}`).join(),
         'data-dir': join(folder, `node-${id}`),
         'first-key-file': join(folder, 'first.key'),
         election: `${scaled(300)}ms-${scaled(600)}ms`,
@@ -53,7 +55,7 @@ export class Cluster {
     this.gateways = NUMBERS.map((number) =>
       this.#start('gateway', `gw-${number}`, `${network}.${100 + number}`, {
         id: `gw-${number}`,
-        directory: NUMBERS.map(peer).join(),
+        directory: founders.map(peer).join(),
         'listen-clients': `${network}.${100 + number}:${PORTS.clients}`,
         'client-token-hmac-secret-file': join(folder, 'token.secret'),
         // No case waits for this lease, so it can outlast longer stalls than that of a worker.

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { connect } from 'node:net';
 import { Process } from './process.js';
-import { LEASE_MS, PATIENCE_MS, eventually } from './time.js';
+import { PATIENCE_MS, eventually } from './time.js';
 
 /**
  * @typedef {Record<string, string>} Variables
@@ -10,6 +10,7 @@ import { LEASE_MS, PATIENCE_MS, eventually } from './time.js';
  * @property {string[]} apis
  * @property {string} key
  * @property {number} workers
+ * @property {number} leaseMs
  * @property {string} [app]
  * @property {Variables} [variables] further ones for the command
  */
@@ -30,7 +31,7 @@ export class Server {
    * @param {ServerSettings} settings
    * @param {string} folder
    */
-  constructor(name, command, host, { apis, key, workers, app, variables }, folder) {
+  constructor(name, command, host, { apis, key, workers, leaseMs, app, variables }, folder) {
     this.#host = host;
     this.address = `${host}:${PORT}`;
     this.workers = workers;
@@ -41,7 +42,7 @@ export class Server {
       SWITCHBOARD_KEY: key,
       SWITCHBOARD_APP: app,
       LISTEN: this.address,
-      LEASE_MS: String(LEASE_MS),
+      LEASE_MS: String(leaseMs),
       WORKERS: String(workers),
       ...variables,
     };

@@ -6,13 +6,16 @@ import { DevelopmentCluster } from './development.js';
 import { Relay, reserveNetwork } from './network.js';
 import { temporaryFolder } from './process.js';
 import { Server } from './server.js';
-import { eventually } from './time.js';
+import { LEASE_MS, eventually } from './time.js';
 
 /**
  * @import { ServerSettings } from './server.js'
  * @typedef {'pool' | 'single' | 'relayed' | 'tenant' | 'misconfigured'} Role `pool` has two workers,
  *   and the others have one. `relayed` and `tenant` reach the cluster through the relay, and
  *   `tenant` belongs to an app. `misconfigured` has a wrong key
+ * @typedef {object} TestbedOptions
+ * @property {boolean} stopsNodes whether a case may stop directory nodes
+ * @property {string} [poolCommand] another command for the server `pool`
  */
 
 /** App of the server `tenant`. */
@@ -36,6 +39,7 @@ export class Testbed {
   /** Lengths of the logs at the start of the current case. @type {Map<string, number>} */
   #marks = new Map();
   #serverKey = '';
+  #leaseMs = LEASE_MS;
   #network;
   #program;
   #command;
@@ -44,24 +48,27 @@ export class Testbed {
   /**
    * @param {string} program
    * @param {string} command
-   * @param {string} [poolCommand] another one for the server `pool`
+   * @param {TestbedOptions} options
    */
-  static async create(program, command, poolCommand) {
-    return new Testbed(program, command, await reserveNetwork(), poolCommand);
+  static async create(program, command, options) {
+    return new Testbed(program, command, await reserveNetwork(), options);
   }
 
   /**
    * @param {string} program
    * @param {string} command
    * @param {string} network
-   * @param {string} [poolCommand]
+   * @param {TestbedOptions} options
    */
-  constructor(program, command, network, poolCommand = command) {
+  constructor(program, command, network, { stopsNodes, poolCommand = command }) {
     this.#network = network;
     this.#program = program;
     this.#command = command;
     this.#poolCommand = poolCommand;
-    this.cluster = new Cluster(program, network, this.folder);
+
+    // The libraries talk only to gateways, and one node takes a third of the CPU time.
+    const nodeCount = stopsNodes || process.env.SWITCHBOARD_TEST_LONG ? 3 : 1;
+    this.cluster = new Cluster(program, network, this.folder, nodeCount);
     this.relay = new Relay(`${network}.${BYTES.relay}`, this.cluster.gateway('gw-1').api);
   }
 
@@ -108,7 +115,7 @@ export class Testbed {
     const cluster = new DevelopmentCluster(this.#program, host, ENVIRONMENT, this.folder);
     await cluster.ready();
 
-    const server = this.start('development', this.#command, { apis: [cluster.api], key: this.#serverKey, workers: 1 });
+    const server = this.start('development', this.#command, { ...this.settings('single'), apis: [cluster.api] });
     await server.listening;
     return { cluster, server };
   }
@@ -122,6 +129,15 @@ export class Testbed {
       await this.#running.get(role)?.process.kill();
       this.#running.delete(role);
     }
+  }
+
+  /**
+   * Sets the lease of the servers, and kills those with another one.
+   * @param {number} leaseMs
+   */
+  async useLease(leaseMs) {
+    if (leaseMs !== this.#leaseMs) await this.retire();
+    this.#leaseMs = leaseMs;
   }
 
   /** Ends the faults of the previous case, and marks the logs for the next one. */
@@ -152,10 +168,13 @@ export class Testbed {
    * @returns {ServerSettings}
    */
   settings(role) {
+    const relayed = { apis: [this.relay.url], key: this.#serverKey, workers: 1, leaseMs: this.#leaseMs };
+    if (role === 'relayed') return relayed;
     // A key for all apps leaves the choice of the app to the library.
-    if (role === 'tenant') return { apis: [this.relay.url], key: this.cluster.key, workers: 1, app: APP };
-    if (role === 'relayed') return { apis: [this.relay.url], key: this.#serverKey, workers: 1 };
-    const apis = this.cluster.gateways.map(({ api }) => api);
-    return { apis, key: role === 'misconfigured' ? WRONG_KEY : this.#serverKey, workers: role === 'pool' ? 2 : 1 };
+    if (role === 'tenant') return { ...relayed, key: this.cluster.key, app: APP };
+
+    const direct = { ...relayed, apis: this.cluster.gateways.map(({ api }) => api) };
+    if (role === 'misconfigured') return { ...direct, key: WRONG_KEY };
+    return role === 'pool' ? { ...direct, workers: 2 } : direct;
   }
 }

@@ -12,6 +12,12 @@ export const PATIENCE_MS = scaled(30_000);
 /** Lease of a worker. It outlasts the 2.5 s in which a frozen carrier is noticed. */
 export const LEASE_MS = Math.max(6000, scaled(3000));
 
+/**
+ * Lease of a worker in a case that waits for none. The cluster takes a worker for stalled after a
+ * twentieth of its lease, and then fails its pushes.
+ */
+export const STEADY_LEASE_MS = Math.min(scaled(10_000), 60_000);
+
 /** Shortest and longest pause between two checks of a condition. */
 const PAUSE_MS = { min: 15, max: 200 };
 

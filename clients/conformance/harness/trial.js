@@ -95,6 +95,17 @@ export class Trial {
     return Promise.all([...byWorker.values()].map((client) => client.registered()));
   }
 
+  /**
+   * Waits until all workers of these servers have their sessions. A socket at a worker that is
+   * still starting may be registered too late to displace another one.
+   * @param {Role[]} roles
+   */
+  async warmUp(...roles) {
+    for (const role of roles) {
+      for (const client of await this.connectToEachWorker(role)) client.drop();
+    }
+  }
+
   /** Checks all pushes that the clients have got. */
   async audit() {
     await Promise.all(this.#clients.map((client) => client.flush()));
