@@ -24,7 +24,7 @@ func TestRightsOfClientsAndMessageRules(t *testing.T) {
 		socket, _, err := (&websocket.Dialer{}).DialContext(s.ctx, "ws://"+gateway.Clients+"/ws?token="+token, nil)
 		s.ok(err)
 		s.Cleanup(func() { socket.Close() })
-		s.ok(socket.SetReadDeadline(time.Now().Add(patience)))
+		s.ok(socket.SetReadDeadline(time.Now().Add(waitLimit)))
 		s.equal(next(socket).Type, "welcome")
 		return socket
 	}

@@ -18,7 +18,7 @@ func (s *scene) open(address, query string) *websocket.Conn {
 	socket, _, err := (&websocket.Dialer{}).DialContext(s.ctx, address+"?"+query, nil)
 	s.ok(err)
 	s.Cleanup(func() { socket.Close() })
-	s.ok(socket.SetReadDeadline(time.Now().Add(2 * patience)))
+	s.ok(socket.SetReadDeadline(time.Now().Add(2 * waitLimit)))
 	return socket
 }
 

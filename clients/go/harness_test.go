@@ -13,14 +13,24 @@ import (
 	"net/http"
 	"os"
 	"reflect"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 )
 
-// patience is the deadline of each wait. A passing test never waits for it.
+// patience is the longest lease or timeout that the cluster accepts.
 const patience = time.Minute
+
+// waitLimit is the deadline of each wait. A passing test never waits for it.
+var waitLimit = scaled(30 * time.Second)
+
+// scaled converts a time on a fast, idle machine to one on this machine.
+func scaled(fast time.Duration) time.Duration {
+	slowness := must(strconv.ParseFloat(orDefault(os.Getenv("SWITCHBOARD_TEST_SLOWNESS"), "3"), 64))
+	return time.Duration(float64(fast) * slowness)
+}
 
 // scene is one test with the shared cluster.
 type scene struct {
@@ -35,7 +45,7 @@ func alone(t *testing.T) *scene {
 	if os.Getenv("SWITCHBOARD_APIS") == "" {
 		t.Skip("needs a cluster; run clients/go/test")
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	ctx, cancel := context.WithTimeout(context.Background(), 2*waitLimit)
 	t.Cleanup(cancel)
 	s := &scene{T: t, ctx: ctx, apis: strings.Split(os.Getenv("SWITCHBOARD_APIS"), ",")}
 	s.service = s.serviceAt(s.apis...)
@@ -169,11 +179,11 @@ func (s *scene) http(method, path string, body any) (answer map[string]any) {
 
 func (s *scene) eventually(what string, holds func() bool) {
 	s.Helper()
-	ctx, cancel := context.WithTimeout(s.ctx, patience)
+	ctx, cancel := context.WithTimeout(s.ctx, waitLimit)
 	defer cancel()
 	for interval := time.Millisecond; !holds(); interval = shorter(2*interval, 200*time.Millisecond) {
 		if !pause(ctx, interval) {
-			s.Fatalf("not within %v: %s", patience, what)
+			s.Fatalf("not within %v: %s", waitLimit, what)
 		}
 	}
 }

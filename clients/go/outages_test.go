@@ -46,7 +46,7 @@ func TestChurnInAnOutageLeavesNothingQueued(t *testing.T) {
 func TestAQueuedWriteDoesNotOutliveTheLease(t *testing.T) {
 	s := begin(t)
 	way := s.relayTo(s.apis[0])
-	on := s.server(RegistrySettings{Settings: patient(way.url), Lease: 10 * time.Second})
+	on := s.server(RegistrySettings{Settings: patient(way.url), Lease: scaled(3 * time.Second)})
 	c, entered, unblock := newSocket(unique("user")), make(chan Message, 10), make(chan struct{})
 	c.before = func(message Message) {
 		entered <- message

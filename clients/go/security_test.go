@@ -35,7 +35,7 @@ func (s *scene) run(program *exec.Cmd, text string) string {
 	s.Cleanup(func() {
 		// The test may have stopped the program.
 		_ = program.Process.Signal(syscall.SIGTERM)
-		defer time.AfterFunc(patience, func() { _ = program.Process.Kill() }).Stop()
+		defer time.AfterFunc(waitLimit, func() { _ = program.Process.Kill() }).Stop()
 		if _ = program.Wait(); s.Failed() {
 			s.Logf("log of %s:\n%s", program.Path, errorLog)
 		}
@@ -55,7 +55,7 @@ type gatewayAddresses struct{ API, Clients string }
 // ownCluster starts one node and one gateway, with their files below a folder.
 func (s *scene) ownCluster(folder string, flags ...string) (gateway gatewayAddresses, node string) {
 	s.Helper()
-	flags = append([]string{"dev", "--ports=auto", "--directories=1", "--gateways=1", "--lease=30s"}, flags...)
+	flags = append([]string{"dev", "--ports=auto", "--directories=1", "--gateways=1", "--lease=60s"}, flags...)
 	var ready struct{ Gateways, Directories []gatewayAddresses }
 	program := exec.Command(os.Getenv("SWITCHBOARD_PROGRAM"), flags...)
 	program.Env = []string{"TMPDIR=" + folder}
@@ -94,7 +94,7 @@ func TestAGatewayAcceptsTokensOfEachKindOfKey(t *testing.T) {
 			return false
 		}
 		s.Cleanup(func() { socket.Close() })
-		s.ok(socket.SetReadDeadline(time.Now().Add(patience)))
+		s.ok(socket.SetReadDeadline(time.Now().Add(waitLimit)))
 		var first struct{ Type string }
 		return socket.ReadJSON(&first) == nil && first.Type == "welcome"
 	}

@@ -126,6 +126,8 @@ test('calls reach OCPP chargers on two servers', LIMIT, async (t) => {
   await terminal(t, `${simulate} ${first}`, /Boot[^]*Accepted/);
   assert.deepEqual((await reset).reply, { status: 'Accepted' });
 
+  // A server that is still starting may register a socket too late to displace another one.
+  await (await openCharger(t, second, 'cp-2')).call('Heartbeat', {});
   const old = await openCharger(t, first, 'cp-1');
   await old.call('Heartbeat', {});
   const [closed, charger] = await Promise.all([once(old, 'close'), openCharger(t, second, 'cp-1')]);

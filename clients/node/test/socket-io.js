@@ -50,6 +50,8 @@ test('a user has any number of sockets, or one, and is kicked and banned', LIMIT
   await Promise.all(range(20).map(() => connect(t, one.url, { user: many })));
   await eventually(async () => assert.equal((await service.user(`${many}`)).connections.length, 20));
 
+  // A server that is still starting may register a socket too late to displace another one.
+  await connect(t, other.url);
   const older = await connect(t, one.url, { user: { user, policy: 'newest_wins' } });
   const newer = await connect(t, other.url, { user: { user, policy: 'newest_wins' } });
   await eventually(() => assert.ok(older.socket.disconnected));
@@ -134,6 +136,16 @@ test('the emits of one turn share few pushes, and each client gets its own in or
   const rooms = homes.map(() => `t:${randomUUID()}`);
   const clients = await Promise.all(homes.map(({ url }, n) => connect(t, url, { rooms: [rooms[n]] })));
   await connect(t, sender.url);
+
+  // After a start or a join, a server may send the messages of a room to further topics.
+  for (const room of rooms) {
+    await eventually(async () => {
+      await sender.io.in(room).fetchSockets();
+      const question = relay.frames.filter(({ body }) => body?.data?.[0]?.kind === 'sockets').at(-1);
+      assert.deepEqual(question.body.sessions_of, [room]);
+    });
+  }
+
   // A run for one room, both rooms at once, and everybody come between the single rooms.
   const roomsOf = (/** @type {number} */ n) => (n === 300 ? rooms : n === 400 ? [] : [rooms[n < 5 ? 0 : n % 2] ?? '']);
   for (const n of range(600)) sender.io.to(roomsOf(n)).emit('n', n);

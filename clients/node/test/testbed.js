@@ -13,10 +13,14 @@ import * as ws from 'ws';
  * @import { Client, Message, RegisterOptions, RegistrySettings } from 'switchboard-service'
  */
 
+/** Longest lease or timeout that the cluster accepts. */
 export const PATIENCE_MS = 60_000;
 
+/** Deadline of each wait. */
+const WAIT_MS = 30_000 * Number(process.env.SWITCHBOARD_TEST_SLOWNESS || 3);
+
 /** Options of a test. */
-export const LIMIT = { timeout: 3 * PATIENCE_MS };
+export const LIMIT = { timeout: 3 * WAIT_MS };
 
 export const apis = (process.env.SWITCHBOARD_APIS ?? '').split(',');
 
@@ -28,12 +32,16 @@ after(() => service.close());
  * @param {() => unknown} check
  */
 export async function eventually(check) {
-  for (const deadline = performance.now() + PATIENCE_MS; ; await sleep(25)) {
+  for (const began = performance.now(); ; ) {
+    const waitedMs = performance.now() - began;
     try {
       return await check();
     } catch (error) {
-      if (performance.now() > deadline) throw error;
+      if (waitedMs > WAIT_MS) throw error;
     }
+
+    // A long wait checks rarely, to save CPU time.
+    await sleep(Math.min(25 + waitedMs / 10, 200));
   }
 }
 

@@ -89,7 +89,7 @@ class DataTypes(ClusterTest):
         for sender in service, registry:
             await sender.push_to_user(user, value, **PATIENT)
             await sender.push_to_topics([topic], value, **PATIENT)
-            called = await sender.call(user, "echo", value, wait=PATIENCE)
+            called = await sender.call(user, "echo", value, wait=60)
             self.assertEqual(isinstance(called, CallReply) and called.reply, [form, form])
         await service.push_to_users([user], value, **PATIENT)
         await service.push_batch([{"user": user, "data": value, "timeout": 30}])

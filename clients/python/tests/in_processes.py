@@ -113,6 +113,11 @@ class Example(ClusterTest):
         """Starts the example with the command of its README, and returns its port."""
         folder = Path(os.environ["EXAMPLE"])
         (command,) = re.findall(r"^\.venv/bin/uvicorn .*", (folder / "README.md").read_text(), re.MULTILINE)
+
+        # Otherwise each of the four workers would compile FastAPI.
+        imports = "import server, uvicorn.protocols.websockets.auto"
+        subprocess.run([".venv/bin/python", "-c", imports], cwd=folder, check=True)
+
         with socket.create_server(("127.0.0.1", 0)) as listener:
             # A worker of uvicorn that starts slowly would count as hung.
             settings = {"FD": listener.fileno(), "LOG_LEVEL": "warning", "TIMEOUT_WORKER_HEALTHCHECK": 600}

@@ -19,26 +19,36 @@ from switchboard_service import AsyncService, Message, Registration, Registry, S
 
 APIS = os.environ["SWITCHBOARD_APIS"].split(",")
 
-PATIENCE = 60.0
+PATIENCE = 30 * float(os.environ.get("SWITCHBOARD_TEST_SLOWNESS") or 3)
 """Limit of each wait, in seconds."""
 
 PATIENT: dict[str, Any] = {"timeout": 30, "deadline": PATIENCE}
 """Options of a push on a busy machine."""
 
 
+def effort(short: int, long: int) -> int:
+    """Size of a test: `long` with `SWITCHBOARD_TEST_LONG`, and otherwise `short`."""
+    return long if os.environ.get("SWITCHBOARD_TEST_LONG") else short
+
+
 def unique(prefix: str) -> str:
     return f"{prefix}-{uuid.uuid4().hex[:12]}"
 
 
+async def pause_since(began: float) -> None:
+    """Pauses between two checks of a condition. A long wait checks rarely, to save CPU time."""
+    await asyncio.sleep(min(0.02 + (time.monotonic() - began) / 10, 0.2))
+
+
 async def eventually(condition: Callable[[], Any]) -> Any:
     """Waits until a function or a coroutine function returns something true."""
-    end = time.monotonic() + PATIENCE
+    began = time.monotonic()
     while True:
         value = condition()
         if value := await value if inspect.isawaitable(value) else value:
             return value
-        assert time.monotonic() < end, f"never true: {inspect.getsource(condition).strip()}"
-        await asyncio.sleep(0.02)
+        assert time.monotonic() < began + PATIENCE, f"never true: {inspect.getsource(condition).strip()}"
+        await pause_since(began)
 
 
 class Recorder:
@@ -145,11 +155,12 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
     async def becomes(self, read: Callable[[], Awaitable[Any]], expected: Any, of: Callable[[Any], Any]) -> None:
         """Repeats a request until a part of its result is as expected. On a busy machine, the
         cluster can give up a query to a registry."""
-        end, found = time.monotonic() + PATIENCE, None
-        while found != expected and time.monotonic() < end:
+        began = time.monotonic()
+        found = None
+        while found != expected and time.monotonic() < began + PATIENCE:
             with suppress(SwitchboardError, httpx.HTTPStatusError):
                 found = of(await read())
-            await asyncio.sleep(0.02)
+            await pause_since(began)
         self.assertEqual(found, expected)
 
     def registry(self, apis: str | list[str] = APIS, **settings: Any) -> Registry:

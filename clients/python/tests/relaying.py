@@ -86,6 +86,9 @@ class RelayTest(ClusterTest):
         await eventually(lambda: sender.lost >= 8)
         self.assertIn("7 messages may be lost: the outbox is full", str(sender.errors[1]))
 
+        # Otherwise `close` would send the whole outbox.
+        sender.relay._shut()
+
     async def test_guests_are_counted_and_get_pushes_but_are_no_members(self) -> None:
         relay, room = (await self.peer()).relay, unique("room")
         guest, hidden, user = Recorder(), Recorder(), Recorder()

@@ -180,3 +180,8 @@ class ManagerTest(ClusterTest):
         browser = await self.browser(app.port, {"user": name, **options})
         await self.becomes(lambda: self.service.user(name), True, lambda user: user.online)
         return browser
+
+    async def warm_up(self, app: App) -> None:
+        """Waits for the session. A server that is still starting may register a socket too late to
+        displace another one."""
+        await self.user(app, unique("user"))

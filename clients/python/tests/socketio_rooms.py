@@ -7,10 +7,12 @@ import sys
 import threading
 import unittest
 from typing import Any
+from unittest import mock
 
-from kit import APIS, PATIENCE, eventually, unique
+from kit import APIS, PATIENCE, effort, eventually, unique
 from socketio_kit import ManagerTest
 
+from switchboard_service._relay import outbox
 from switchboard_service.socketio import AsyncSwitchboardManager, SwitchboardManager
 
 
@@ -105,8 +107,12 @@ class AsyncRoomsTest(ManagerTest):
         self.assertEqual(far.events, [["end"]])
 
     async def test_a_burst_beyond_the_size_of_the_outbox_arrives(self) -> None:
+        shrinkage = effort(16, 1)
+        for limit in "BYTES_MAX", "CONGESTED_BYTES", "OPEN_BYTES":
+            self.enterContext(mock.patch.object(outbox, limit, getattr(outbox, limit) // shrinkage))
+
         sender, receiver, room = self.app(), self.app(), unique("t:room")
-        browser, text = await self.browser(receiver.port), "x" * (1 << 20)
+        browser, text = await self.browser(receiver.port), "x" * ((1 << 20) // shrinkage)
         await receiver.enter(browser, room)
         await sender.run(sender.manager.ready)
         for number in range(80):

@@ -56,6 +56,7 @@ class AsyncUsersTest(ManagerTest):
 
     async def test_a_kick_and_a_takeover_tell_their_codes(self) -> None:
         first, second, name = self.app(), self.app(), unique("user")
+        await self.warm_up(second)
         old = await self.user(first, name, policy="newest_wins")
         new = await self.user(second, name, policy="newest_wins")
         await eventually(lambda: old.is_disconnected and ("disconnect", old.sid) in first.handled)
@@ -96,6 +97,7 @@ class AsyncUsersTest(ManagerTest):
     async def test_an_exclusive_user_is_not_served_while_the_lease_has_lapsed(self) -> None:
         wire, name = await self.relay(), unique("user")
         cut_off, other = self.app(wire.url, lease=await self.shortest_lease()), self.app()
+        await self.warm_up(other)
         old, guest = await self.user(cut_off, name, policy="newest_wins"), await self.browser(cut_off.port)
         wire.hold()
         await self.user(other, name, policy="newest_wins")

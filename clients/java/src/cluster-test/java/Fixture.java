@@ -39,7 +39,9 @@ abstract class Fixture {
     static final Duration PATIENCE = Duration.ofSeconds(60);
 
     private static final Logger LOGGER = Logger.getLogger("switchboard");
-    private static final Duration WAIT = PATIENCE.multipliedBy(2);
+    private static final double SLOWNESS =
+            Double.parseDouble(System.getenv().getOrDefault("SWITCHBOARD_TEST_SLOWNESS", "3"));
+    private static final Duration WAIT = Duration.ofSeconds(Math.round(40 * SLOWNESS));
     private static final long POLL_MS = 50;
 
     /** Lines that the library has logged during this test. */

@@ -4,11 +4,15 @@ import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.URI;
+import java.nio.charset.StandardCharsets;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
 
-/** TCP relay in front of one API, which loses responses and connections on demand. */
+/**
+ * TCP relay in front of one API, which loses responses and connections on demand. It names a longer
+ * heartbeat in each hello, so that a stream does not count as silent before a test ends it.
+ */
 final class Relay implements AutoCloseable {
     /** What happens to the traffic. */
     enum Mode {
@@ -76,7 +80,7 @@ final class Relay implements AutoCloseable {
                 Mode now = isRequest ? Mode.OPEN : mode;
                 bytesSent.addAndGet(isRequest ? length : 0);
                 if (now == Mode.OPEN) {
-                    to.getOutputStream().write(buffer, 0, length);
+                    to.getOutputStream().write(withLongHeartbeat(buffer, length));
                 } else if (now != Mode.DROP_RESPONSES) {
                     return;
                 }
@@ -84,5 +88,10 @@ final class Relay implements AutoCloseable {
         } catch (IOException closed) {
             // The other direction has ended the connection.
         }
+    }
+
+    private static byte[] withLongHeartbeat(byte[] buffer, int length) {
+        String text = new String(buffer, 0, length, StandardCharsets.ISO_8859_1);
+        return text.replace("\"heartbeat_ms\":1000", "\"heartbeat_ms\":9999").getBytes(StandardCharsets.ISO_8859_1);
     }
 }
