@@ -15,7 +15,7 @@ node_version_min=20.19
 
 # Programs that Debian lacks are installed below target/.
 tools=$target/tools
-PATH=$tools/node/bin:$tools/deny/bin:$PATH:/usr/sbin:/sbin
+PATH=$tools/node/bin:$tools/deny/bin:$tools/nextest/bin:$PATH:/usr/sbin:/sbin
 
 has() {
     type -P "$1" >/dev/null
@@ -99,10 +99,16 @@ install_cargo_deny() {
     [[ -z ${CI:-} ]] || cargo install --locked --debug --root "$tools/deny" "cargo-deny@$cargo_deny_version"
 }
 
+install_nextest() {
+    has cargo-nextest || conda_install nextest cargo-nextest ||
+        cargo install --locked --debug --root "$tools/nextest" cargo-nextest
+}
+
 install_programs() {
     install_debian_programs
     install_node
     install_cargo_deny
+    install_nextest
 }
 
 install_packages() {

@@ -1,15 +1,17 @@
 # Stages of .ci/run and .ci/full: selection by name, time budgets, and the summary.
-# shellcheck shell=bash disable=SC2154 # the scripts set `time_limit`
+# shellcheck shell=bash disable=SC2034,SC2154 # the scripts share variables with this file
 
-script=$0 wanted=("$@")
+script=$0 wanted=("$@") part=
 exec </dev/null
 
 # Stages run in shells of their own, which inherit the variables and functions defined from here on.
 set -o allexport
 
-# As in README.md. All stages use its profile and, where they can, its features, so that they share
-# one build.
-test_command="cargo test --workspace --locked"
+# As in README.md. It builds the program with the features that ship, in target/quick.
+test_command="cargo test --profile quick --locked"
+
+# All Rust tests. The other stages share this build, which has assertions and the features for tests.
+all_tests="cargo test --workspace --locked"
 
 # Clippy compiles the packages of the workspace, and so lints them on the way. A pass of its own
 # would take half as long as the build.
@@ -39,20 +41,26 @@ trap 'exit 130' INT TERM
 # begin: checks the names on the command line, and the toolchain.
 begin() {
     local name names
-    names=$(sed -n 's/^ *stage \([a-z-]*\) .*/\1/p' "$script")
+    names=$(sed -n -e 's/^ *stage \([a-z-]*\) .*/\1/p' -e 's/^part /part-/p' "$script" | cut -d ' ' -f 1 | xargs)
     for name in "${wanted[@]}"; do
-        grep -qxF -- "$name" <<<"$names" && continue
-        echo "usage: $script [STAGE...]; the stages are ${names//$'\n'/ }" >&2
+        [[ " $names " != *" $name "* ]] || continue
+        echo "usage: $script [NAME...]; the names are ${areas:+$areas $lanes }$names" >&2
         exit 2
     done
     check_toolchain
     # Three tests keep a core busy. More only make each of them wait longer for it.
     export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 3))}
+    export NEXTEST_TEST_THREADS=$RUST_TEST_THREADS
     if [[ -n ${CI:-} ]]; then
         # Nothing is built a second time. Optimized code is copied into every unit that uses it, so
         # few units are less work.
         export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_DEBUG=none CARGO_TERM_COLOR=never
     fi
+}
+
+# is_wanted NAME: whether the command line selects it.
+is_wanted() {
+    [[ ${#wanted[@]} -eq 0 || " ${wanted[*]} " == *" $1 "* ]]
 }
 
 # verdict STATUS BUDGET LOG
@@ -74,7 +82,8 @@ verdict() {
 stage() {
     local name=$1 budget=$2 left=$((time_limit - SECONDS)) began=$SECONDS log=$scratch/$1.log status=0 pid line
     shift 2
-    [[ ${#wanted[@]} -eq 0 || " ${wanted[*]} " == *" $name "* ]] && [[ ! -e $scratch/stopped ]] || return 0
+    is_wanted "$name" || is_wanted "part-$part" || return 0
+    [[ ! -e $scratch/stopped ]] || return 0
     budget=$((budget < left ? budget : left > 1 ? left : 1))
     echo "== $name (budget $budget s): $*"
     # A file, because a pipe would stay open as long as any process that a failed test left behind.
@@ -90,7 +99,7 @@ stage() {
     echo "-- $line"
     {
         echo "$line"
-        grep -aoE 'SKIPPED .*|^test .* FAILED$' "$log" | sort -u | sed 's/^/    /' || true
+        grep -aoE 'SKIPPED .*|^test .* FAILED$|^ +(FAIL|TIMEOUT|SIG[A-Z]+) .*\[.*' "$log" | sed 's/^ *//' | sort -u | sed 's/^/    /' || true
         awk '/^---- .* stdout ----$/ { left = 40 } left-- > 0 && NF { print "        " substr($0, 1, 400) }' "$log" | head -n 120 || true
     } >>"$scratch/summary"
     [[ $status -eq 0 ]] || panics "$log" >>"$scratch/panics" || true
@@ -98,8 +107,8 @@ stage() {
 
 # panics LOG: the first lines of each panic, without backtraces.
 panics() {
-    sed -n '/^failures:$/,$p' "$1" | grep -avE '^ +([0-9]+: |at )|^stack backtrace:|^note: ' |
-        grep -a -A 11 ' panicked at ' | cut -c 1-400 | head -n 26
+    sed -nE '/^failures:$|^ +Summary \[/,$p' "$1" | grep -avE '^ +([0-9]+: |at )|^ *(stack backtrace:|note: )' |
+        grep -a -A 11 ' panicked at ' | cut -c 1-400 | head -n 40
 }
 
 # beside NICENESS FUNCTION: runs the stages of FUNCTION in the background, until `rejoin`.
@@ -129,7 +138,7 @@ finish() {
 
 # Builds the tests, the benchmarks and the programs, unless this run has done so.
 build() {
-    [[ -e $scratch/built ]] || $test_command --all-targets --no-run
+    [[ -e $scratch/built ]] || $all_tests --tests --bench '*' --no-run
     touch "$scratch/built"
 }
 
@@ -149,7 +158,14 @@ build_libraries() {
 
 # cluster_tests ARGUMENTS...
 cluster_tests() {
-    $test_command --test cluster -- "$@"
+    $all_tests --test cluster -- "$@"
+}
+
+# ignored_tests STAGE ARGUMENTS...: the tests that .ci/ignored gives to this stage.
+ignored_tests() {
+    local filters
+    read -ra filters < <(sed -n "s/^$1 //p" .ci/ignored)
+    $all_tests --tests --no-fail-fast -- --ignored "${filters[@]}" "${@:2}"
 }
 
 # jepsen ARGUMENTS...: a failure test. The verdict unknown fails, too.

@@ -1,4 +1,4 @@
-# The gate, registries, advisories and Apache's Kafka for every change. Once a week, the second tier.
+# The lanes of the gate, advisories and Apache's Kafka for every change. Once a week, the second tier.
 name: Check
 
 on:
@@ -22,39 +22,57 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  check:
-    name: .ci/${{ matrix.script }}
+  gate:
     strategy:
       fail-fast: false
       matrix:
-        script: ${{ fromJSON((github.event_name == 'schedule' || inputs.full) && '["run", "full"]' || '["run"]') }}
+        lane: [readme, server, libraries]
     runs-on: ubuntu-24.04
-    timeout-minutes: 360
+    timeout-minutes: 95
     # The scripts install Debian's packages, and make namespaces and mounts.
     container:
       image: rust:1.95-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           # .ci/released builds the commits of former releases.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/machine
-      - run: .ci/${{ matrix.script }}
+      - run: .ci/run lane-${{ matrix.lane }}
 
-  registries:
+  full:
+    if: github.event_name == 'schedule' || inputs.full
+    strategy:
+      fail-fast: false
+      matrix:
+        part:
+          - long
+          - libraries
+          - interfaces
+          - faults
+          - lifetime
+          - mutants
+          - brokers
+          - chart
+          - deployments
+          - machines
+          - containers
+          - installing
+          - packages
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 130
     container:
       image: rust:1.95-bookworm
-      options: --init
+      options: --privileged --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
+          fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/machine
-      - run: .ci/full programs build registries
+      - run: .ci/full part-${{ matrix.part }}
 
   advisories:
     runs-on: ubuntu-24.04
@@ -62,7 +80,7 @@ jobs:
     container:
       image: rust:1.95-bookworm
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/machine
@@ -94,7 +112,7 @@ jobs:
     env:
       SWITCHBOARD_TEST_KAFKA: kafka:9092
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/machine

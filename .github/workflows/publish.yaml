@@ -26,7 +26,7 @@ jobs:
           gh release download "$TAG" --pattern SHA256SUMS --pattern 'switchboard-*.tgz' \
             --pattern 'switchboard_service-*' --pattern 'switchboard-java-*'
           sha256sum --check --ignore-missing SHA256SUMS
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: libraries
           path: switchboard*
@@ -41,14 +41,14 @@ jobs:
       contents: read
       id-token: write
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       # Trusted publishing needs npm 11.5.1, which comes with this Node.
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 24
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           name: libraries
           path: target/libraries
@@ -62,7 +62,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           name: libraries
       - run: mkdir dist && mv switchboard_service-* dist/
@@ -74,10 +74,10 @@ jobs:
     timeout-minutes: 40
     environment: publish
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           name: libraries
           path: target/libraries
@@ -98,5 +98,5 @@ jobs:
       contents: write
     steps:
       # The checkout keeps its credentials for the push.
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
       - run: deploy/package/publish go "$TAG"

@@ -30,7 +30,7 @@ jobs:
     env:
       PACKAGE_MAINTAINER: ${{ vars.PACKAGE_MAINTAINER }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/machine
@@ -40,7 +40,7 @@ jobs:
       - run: apt-get update && apt-get install --yes libc6-dev libssl-dev ca-certificates
       - run: .ci/full package deb image
       - run: deploy/package/sources
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: target/package/switchboard*
@@ -53,18 +53,18 @@ jobs:
       image: rust:1.95-bookworm
       options: --init
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v6
         with:
           persist-credentials: false
       - uses: ./.github/actions/machine
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v6
         with:
           node-version: 22
       - run: .ci/full build recipes publishing
       - run: deploy/package/libraries
         env:
           PACKAGE_URL: ${{ github.server_url }}/${{ github.repository }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: libraries
           path: target/libraries/switchboard*
@@ -77,7 +77,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v7
         with:
           merge-multiple: true
       - name: Draft the release

@@ -4,7 +4,7 @@
 //! of a core. The tests need the machine for themselves:
 //!
 //! ```sh
-//! cargo test --test cluster overload -- --ignored --test-threads=1 --nocapture
+//! cargo test --workspace --test cluster overload -- --ignored --test-threads=1 --nocapture
 //! ```
 
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //! and no election may happen.
 //!
 //! ```sh
-//! cargo test --test cluster soak -- --ignored --nocapture
+//! cargo test --workspace --test cluster soak -- --ignored --nocapture
 //! ```
 //!
 //! `SOAK_MINUTES` changes the duration.

@@ -340,28 +340,28 @@ fn the_readme_gives_the_test_command() {
 }
 
 #[test]
-fn the_budgets_of_the_ci_scripts_leave_room_below_their_time_limits() {
-    for path in [".ci/run", ".ci/full"] {
-        let script = read(path);
-        let number = |word: Option<&str>| {
-            word.and_then(|word| word.parse::<u64>().ok())
-                .expect("a number")
-        };
-        let limit = number(
-            script
-                .lines()
-                .find_map(|line| line.strip_prefix("time_limit=")),
-        );
-        // Indented stages run beside these.
-        let stages = script
+fn each_part_of_the_second_tier_fits_into_two_hours() {
+    let script = read(".ci/full");
+    let budgets = |stages: &str| -> u64 {
+        let stages = stages
             .lines()
-            .filter_map(|line| line.strip_prefix("stage "));
-        let together: u64 = stages
-            .map(|stage| number(stage.split_whitespace().nth(1)))
-            .sum();
+            .filter_map(|line| line.trim().strip_prefix("stage "));
+        let budgets =
+            stages.filter_map(|stage| stage.split_whitespace().nth(1)?.parse::<u64>().ok());
+        budgets.sum()
+    };
+    let (functions, parts) = script.split_once("\npart ").expect("the script has parts");
+
+    for part in parts.split("\npart ") {
+        let preparation = if part.contains("\nprepare\n") {
+            budgets(functions)
+        } else {
+            0
+        };
+        let together = preparation + budgets(part);
         assert!(
-            together > 0 && together <= limit * 9 / 10,
-            "{path}: budgets of {together} s, a limit of {limit} s"
+            together <= 7200,
+            "budgets of {together} s in the part {part}"
         );
     }
 }
