@@ -5,6 +5,7 @@
 
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { createRequire } from 'node:module';
 import { join } from 'node:path';
 import process from 'node:process';
 
@@ -46,7 +47,7 @@ for (const [format, name] of /** @type {const} */ ([['esm', 'react.js'], ['cjs',
   });
 }
 
-const compiler = join(folder, 'node_modules/typescript/bin/tsc');
+const compiler = createRequire(import.meta.url).resolve('typescript/bin/tsc');
 const project = join(folder, 'tsconfig.build.json');
 execFileSync(process.execPath, [compiler, '-p', project, '--outDir', types], { stdio: 'inherit' });
 

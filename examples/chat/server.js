@@ -100,11 +100,10 @@ app.post('/api/rooms/:topic/remove', async (request, response) => {
   response.json(await announceRooms([...room.members.keys(), guest]));
 });
 
-app.use(
-  /** @type {express.ErrorRequestHandler} */
-  (error, _request, response, next) =>
-    error.expose ? response.status(error.status).send({ error: error.message }) : next(error),
-);
+/** @type {express.ErrorRequestHandler} */
+const sendError = (error, _request, response, next) =>
+  error.expose ? response.status(error.status).send({ error: error.message }) : next(error);
+app.use(sendError);
 
 const server = app.listen(Number(PORT), '127.0.0.1', (error) => {
   if (error) throw error;

@@ -1,7 +1,9 @@
 /** Back end that streams an answer to a visitor as stored messages. */
 import { createHash, randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
+import { dirname } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { fileURLToPath } from 'node:url';
 import express from 'express';
 import { Service, TokenSigner } from 'switchboard-service';
 import { generate } from './generate.js';
@@ -33,7 +35,8 @@ const signer = new TokenSigner({ secret: readFileSync('secret', 'utf8').trim() }
 /** Number of the running answer of each user. @type {Map<string, number>} */
 const answers = new Map();
 const app = express().use(express.static('public'), express.json());
-app.use('/client', express.static('node_modules/switchboard-client/dist'));
+const client = fileURLToPath(import.meta.resolve('switchboard-client'));
+app.use('/client', express.static(dirname(client)));
 
 // A visitor is a random cookie. Lookups show user IDs, so the ID is only a hash of the cookie.
 app.use('/api', (request, response, next) => {

@@ -62,7 +62,8 @@ async fn the_server_in_python_installs_and_starts_as_printed() {
 }
 
 impl Example {
-    /// Runs the line of the manual in a new checkout, with the addresses of the test.
+    /// Runs the line of the manual in a copy of the example and its library, outside of the npm
+    /// workspace, with the addresses of the test.
     async fn start_as_printed(&self, language: &str) {
         // The installed copy shows that the registry of packages can be reached.
         let Some(_) = self.packages.folder().await else {

@@ -180,13 +180,20 @@ async fn a_generator_makes_types_for_a_client() {
         .get(&cluster.apis()[0], "/v1/openapi.json")
         .await
         .body;
-    std::fs::write(folder.join("openapi.json"), description.to_string()).unwrap();
-    std::fs::write(folder.join("client.ts"), PROGRAM).unwrap();
+    let project = tempfile::tempdir().unwrap();
+    std::fs::write(project.path().join("openapi.json"), description.to_string()).unwrap();
+    std::fs::write(project.path().join("client.ts"), PROGRAM).unwrap();
+
+    let programs = folder.join("node_modules/.bin");
     for command in [
         "openapi-typescript openapi.json -o api.ts",
         "tsc --strict --noEmit --module nodenext client.ts",
     ] {
-        run(&format!("node_modules/.bin/{command}"), &folder).await;
+        run(
+            &format!("'{}'/{command}", programs.display()),
+            project.path(),
+        )
+        .await;
     }
 }
 

@@ -19,9 +19,10 @@ const project = join(import.meta.dirname, '../../..');
 const checkout = mkdtempSync(join(tmpdir(), 'own-servers-'));
 after(() => rmSync(checkout, { recursive: true, maxRetries: 5 }));
 
-for (const folder of ['clients/node', 'examples/own-servers/node', 'examples/own-servers/ocpp']) {
-  const filter = (/** @type {string} */ path) => basename(path) !== 'node_modules';
-  cpSync(join(project, folder), join(checkout, folder), { recursive: true, filter });
+const workspace = ['.npmrc', 'package.json', 'package-lock.json'];
+for (const path of [...workspace, 'clients/node', 'examples/own-servers/node', 'examples/own-servers/ocpp']) {
+  const filter = (/** @type {string} */ file) => basename(file) !== 'node_modules';
+  cpSync(join(project, path), join(checkout, path), { recursive: true, filter });
 }
 
 /**

@@ -52,7 +52,7 @@ async fn no_path_leads_out_of_the_console() {
         "/console/%2e%2e%2fCargo.toml",
         "/console/..%5cCargo.toml",
         "/console//etc/passwd",
-        "/console/package.json",
+        "/console/tsconfig.json",
         "/console/tests/browser.js",
         "/console/app.js%00",
     ] {

@@ -97,10 +97,16 @@ export async function followGuide(name, variables) {
   };
 }
 
-/** @param {string} folders */
+/**
+ * Copies folders, and the files of the npm workspace that lock their packages.
+ * @param {string} folders
+ */
 function checkOut(folders) {
+  /** @type {{ workspaces: string[] }} */
+  const { workspaces } = JSON.parse(readFileSync(join(settings.project, 'package.json'), 'utf8'));
+  const manifests = ['.npmrc', 'package.json', 'package-lock.json', ...workspaces.map((name) => `${name}/package.json`)];
   const excluded = ['node_modules', '.venv', 'target', 'examples/agents/run'].map((name) => `--exclude=${name}`);
-  const copy = `tar -cf - ${excluded.join(' ')} ${folders} | tar -xf - -C "$0"`;
+  const copy = `tar --hard-dereference -cf - ${excluded.join(' ')} ${manifests.join(' ')} ${folders} | tar -xf - -C "$0"`;
   execFileSync('sh', ['-c', copy, checkout], { cwd: settings.project });
   mkdirSync(join(checkout, 'target/quick'), { recursive: true });
   symlinkSync(settings.program, join(checkout, 'target/quick/switchboard'));

@@ -15,7 +15,7 @@ use crate::harness::{Cluster, in_time};
 /// has a default one.
 const PROGRAM: &str = r"
 const { LiveWS, LiveTCP } = require('bilibili-live-ws');
-const [kind, host, port] = process.argv.slice(2);
+const [kind, host, port] = process.argv.slice(1);
 const authBody = { mid: 77, key: 'js', room_id: 'live://js', platform: 'web', accepts: [1000] };
 const client = kind === 'ws'
   ? new LiveWS(1, { address: `ws://${host}:${port}/sub`, authBody })
@@ -39,7 +39,7 @@ impl Library {
         let (host, port) = address.rsplit_once(':').unwrap();
         let mut command = Command::new("node");
         command
-            .args(["goim.js", kind, host, port])
+            .args(["--eval", PROGRAM, kind, host, port])
             .current_dir(folder)
             .stdout(Stdio::piped())
             .kill_on_drop(true);
@@ -69,7 +69,6 @@ async fn a_client_library_of_goim_works_unchanged() {
         return;
     };
     let cluster = Cluster::start_with_goim(1, 1, &[]).await;
-    std::fs::write(folder.join("goim.js"), PROGRAM).unwrap();
     let gateway = cluster.gateway("gw-1");
     let bytes = |hex: &str| json!({ "bytes": hex.replace(' ', "") });
     for (kind, listener, push) in [

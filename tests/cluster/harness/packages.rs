@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use switchboard_test_kit::{installed_as, skip};
 use tokio::process::Command;
-use tokio::sync::OnceCell;
 use tokio::time::timeout;
 
 use super::scaled;
@@ -28,42 +27,40 @@ pub static NODE_LIBRARIES: Packages = Packages::of("tests/cluster/libraries/node
 /// Libraries of other projects for Python.
 pub static PYTHON_LIBRARIES: Packages = Packages::of("tests/cluster/libraries/python");
 
-/// Folder of the project with locked packages, which `.ci/packages` installs in a copy.
+/// All packages of the npm workspace.
+pub static NODE_MODULES: Packages = Packages::of("node_modules");
+
+/// Result of `.ci/packages`, such as the copy of a folder with its locked packages. Tests share it,
+/// so none may change it.
 pub struct Packages {
-    source: &'static str,
-    installed: OnceCell<Result<(), String>>,
+    name: &'static str,
 }
 
 impl Packages {
-    pub const fn of(source: &'static str) -> Self {
-        Self {
-            source,
-            installed: OnceCell::const_new(),
-        }
+    pub const fn of(name: &'static str) -> Self {
+        Self { name }
     }
 
-    /// Copy of the folder, with its packages. If they can't be installed, the test is left out
-    /// with [`skip`].
+    /// Path of the result. If it is missing or older than its sources, the test is left out with
+    /// [`skip`].
     pub async fn folder(&self) -> Option<PathBuf> {
-        let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
-        let install = async || {
-            let mut script = Command::new(project_file(".ci/packages"));
-            run_program(
-                script.arg(self.source).env("CARGO_TARGET_TMPDIR", scratch),
-                COMMAND_TIMEOUT,
-            )
+        let name = self.name;
+        let output = Command::new(project_file(".ci/packages"))
+            .args(["--find", name])
+            .env("CARGO_TARGET_TMPDIR", env!("CARGO_TARGET_TMPDIR"))
+            .output()
             .await
-        };
-        if let Err(output) = self.installed.get_or_init(install).await {
-            let start: Vec<&str> = output.lines().take(3).collect();
+            .unwrap();
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert_ne!(output.status.code(), Some(2), "{name}: {errors}");
+
+        if !output.status.success() {
             skip(&format!(
-                "`.ci/packages {}` fails: {}",
-                self.source,
-                start.join("; ")
+                "{name} is not installed, or has changed since: run `.ci/packages`"
             ));
             return None;
         }
-        Some(scratch.join("packages").join(self.source))
+        Some(String::from_utf8(output.stdout).unwrap().trim_end().into())
     }
 }
 

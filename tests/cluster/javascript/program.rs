@@ -7,21 +7,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
 use crate::harness::eventually;
-use crate::harness::packages::{Packages, run};
+use crate::harness::packages::Packages;
 
 /// Folder of the client, with its development packages and its compiled test programs.
 pub async fn built() -> Option<PathBuf> {
-    static CLIENT: Packages = Packages::of("clients/js");
-    static BUILT: OnceCell<()> = OnceCell::const_new();
-    let folder = CLIENT.folder().await?;
-    BUILT
-        .get_or_init(|| run("npm run test:build", &folder))
-        .await;
-    Some(folder)
+    Packages::of("clients/js").folder().await
 }
 
 /// Running client, and the events that it has reported.

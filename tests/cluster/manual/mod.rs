@@ -5,7 +5,7 @@ use std::time::Duration;
 use switchboard_test_kit::{installed, skip, skip_unsupported};
 use tokio::process::Command;
 
-use crate::harness::packages::{NODE_LIBRARIES, project_file};
+use crate::harness::packages::{NODE_MODULES, project_file};
 use crate::harness::{Cluster, patience};
 
 /// Exit code of a script that can't run on this machine.
@@ -50,10 +50,9 @@ async fn the_readme_and_getting_started_work_as_printed() {
     {
         return;
     }
-    let Some(libraries) = NODE_LIBRARIES.folder().await else {
+    let Some(node_modules) = NODE_MODULES.folder().await else {
         return;
     };
-    let node_modules = libraries.join("node_modules");
     let arguments = [
         env!("CARGO_BIN_EXE_switchboard"),
         node_modules.to_str().unwrap(),

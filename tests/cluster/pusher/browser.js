@@ -9,8 +9,8 @@ import { cluster, createApp, gateway, listen, service, until } from './cluster.j
 /** @type {Record<string, [string, string]>} */
 const FILES = {
   '/': ['text/html', 'page.html'],
-  '/pusher.js': ['text/javascript', 'node_modules/pusher-js/dist/web/pusher.js'],
-  '/echo.js': ['text/javascript', 'node_modules/laravel-echo/dist/echo.js'],
+  '/pusher.js': ['text/javascript', '../../../node_modules/pusher-js/dist/web/pusher.js'],
+  '/echo.js': ['text/javascript', '../../../node_modules/laravel-echo/dist/echo.js'],
 };
 
 test('two pages chat through two gateways', async (t) => {

@@ -7,64 +7,30 @@ use serde_json::{Value, json};
 use switchboard_test_kit::skip_unsupported;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
-use tokio::sync::OnceCell;
 
 use crate::harness::packages::{Packages, project_file, run};
 use crate::harness::{in_time, patience};
 
-/// Builds the package in a copy, because `npm pack` writes `dist` beside the sources.
-const INSTALL_NODE: &str = r#"mkdir build && tar -C "$source" --exclude=node_modules -cf - . | tar -C build -xf - &&
-    ln -s "$source/node_modules" build && (cd build && npm pack --silent --pack-destination ..) && rm -r build &&
-    echo '{"type":"module"}' >package.json && npm install --prefer-offline --no-audit --no-fund ./*.tgz &&
-    ln -s "$source"/node_modules/socket.io* node_modules &&
-    cp "$source"/test/* ."#;
+pub static NODE: Library = Library {
+    sources: Packages::of("clients/node"),
+    packed: Packages::of("packed/node"),
+};
 
-/// The wheel itself has to name its dependencies; the constraints only fix their versions.
-const INSTALL_PYTHON: &str = r#"pip="$source/.venv/bin/pip --quiet --disable-pip-version-check" &&
-    $pip wheel --no-deps --no-build-isolation "$source" && python3 -m venv --without-pip . &&
-    $pip --python bin/python install --no-compile --constraint "$source/requirements-check.txt" "$(ls ./*.whl)[crypto]" &&
-    cp "$source/tests/driver.py" ."#;
-
-pub static NODE: Library = Library::new("clients/node", INSTALL_NODE);
-
-pub static PYTHON: Library = Library::new("clients/python", INSTALL_PYTHON);
+pub static PYTHON: Library = Library {
+    sources: Packages::of("clients/python"),
+    packed: Packages::of("packed/python"),
+};
 
 /// Library in one language.
 pub struct Library {
     pub sources: Packages,
-    name: &'static str,
-    /// Shell command that installs the package of the folder `$source` in an empty folder.
-    install: &'static str,
-    installed: OnceCell<()>,
+    packed: Packages,
 }
 
 impl Library {
-    const fn new(name: &'static str, install: &'static str) -> Self {
-        Self {
-            sources: Packages::of(name),
-            name,
-            install,
-            installed: OnceCell::const_new(),
-        }
-    }
-
     /// Folder with the installed package and its driver.
     pub async fn folder(&self) -> Option<PathBuf> {
-        let source = self.sources.folder().await?;
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR"))
-            .join("installed")
-            .join(self.name);
-        let install = async || {
-            let _ = std::fs::remove_dir_all(&folder);
-            std::fs::create_dir_all(&folder).unwrap();
-            run(
-                &format!("source='{}' && {}", source.display(), self.install),
-                &folder,
-            )
-            .await;
-        };
-        self.installed.get_or_init(install).await;
-        Some(folder)
+        self.packed.folder().await
     }
 }
 
@@ -80,12 +46,12 @@ pub struct Driver {
 impl Driver {
     /// Starts drivers for Node, for Python with asyncio, and for blocking Python.
     pub async fn all() -> Option<[Self; 3]> {
-        let (node, python) = tokio::join!(NODE.folder(), PYTHON.folder());
-        let (node, python) = (node?.join("driver.js"), python?);
+        let node = NODE.folder().await?.join("driver.js");
+        let python = PYTHON.folder().await?;
         let in_python = |name| {
             Self::start(
                 name,
-                Command::new(python.join("bin/python")).arg(python.join("driver.py")),
+                Command::new(python.join(".venv/bin/python")).arg(python.join("driver.py")),
             )
         };
         Some([

@@ -17,7 +17,7 @@ use std::fmt::Write;
 
 use serde_json::{Value, json};
 
-use crate::harness::packages::run;
+use crate::harness::packages::{NODE_MODULES, run};
 use crate::harness::{Cluster, Socket, eventually, patience};
 use driver::{Driver, NODE, PYTHON, bytes};
 
@@ -58,18 +58,20 @@ async fn the_packages_have_types_and_a_licence() {
     let (Some(node), Some(python)) = tokio::join!(NODE.folder(), PYTHON.folder()) else {
         return;
     };
-    let tools = NODE.sources.folder().await.unwrap().join("node_modules");
+    let tools = NODE_MODULES.folder().await.unwrap();
     let (tools, package) = (tools.display(), "node_modules/switchboard-service");
     run(&format!("ls {package}/LICENSE {package}/README.md"), &node).await;
     let flags = format!(
         "--strict --noEmit --module node16 --lib es2023 --types node --typeRoots '{tools}/@types'"
     );
     run(
-        &format!("'{tools}/.bin/tsc' --ignoreConfig {flags} consumer.mts consumer.cts"),
+        &format!(
+            "node '{tools}/typescript/bin/tsc' --ignoreConfig {flags} consumer.mts consumer.cts"
+        ),
         &node,
     )
     .await;
-    run("cd lib/*/site-packages && ls switchboard_service/py.typed switchboard_service-*/licenses/LICENSE", &python)
+    run("cd .venv/lib/*/site-packages && ls switchboard_service/py.typed switchboard_service-*/licenses/LICENSE", &python)
         .await;
 }
 

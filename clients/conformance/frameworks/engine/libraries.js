@@ -42,6 +42,6 @@ function unpackRelease(folder) {
   execFileSync('git', ['archive', '--output', archive, `${RELEASE}:clients`, 'node', 'python'], { cwd });
   mkdirSync(folder);
   execFileSync('tar', ['-xf', archive], { cwd: folder });
-  symlinkSync(join(CURRENT, 'node/node_modules'), join(folder, 'node/node_modules'));
+  symlinkSync(join(CURRENT, '../node_modules'), join(folder, 'node/node_modules'));
   return folder;
 }
