@@ -1,18 +1,18 @@
 //! The registries in four languages, and the adapters on them: the black-box suites of
-//! `clients/conformance`, and the tests that each library brings. They start many processes, so the
-//! gate runs only a short form with the released registries.
+//! `clients/conformance`, and the tests that each library brings. Each language has a module, and a
+//! long run has parts that can run side by side.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use switchboard_test_kit::{installed, skip_unsupported};
 use tokio::process::Command;
 
-use crate::harness::packages::{Packages, project_file, run, run_program};
+use crate::harness::packages::{NODE_MODULES, Packages, project_file, run, run_program};
 use crate::harness::{Cluster, PROGRAM};
 
-/// Time limit of a build, or of all tests of one library.
-const LIMIT: Duration = Duration::from_secs(180);
+/// Time limit of a run of many cases. It only ends a hang, because each wait has its own deadline.
+const LIMIT: Duration = Duration::from_secs(300);
 
 /// Release whose four registries have to work with this program, and beside today's registries.
 const RELEASE: &str = "bd4421c0";
@@ -31,9 +31,140 @@ const FLEET_CASES: &str =
 
 static SUITE: Packages = Packages::of("clients/conformance");
 
-static NODE: Packages = Packages::of("clients/node");
+/// Library in one language. Its scripts build what is missing, under a lock.
+struct Library {
+    /// Name of its folder in `clients`.
+    language: &'static str,
+    /// Program without which its tests are left out.
+    toolchain: &'static str,
+    /// Script that starts its server under test.
+    server: &'static str,
+    /// Packages of that server.
+    packages: Option<Packages>,
+    /// Script that runs its own tests.
+    tests: &'static str,
+    /// Packages of the examples that these tests start.
+    examples: &'static [Packages],
+}
 
-static PYTHON: Packages = Packages::of("clients/python");
+impl Library {
+    /// `None` leaves the test out.
+    async fn installed(&self) -> Option<()> {
+        installed(self.toolchain)?;
+        if let Some(packages) = &self.packages {
+            packages.folder().await?;
+        }
+        Some(())
+    }
+
+    /// Folder of the suite, if the library is installed, too.
+    async fn suite(&self) -> Option<PathBuf> {
+        self.installed().await?;
+        SUITE.folder().await
+    }
+
+    /// Runs a group of cases of the suite.
+    async fn pass_the_suite(&self, group: &str) {
+        if let Some(suite) = self.suite().await {
+            pass_cases(&suite, &["--server", self.server], group).await;
+        }
+    }
+
+    /// Runs the tests of the library with a cluster of two gateways.
+    async fn pass_its_tests(&self, arguments: &[&str]) {
+        if self.installed().await.is_none() {
+            return;
+        }
+        for example in self.examples {
+            if example.folder().await.is_none() {
+                return;
+            }
+        }
+
+        let mut cluster = Cluster::start(1, 0).await;
+        cluster.start_steady_gateways(2).await;
+        let apis = ["gw-1", "gw-2"].map(|gateway| cluster.gateway(gateway).api());
+
+        let mut script = command(project_file(self.tests));
+        script
+            .args(arguments)
+            .env("SWITCHBOARD_APIS", apis.join(","))
+            .env("SWITCHBOARD_PROGRAM", PROGRAM);
+        succeed(&mut script).await;
+    }
+
+    /// Compares the adapter of a framework with the one for Redis. The seeds are fixed, so that a
+    /// run can be repeated.
+    async fn equal_redis(&self, framework: &str, arguments: &[&str]) {
+        if installed("redis-server").is_none() || self.suite().await.is_none() {
+            return;
+        }
+
+        let mut script = command(project_file("clients/conformance/frameworks/run"));
+        script
+            .args(["--program", PROGRAM, "--seed", "1"])
+            .args([framework, "transcripts"])
+            .args(arguments);
+        succeed(&mut script).await;
+    }
+
+    /// Runs cases with the released registry alone, and then `fleet_cases` in one fleet with
+    /// today's registry, where the two take both roles in turn.
+    async fn pass_with_the_release(&self, cases: &str, fleet_cases: Option<&str>) {
+        let Some(suite) = self.suite().await else {
+            return;
+        };
+        let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let Some(released) = self.released_server(folder.path()).await else {
+            return;
+        };
+        pass_cases(&suite, &["--server", &released], cases).await;
+
+        let Some(cases) = fleet_cases else { return };
+        for [server, beside] in [[&released, self.server], [self.server, &released]] {
+            pass_cases(&suite, &["--server", server, "--beside", beside], cases).await;
+        }
+    }
+
+    /// Unpacks the release, and returns the command of its server under test. Node and Python use
+    /// today's installed packages.
+    async fn released_server(&self, folder: &Path) -> Option<String> {
+        let mut git = command("git");
+        git.args(["archive", "--output"])
+            .arg(folder.join("release.tar"))
+            .args([RELEASE, "clients", "examples"]);
+        if run_program(&mut git, LIMIT).await.is_err() {
+            skip_unsupported(&format!("the history lacks the release {RELEASE}"));
+            return None;
+        }
+        run("tar -xf release.tar", folder).await;
+
+        let library = folder.join("clients").join(self.language);
+        let path = library.display();
+        match self.language {
+            "node" => {
+                let packages = NODE_MODULES.folder().await?;
+                std::os::unix::fs::symlink(packages, library.join("node_modules")).unwrap();
+                Some(format!("node '{path}/test/conformance-server.js'"))
+            }
+            "python" => {
+                let packages = self.packages.as_ref()?.folder().await?;
+                Some(format!(
+                    "env PYTHONPATH='{path}/src' '{}/.venv/bin/python' '{path}/tests/conformance_server.py'",
+                    packages.display()
+                ))
+            }
+            _ => {
+                let server = format!(
+                    "env CARGO_TARGET_TMPDIR='{}' '{path}/conformance/run'",
+                    folder.display()
+                );
+                run(&format!("{server} --build"), folder).await;
+                Some(server)
+            }
+        }
+    }
+}
 
 fn command(program: impl AsRef<std::ffi::OsStr>) -> Command {
     let mut command = Command::new(program);
@@ -55,60 +186,6 @@ async fn succeed(command: &mut Command) {
     });
 }
 
-/// Runs the suite with the server under test of a library, which needs this program.
-async fn pass_the_suite(needs: &str, server: &str) {
-    let (Some(_), Some(suite)) = (installed(needs), SUITE.folder().await) else {
-        return;
-    };
-    succeed(command(project_file(server)).arg("--build")).await;
-    succeed(command("node").arg(suite.join("run.js")).args([
-        "--program",
-        PROGRAM,
-        "--server",
-        server,
-    ]))
-    .await;
-}
-
-/// Unpacks the release, and returns the command of its server under test in a language. Node and
-/// Python use today's installed packages.
-async fn released_server(language: &str, folder: &Path) -> Option<String> {
-    let mut git = command("git");
-    git.args(["archive", "--output"])
-        .arg(folder.join("release.tar"))
-        .args([RELEASE, "clients", "examples"]);
-    if run_program(&mut git, LIMIT).await.is_err() {
-        skip_unsupported(&format!("the history lacks the release {RELEASE}"));
-        return None;
-    }
-    run("tar -xf release.tar", folder).await;
-
-    let library = folder.join("clients").join(language);
-    let path = library.display();
-    match language {
-        "node" => {
-            let packages = NODE.folder().await?.join("node_modules");
-            std::os::unix::fs::symlink(packages, library.join("node_modules")).unwrap();
-            Some(format!("node '{path}/test/conformance-server.js'"))
-        }
-        "python" => {
-            let python = PYTHON.folder().await?.join(".venv/bin/python");
-            Some(format!(
-                "env PYTHONPATH='{path}/src' '{}' '{path}/tests/conformance_server.py'",
-                python.display()
-            ))
-        }
-        _ => {
-            let server = format!(
-                "env CARGO_TARGET_TMPDIR='{}' '{path}/conformance/run'",
-                folder.display()
-            );
-            run(&format!("{server} --build"), folder).await;
-            Some(server)
-        }
-    }
-}
-
 /// Runs cases of the suite. `servers` are its arguments for the servers under test.
 async fn pass_cases(suite: &Path, servers: &[&str], cases: &str) {
     let mut node = command("node");
@@ -119,117 +196,150 @@ async fn pass_cases(suite: &Path, servers: &[&str], cases: &str) {
     succeed(&mut node).await;
 }
 
-/// Runs cases with the released registry alone, and then in one fleet with today's `server`, where
-/// the two take both roles in turn.
-async fn pass_with_the_release(language: &str, needs: &str, cases: &str, server: Option<&str>) {
-    let (Some(_), Some(suite)) = (installed(needs), SUITE.folder().await) else {
-        return;
+/// Tests of the `LIBRARY` of a module by the suite. Each case is in one of its three groups.
+macro_rules! black_box_tests {
+    () => {
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn passes_the_black_box_suite_in_a_steady_cluster() {
+            LIBRARY.pass_the_suite("steady").await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn passes_the_black_box_suite_without_a_majority() {
+            LIBRARY.pass_the_suite("minority").await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn passes_the_black_box_suite_under_faults() {
+            LIBRARY.pass_the_suite("faults").await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        #[ignore = "starts many processes: .ci/full registries"]
+        async fn has_a_release_that_works_alone_and_in_one_fleet_with_it() {
+            LIBRARY
+                .pass_with_the_release(super::RELEASED_CASES, Some(super::FLEET_CASES))
+                .await;
+        }
     };
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let Some(released) = released_server(language, folder.path()).await else {
-        return;
-    };
-    pass_cases(&suite, &["--server", &released], cases).await;
-
-    let Some(server) = server else { return };
-    succeed(command(project_file(server)).arg("--build")).await;
-    pass_cases(
-        &suite,
-        &["--server", &released, "--beside", server],
-        FLEET_CASES,
-    )
-    .await;
-    pass_cases(
-        &suite,
-        &["--server", server, "--beside", &released],
-        FLEET_CASES,
-    )
-    .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_released_registry_for_node_works_and_outlasts_a_cluster_without_data() {
-    pass_with_the_release("node", "node", SHORT_CASES, None).await;
-}
-
-/// Runs the tests of a library with a cluster of two gateways.
-async fn pass_its_tests(needs: &str, script: &str) {
-    let Some(_) = installed(needs) else { return };
-    let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_steady_gateways(2).await;
-    let apis = ["gw-1", "gw-2"]
-        .map(|gateway| cluster.gateway(gateway).api())
-        .join(",");
-    succeed(
-        command(project_file(script))
-            .env("SWITCHBOARD_APIS", apis)
-            .env("SWITCHBOARD_PROGRAM", PROGRAM),
-    )
-    .await;
-}
-
-/// Compares the adapter of a framework with the one for Redis. The seeds are fixed, so that a run
-/// can be repeated.
-async fn equal_redis(framework: &str) {
-    let (Some(_), Some(_)) = (installed("redis-server"), SUITE.folder().await) else {
-        return;
-    };
-    let arguments = [
-        "--program",
-        PROGRAM,
-        framework,
-        "transcripts",
-        "--seed",
-        "1",
-    ];
-    succeed(command(project_file("clients/conformance/frameworks/run")).args(arguments)).await;
-}
-
-macro_rules! frameworks {
-    ($($module:ident: $folder:literal;)+) => {$(
+/// Module with the tests of an adapter on `LIBRARY`. The gate has one variant of its settings.
+macro_rules! adapter_tests {
+    ($module:ident, $framework:literal, $variant:literal) => {
         mod $module {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "starts many processes: .ci/full registries"]
             async fn has_the_transcripts_of_redis() {
-                super::equal_redis($folder).await;
+                let arguments = ["--only", $variant, "--rounds", "1"];
+                super::LIBRARY.equal_redis($framework, &arguments).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "starts many processes: .ci/full registries"]
+            async fn equals_redis_in_more_variants_and_in_one_fleet_with_its_release() {
+                super::LIBRARY.equal_redis($framework, &[]).await;
             }
         }
-    )+};
+    };
 }
 
-frameworks! {
-    socket_io: "socket.io";
-    python_socketio: "python-socketio";
-    channels: "channels";
+mod node {
+    use super::{Library, Packages, SHORT_CASES};
+
+    static LIBRARY: Library = Library {
+        language: "node",
+        toolchain: "node",
+        server: "clients/node/test/conformance",
+        packages: Some(Packages::of("clients/node")),
+        tests: "clients/node/test/with-cluster",
+        examples: &[
+            Packages::of("examples/own-servers/node"),
+            Packages::of("examples/own-servers/ocpp"),
+        ],
+    };
+
+    black_box_tests!();
+    adapter_tests!(socket_io, "socket.io", "mixed");
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn passes_its_own_tests_and_runs_its_examples() {
+        LIBRARY.pass_its_tests(&[]).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_released_registry_for_node_works_and_outlasts_a_cluster_without_data() {
+        LIBRARY.pass_with_the_release(SHORT_CASES, None).await;
+    }
 }
 
-macro_rules! libraries {
-    ($($language:ident: $needs:literal, $server:literal, $tests:literal;)+) => {$(
-        mod $language {
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "starts many processes: .ci/full registries"]
-            async fn passes_the_black_box_suite() {
-                super::pass_the_suite($needs, $server).await;
-            }
+mod python {
+    use super::{Library, Packages};
 
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "starts many processes: .ci/full registries"]
-            async fn passes_its_own_tests_and_runs_its_examples() {
-                super::pass_its_tests($needs, $tests).await;
-            }
+    static LIBRARY: Library = Library {
+        language: "python",
+        toolchain: "python3",
+        server: "clients/python/tests/conformance",
+        packages: Some(Packages::of("clients/python")),
+        tests: "clients/python/tests/with-cluster",
+        examples: &[Packages::of("examples/own-servers/fastapi")],
+    };
 
-            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-            #[ignore = "starts many processes: .ci/full registries"]
-            async fn has_a_release_that_works_alone_and_in_one_fleet_with_it() {
-                super::pass_with_the_release(stringify!($language), $needs, super::RELEASED_CASES, Some($server)).await;
-            }
-        }
-    )+};
+    black_box_tests!();
+    adapter_tests!(python_socketio, "python-socketio", "mixed");
+    adapter_tests!(channels, "channels", "uvicorn");
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn passes_its_own_tests_and_runs_its_examples_1_of_3() {
+        LIBRARY.pass_its_tests(&["--part", "1/3"]).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn passes_its_own_tests_and_runs_its_examples_2_of_3() {
+        LIBRARY.pass_its_tests(&["--part", "2/3"]).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn passes_its_own_tests_and_runs_its_examples_3_of_3() {
+        LIBRARY.pass_its_tests(&["--part", "3/3"]).await;
+    }
 }
 
-libraries! {
-    node: "node", "clients/node/test/conformance", "clients/node/test/with-cluster";
-    python: "python3", "clients/python/tests/conformance", "clients/python/tests/with-cluster";
-    go: "go", "clients/go/conformance/run", "clients/go/test";
-    java: "javac", "clients/java/conformance/run", "clients/java/test";
+mod go {
+    use super::Library;
+
+    static LIBRARY: Library = Library {
+        language: "go",
+        toolchain: "go",
+        server: "clients/go/conformance/run",
+        packages: None,
+        tests: "clients/go/test",
+        examples: &[],
+    };
+
+    black_box_tests!();
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn passes_its_own_tests_and_runs_its_examples() {
+        LIBRARY.pass_its_tests(&[]).await;
+    }
+}
+
+mod java {
+    use super::Library;
+
+    static LIBRARY: Library = Library {
+        language: "java",
+        toolchain: "javac",
+        server: "clients/java/conformance/run",
+        packages: None,
+        tests: "clients/java/test",
+        examples: &[],
+    };
+
+    black_box_tests!();
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn passes_its_own_tests_and_runs_its_examples() {
+        LIBRARY.pass_its_tests(&[]).await;
+    }
 }
