@@ -103,7 +103,9 @@ fn simulation_of_single_links_that_break_ends_nobodys_session() {
     assert!(valid && text.contains("pairs cut"), "{text}");
 }
 
+/// The tests of planted bugs repeat shorter runs.
 #[test]
+#[ignore = "a long run: .ci/full long"]
 fn simulation_of_one_seed_is_the_same_byte_for_byte() {
     // Runs with a planted bug end as soon as they find it, earlier than runs without one.
     let run = |seed| {
@@ -133,19 +135,17 @@ fn simulation_goes_on_while_a_leader_hands_over() {
     assert!(valid && text.contains("hand-overs 1"), "{text}");
 }
 
-/// Asserts that these seeds find a planted bug, by the expected invariant.
-fn finds(plant: &str, seeds: &str, faults: &str, invariant: &str) {
-    let search = [
-        "--seeds",
-        seeds,
-        "--faults",
-        faults,
-        "--plant",
-        plant,
-        "--until-found",
-    ];
-    let (valid, text) = simulate(&search);
-    assert!(!valid, "{plant} was not found within {seeds}: {text}");
+/// Hash and length of the last trace in an output.
+fn fingerprint(text: &str) -> &str {
+    let (_, summary) = text.rsplit_once(": trace ").expect("a run has a trace");
+    summary.split_once(';').expect("the times follow").0
+}
+
+/// Asserts that a search finds a planted bug by the expected invariant, and that the command which
+/// it prints repeats that run byte for byte.
+fn finds(plant: &str, search: &[&str], invariant: &str) {
+    let (valid, text) = simulate(&[search, &["--plant", plant, "--until-found"]].concat());
+    assert!(!valid, "{plant} was not found by {search:?}: {text}");
     let verdict = text
         .lines()
         .find(|line| line.contains(": VIOLATION of "))
@@ -154,15 +154,20 @@ fn finds(plant: &str, seeds: &str, faults: &str, invariant: &str) {
         verdict.contains(invariant),
         "{plant} was found as {verdict}"
     );
-    assert!(
-        text.contains("reproduce with: cargo run -p jepsen -- simulate --seed "),
-        "{text}"
-    );
+
+    let command = text
+        .lines()
+        .find_map(|line| line.strip_prefix("reproduce with: cargo run -p jepsen -- simulate "))
+        .expect("a command repeats the run");
+    let (_, again) = simulate(&command.split(' ').chain(["--trace"]).collect::<Vec<_>>());
+    assert!(trace(&again).len() > 100, "{again}");
+    assert_eq!(fingerprint(&again), fingerprint(&text), "{text}{again}");
 }
 
 #[test]
 fn simulation_finds_disks_that_acknowledge_what_is_not_synced() {
-    finds("acknowledges-unsynced", "1..9", "30s", "nodes go on");
+    let search = ["--seeds", "1..9", "--faults", "30s"];
+    finds("acknowledges-unsynced", &search, "nodes go on");
 }
 
 #[test]
@@ -174,5 +179,8 @@ fn simulation_of_a_stranded_leader_finds_nothing() {
 
 #[test]
 fn simulation_finds_clocks_that_no_margin_allows_for() {
-    finds("slow-clocks", "1..5", "30s", "I5");
+    // A stranded gateway loses its session after 8 s. Random faults take longer for that.
+    let stranded = ["--seeds", "1..9", "--faults", "10s", "--strand-leader"];
+    let random = ["--seeds", "1..5", "--faults", "30s"];
+    finds("slow-clocks", effort(&stranded[..], &random), "I5");
 }
