@@ -10,8 +10,8 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{
-    Fault, Launch, Process as Program, PusherApp, PusherSocket, RedisServer, Signal, StandIn,
-    arguments, cpu_seconds,
+    Fault, Process as Program, PusherApp, PusherSocket, RedisServer, Signal, StandIn, arguments,
+    cpu_seconds,
 };
 use tokio::time::{Instant, sleep};
 
@@ -181,13 +181,10 @@ impl Site {
             .into_iter()
             .chain(sources)
             .map(str::to_owned);
-        let mut bridge = Program::new(Launch {
-            prefix: Vec::new(),
-            program: program(),
-            arguments: arguments.collect(),
-            environment: Vec::new(),
-            log: self.cluster.dir().join("bridge.log"),
-        });
+        let launch = self
+            .cluster
+            .launch("bridge", &program(), arguments.collect());
+        let mut bridge = Program::new(launch);
         bridge
             .start(PATIENCE)
             .await

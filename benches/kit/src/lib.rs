@@ -3,6 +3,7 @@
 
 mod rare_work;
 
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,9 +14,9 @@ use switchboard_runtime::net::tls::{PeerCredentials, PeerName, PeerTls};
 use switchboard_runtime::secrets::ClusterSecrets;
 use switchboard_test_kit::http::Client;
 use switchboard_test_kit::{
-    Launch, Loopback, Process as Program, Signal, arguments, cpu_seconds, poll, resident_bytes,
+    self as kit, ClusterApi, Launch, Process as Program, Signal, arguments, cpu_seconds, poll,
+    resident_bytes,
 };
-use switchboard_wire::http::Cluster as Group;
 use tempfile::TempDir;
 
 pub use rare_work::RareWork;
@@ -59,21 +60,8 @@ fn build_folder() -> PathBuf {
 }
 
 impl Process {
-    async fn start(
-        prefix: Vec<String>,
-        program: PathBuf,
-        mut arguments: Vec<String>,
-        log: &Path,
-        environment: &[(String, String)],
-    ) -> Self {
-        arguments.extend(["--cluster", CLUSTER].map(str::to_owned));
-        let mut program = Program::new(Launch {
-            prefix,
-            program,
-            arguments,
-            environment: environment.to_vec(),
-            log: log.to_owned(),
-        });
+    async fn start(launch: Launch) -> Self {
+        let mut program = Program::new(launch);
         let ready = program
             .start(READY)
             .await
@@ -142,12 +130,18 @@ pub struct Cluster {
     pub nodes: Vec<Process>,
     /// Client for the API.
     pub http: Client,
-    network: Loopback,
-    dir: TempDir,
-    /// Port at which the others reach the peer listener of each node.
-    peer_port: u16,
+    base: kit::Cluster,
+    _dir: TempDir,
     /// Environment variables of all processes.
     environment: Vec<(String, String)>,
+}
+
+impl Deref for Cluster {
+    type Target = kit::Cluster;
+
+    fn deref(&self) -> &kit::Cluster {
+        &self.base
+    }
 }
 
 impl Cluster {
@@ -171,70 +165,67 @@ impl Cluster {
     ) -> Self {
         // Uses the disk of the build, because the usual temporary directory may be in memory.
         let dir = TempDir::new_in(build_folder()).expect("a directory for the data");
-        let (network, http) = (
-            Loopback::reserve().expect("a free network"),
-            Client::default(),
-        );
-        let environment = environment(dir.path());
+        let mut base = kit::Cluster::on_loopback(dir.path(), 0).expect("a free network");
+        base.founders = (1..=3)
+            .map(|id| (id, format!("{}:{peer_port}", base.ip(id))))
+            .collect();
         let mut cluster = Self {
             nodes: Vec::new(),
-            http,
-            network,
-            dir,
-            peer_port,
-            environment,
+            http: Client::default(),
+            environment: environment(dir.path()),
+            base,
+            _dir: dir,
         };
+
         for id in 1..=3 {
-            listen(&cluster.host(id));
+            listen(&cluster.ip(id));
             let node = cluster.start_node(id).await;
             cluster.nodes.push(node);
         }
+
         cluster.leader().await;
-        for node in &cluster.nodes {
-            node.wait_until_ready(&cluster.http).await;
+        if let Err(why) = cluster.api().wait_ready(READY).await {
+            panic!("{why}");
         }
         cluster
     }
 
-    /// Folder for files of the benchmark.
-    pub fn dir(&self) -> &Path {
-        self.dir.path()
-    }
-
     /// Loopback address of a process of this cluster. The nodes have the numbers 1 to 3.
     pub fn host(&self, n: usize) -> String {
-        self.network.ip(n as u64)
+        self.ip(n as u64)
     }
 
-    async fn start_node(&self, id: usize) -> Process {
-        let founders: Vec<(u64, String)> = (1..).zip(self.peers()).collect();
-        let data = self.dir.path().join(format!("node-{id}"));
-        let arguments = arguments::directory_node(id as u64, &self.host(id), &data, &founders);
-        Process::start(
-            Vec::new(),
-            program(),
-            arguments,
-            &data.with_extension("log"),
-            &self.environment,
-        )
-        .await
+    /// Describes a process with the name and the environment of this cluster.
+    fn member_launch(&self, name: &str, program: &Path, arguments: Vec<String>) -> Launch {
+        self.launch(name, program, arguments)
+            .with_flags(&["--cluster", CLUSTER])
+            .with_environment(&self.environment)
+    }
+
+    async fn start_node(&self, id: u64) -> Process {
+        let name = self.node_host(id).name;
+        Process::start(self.member_launch(&name, &program(), self.node_arguments(id))).await
     }
 
     /// Restarts a node with the data on its disk, and waits until it has caught up with the leader.
     pub async fn restart(&mut self, position: usize) {
-        self.nodes[position] = self.start_node(position + 1).await;
-        let leader = self.leader().await;
-        let committed = self.group(leader).await.map_or(0, |group| group.committed);
-        let caught_up = async || {
-            self.group(position)
-                .await
-                .filter(|group| group.applied >= committed)
-        };
-        assert!(
-            poll(READY, caught_up).await.is_some(),
-            "node {} does not catch up",
-            position + 1
-        );
+        let id = position as u64 + 1;
+        self.nodes[position] = self.start_node(id).await;
+
+        // The restarted node may be too busy to answer.
+        let mut api = self.api();
+        let url = api.urls.remove(position);
+        let committed = poll(READY, async || {
+            let leader = self.node_host(api.agreed_leader().await?);
+            api.status(&leader.api).await["committed"].as_u64()
+        });
+        let committed = committed.await.expect("a node leads");
+
+        let caught_up = poll(READY, async || {
+            let applied = api.status(&url).await["applied"].as_u64()?;
+            (applied >= committed).then_some(())
+        });
+        assert!(caught_up.await.is_some(), "node {id} does not catch up");
         self.nodes[position].wait_until_ready(&self.http).await;
     }
 
@@ -256,42 +247,27 @@ impl Cluster {
         lease: &str,
         more: &[&str],
     ) -> Process {
-        self.start_gateway(Vec::new(), program, n, lease, more)
-            .await
+        let launch = self.gateway_launch(&program, n, lease);
+        self.start_gateway(launch.with_flags(more)).await
     }
 
     /// Like [`Self::gateway`], as an argument of another command that keeps the process id.
     pub async fn gateway_under(&self, prefix: Vec<String>, n: usize, lease: &str) -> Process {
-        self.start_gateway(prefix, program(), n, lease, &[]).await
+        let launch = self.gateway_launch(&program(), n, lease);
+        self.start_gateway(Launch { prefix, ..launch }).await
     }
 
-    async fn start_gateway(
-        &self,
-        prefix: Vec<String>,
-        program: PathBuf,
-        n: usize,
-        lease: &str,
-        more: &[&str],
-    ) -> Process {
+    fn gateway_launch(&self, program: &Path, n: usize, lease: &str) -> Launch {
         let id = format!("gw-{n}");
-        let mut arguments = arguments::gateway(&id, &self.host(10 + n), &self.peers());
-        arguments.extend(
-            ["--lease", lease]
-                .iter()
-                .chain(more)
-                .map(|flag| (*flag).to_owned()),
-        );
-        let log = self.dir.path().join(format!("{id}.log"));
-        let gateway = Process::start(prefix, program, arguments, &log, &self.environment).await;
+        let arguments = arguments::gateway(&id, &self.host(10 + n), &self.peers());
+        self.member_launch(&id, program, arguments)
+            .with_flags(&["--lease", lease])
+    }
+
+    async fn start_gateway(&self, launch: Launch) -> Process {
+        let gateway = Process::start(launch).await;
         gateway.wait_until_ready(&self.http).await;
         gateway
-    }
-
-    /// Peer addresses of the nodes.
-    pub fn peers(&self) -> Vec<String> {
-        (1..=3)
-            .map(|id| format!("{}:{}", self.host(id), self.peer_port))
-            .collect()
     }
 
     /// SDK client of this cluster, with its own streams.
@@ -323,28 +299,21 @@ impl Cluster {
         Some(Arc::new(tls.expect("the secret is long enough")))
     }
 
-    /// State of the group, as a node reports it.
-    async fn group(&self, position: usize) -> Option<Group> {
-        let (_, body) = get(
-            &self.http,
-            &format!("http://{}/v1/cluster", self.nodes[position].api),
-        )
-        .await?;
-        serde_json::from_slice(&body).ok()
+    /// APIs of the nodes.
+    fn api(&self) -> ClusterApi<'_> {
+        ClusterApi {
+            http: &self.http,
+            key: None,
+            urls: (1..=3).map(|id| self.node_host(id).api).collect(),
+            answer_within: ANSWER,
+        }
     }
 
-    /// Position of the node that reports itself as the leader.
+    /// Position of the leader, once all nodes agree on it.
     pub async fn leader(&self) -> usize {
-        let leading = poll(READY, async || {
-            for position in 0..self.nodes.len() {
-                let group = self.group(position).await;
-                if group.is_some_and(|group| group.node.is_some() && group.leader == group.node) {
-                    return Some(position);
-                }
-            }
-            None
-        });
-        leading.await.expect("a node leads")
+        let api = self.api();
+        let id = poll(READY, async || api.agreed_leader().await).await;
+        id.expect("a node leads") as usize - 1
     }
 
     /// CPU time of all nodes, in seconds.

@@ -63,7 +63,7 @@ impl Cluster {
 
     /// Packets of all open TCP connections with an end in this cluster. Needs `ss`.
     pub fn packets(&self) -> u64 {
-        let network = format!("{}.0/24", self.network.prefix());
+        let network = format!("{}.0/24", self.prefix());
         let listed = Command::new("ss")
             .args(["-HOtin", "src", &network, "or", "dst", &network])
             .output();

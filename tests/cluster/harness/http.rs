@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use serde_json::Value;
 use switchboard::net::http::{Client as StreamClient, ResponseStream};
-use switchboard_test_kit::TlsClient;
 use switchboard_test_kit::http::Client;
+use switchboard_test_kit::{ClusterApi, TlsClient};
 
 use super::patience;
 
@@ -55,6 +55,16 @@ impl Http {
     /// Key in the requests.
     pub fn key(&self) -> Option<&str> {
         self.key.as_deref()
+    }
+
+    /// Requests of an operator to these APIs.
+    pub(super) fn cluster_api(&self, urls: Vec<String>) -> ClusterApi<'_> {
+        ClusterApi {
+            http: &self.client,
+            key: self.key(),
+            urls,
+            answer_within: limit(),
+        }
     }
 
     /// Value of the `Authorization` header.

@@ -1,8 +1,8 @@
 //! Test harness for whole clusters: start, kill and freeze processes, connect clients, push, and
 //! wait.
 //!
-//! Processes run the real program. Each cluster has its own loopback addresses, so tests can run in
-//! parallel, and a restarted process finds its old address free.
+//! The [cluster of the test kit](kit::Cluster) has the addresses, folders and command lines. The
+//! harness adds scaled timeouts, and fails the test where the kit returns an error.
 
 mod events;
 mod faults;
@@ -19,13 +19,12 @@ mod socket;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::ops::RangeInclusive;
+use std::ops::{Deref, RangeInclusive};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use axum::http::Method;
 use serde_json::Value;
-use switchboard_test_kit::{Loopback, arguments};
+use switchboard_test_kit::{self as kit, GroupChange, Launch, arguments};
 use tokio::time::Instant;
 
 pub use events::Events;
@@ -37,9 +36,9 @@ pub use https::Https;
 pub use lag::LaggingLink;
 pub use load::Load;
 pub use preload::preloaded;
-pub use process::{CommandOutput, PROGRAM, Process, verb};
+pub use process::{PROGRAM, Process, verb};
 pub use socket::{Socket, connect_from, while_they_stay};
-pub use switchboard_test_kit::pause;
+pub use switchboard_test_kit::{CommandOutput, pause};
 pub(crate) use switchboard_test_support::{effort, patience, scaled};
 
 /// Default lease of a gateway. Test clusters use it [`scaled`].
@@ -65,15 +64,22 @@ pub struct Cluster {
     pub environment: Vec<(String, String)>,
     /// Program that is started from now on.
     pub program: PathBuf,
-    network: Loopback,
+    base: kit::Cluster,
     data: tempfile::TempDir,
-    founders: u64,
     /// Whether a preloaded library can make the disks of the nodes fail.
     faults: bool,
     /// Whether elections and leases have their default timeouts. Otherwise these are scaled,
     /// because on a slow machine a leader or gateway is late more often, and must not be replaced
     /// for that.
     defaults: bool,
+}
+
+impl Deref for Cluster {
+    type Target = kit::Cluster;
+
+    fn deref(&self) -> &kit::Cluster {
+        &self.base
+    }
 }
 
 impl Cluster {
@@ -98,9 +104,8 @@ impl Cluster {
             http: Http::default(),
             environment: Vec::new(),
             program: std::env::var_os(OTHER_PROGRAM).map_or_else(|| PROGRAM.into(), PathBuf::from),
-            network: Loopback::reserve().unwrap(),
+            base: kit::Cluster::on_loopback(data.path(), nodes).unwrap(),
             data,
-            founders: nodes,
             faults: false,
             defaults: false,
         }
@@ -125,7 +130,7 @@ impl Cluster {
     /// Starts the founding nodes with additional flags, and gateways, and waits until all are
     /// ready.
     pub async fn start_all(&mut self, flags: &[&str], gateways: u64) {
-        for id in 1..=self.founders {
+        for id in 1..=self.founders.len() as u64 {
             self.start_node_with(id, flags).await;
         }
         for i in 1..=gateways {
@@ -140,13 +145,14 @@ impl Cluster {
 
     /// Starts a node with additional flags.
     pub async fn start_node_with(&mut self, id: u64, flags: &[&str]) {
-        self.start_node_of(id, 1..=self.founders, flags).await;
+        self.launch_node(id, self.node_arguments(id), flags).await;
     }
 
     /// Starts a node with these founders in its `--peers`, and with additional flags.
     pub async fn start_node_of(&mut self, id: u64, founders: RangeInclusive<u64>, flags: &[&str]) {
-        self.launch_node(id, self.arguments_of(id, founders), flags)
-            .await;
+        let founders: Vec<_> = founders.map(|id| (id, self.peer(id))).collect();
+        let arguments = arguments::directory_node(id, &self.ip(id), &self.data_dir(id), &founders);
+        self.launch_node(id, arguments, flags).await;
     }
 
     /// Starts the only node behind a link. The node gives the address of that link as its own, so
@@ -154,51 +160,32 @@ impl Cluster {
     pub async fn start_node_behind_link(&mut self) -> LaggingLink {
         let link = LaggingLink::to(self.peer(1), Duration::ZERO).await;
         let founders = [(1, link.address.clone())];
-        let arguments =
-            arguments::directory_node(1, &self.network.ip(1), &self.data_dir(1), &founders);
+        let arguments = arguments::directory_node(1, &self.ip(1), &self.data_dir(1), &founders);
         self.launch_node(1, arguments, &[]).await;
         link
     }
 
     /// Starts a node without an id, with these `--nodes`. The test refers to it as `place`.
     pub async fn start_listed_node(&mut self, place: u64, nodes: &[String], flags: &[&str]) {
-        let arguments =
-            arguments::listed_node(&self.network.ip(place), &self.data_dir(place), nodes);
+        let arguments = arguments::listed_node(&self.ip(place), &self.data_dir(place), nodes);
         self.launch_node(place, arguments, flags).await;
     }
 
-    async fn launch_node(&mut self, id: u64, mut arguments: Vec<String>, flags: &[&str]) {
-        arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let log = self.data.path().join(format!("node-{id}.log"));
-        let mut environment = self.environment.clone();
+    async fn launch_node(&mut self, id: u64, arguments: Vec<String>, flags: &[&str]) {
+        let mut launch = self
+            .launch(&self.node_host(id).name, &self.program, arguments)
+            .with_flags(flags)
+            .with_environment(&self.environment);
         if self.faults {
-            environment.extend(self.disk(id).environment());
+            launch = launch.with_environment(&self.disk(id).environment());
         }
         if !self.defaults {
-            environment.push((
-                "SWITCHBOARD_ELECTION".to_owned(),
-                ELECTION.map(setting).join("-"),
-            ));
-            environment.push(("SWITCHBOARD_HEARTBEAT".to_owned(), setting(ELECTION[0] / 3)));
+            launch = launch
+                .with_variable("SWITCHBOARD_ELECTION", &ELECTION.map(setting).join("-"))
+                .with_variable("SWITCHBOARD_HEARTBEAT", &setting(ELECTION[0] / 3));
         }
-        let process =
-            Process::start_program(self.program.clone(), &arguments, &log, &environment).await;
-        self.nodes.insert(id, process);
-    }
 
-    /// Verb and flags of a node, which is a founder or joins later.
-    pub fn node_arguments(&self, id: u64) -> Vec<String> {
-        self.arguments_of(id, 1..=self.founders)
-    }
-
-    fn arguments_of(&self, id: u64, founders: RangeInclusive<u64>) -> Vec<String> {
-        let founders: Vec<(u64, String)> = founders.map(|id| (id, self.peer(id))).collect();
-        arguments::directory_node(id, &self.network.ip(id), &self.data_dir(id), &founders)
-    }
-
-    /// Address of a node for peers.
-    pub fn peer(&self, id: u64) -> String {
-        format!("{}:{}", self.network.ip(id), arguments::PEER_PORT)
+        self.nodes.insert(id, Process::launched(launch).await);
     }
 
     /// IP address of a gateway, also of one that has not started.
@@ -208,76 +195,36 @@ impl Cluster {
             .next()
             .and_then(|n| n.parse().ok())
             .unwrap();
-        self.network.ip(100 + nth)
+        self.gateway_host(nth).ip
     }
 
     /// Starts a node that joins the cluster, and adds it with this role.
     pub async fn join(&mut self, id: u64, role: &str) {
         self.start_node(id).await;
-        let body = serde_json::json!({ "id": id, "peer": self.peer(id), "role": role });
-        self.change(
-            &format!("node {id} becomes a {role}"),
-            Method::POST,
-            "/v1/cluster/members",
-            &body,
-        )
-        .await;
+        let peer = &self.peer(id);
+        self.change(GroupChange::Add { id, peer, role }).await;
     }
 
     /// Removes a node from the membership.
     pub async fn remove(&self, id: u64) {
-        let path = format!("/v1/cluster/members/{id}");
-        self.change(
-            &format!("node {id} is removed"),
-            Method::DELETE,
-            &path,
-            &Value::Null,
-        )
-        .await;
+        self.change(GroupChange::Remove(id)).await;
     }
 
     pub async fn transfer_leader(&self, to: u64) {
-        let path = "/v1/cluster/transfer-leader";
-        self.change(
-            &format!("node {to} leads"),
-            Method::POST,
-            path,
-            &serde_json::json!({ "to": to }),
-        )
-        .await;
+        self.change(GroupChange::TransferLeader(to)).await;
     }
 
-    /// Requests a membership change from one API after the other until it is done. Only temporary
-    /// errors are accepted.
-    async fn change(&self, what: &str, method: Method, path: &str, body: &Value) {
-        let apis = self.apis();
-        let mut turn = 0;
-        eventually(what, async || {
-            turn += 1;
-            let asked = self
-                .http
-                .send(
-                    method.clone(),
-                    &apis[turn % apis.len()],
-                    path,
-                    &[],
-                    Some(body),
-                )
-                .await
-                .ok()?;
-            let error = &asked.body["error"];
-            // On a busy machine, a node that has just started may be late to answer the leader.
-            let is_late = error["message"]
-                .as_str()
-                .is_some_and(|message| message.contains("(timed out)"));
-            let passes = error["temporary"] == true || error["code"] == "unavailable" || is_late;
-            assert!(
-                asked.status < 300 || passes,
-                "{what}: {} {}",
-                asked.status,
-                asked.body
-            );
-            (asked.status == 200).then_some(())
+    /// Requests a change from one API after the other, beginning with the second, until it is done.
+    async fn change(&self, change: GroupChange<'_>) {
+        let mut api = self.http.cluster_api(self.apis());
+        eventually(&format!("{change:?}"), async || {
+            api.urls.rotate_left(1);
+            match api.change(change, patience()).await {
+                Ok(()) => Some(()),
+                // On a busy machine, a node that has just started may be late to answer the leader.
+                Err(why) if why.contains("(timed out)") => None,
+                Err(why) => panic!("{why}"),
+            }
         })
         .await;
     }
@@ -286,21 +233,9 @@ impl Cluster {
     /// and stderr.
     pub async fn run(&self, arguments: &[&str]) -> (i32, String, String) {
         let api = self.apis().join(",");
-        let mut command = tokio::process::Command::new(PROGRAM);
-        command
-            .args(arguments)
-            .env("SWITCHBOARD_API", api)
-            .env_remove("SWITCHBOARD_CONFIG")
-            .kill_on_drop(true);
-        let output = in_time(&format!("{arguments:?}"), command.output())
-            .await
-            .unwrap();
-        let text = |bytes| String::from_utf8(bytes).unwrap();
-        (
-            output.status.code().unwrap_or(-1),
-            text(output.stdout),
-            text(output.stderr),
-        )
+        let environment = [("SWITCHBOARD_API", api.as_str())];
+        let done = in_time(&format!("{arguments:?}"), verb(arguments, &environment)).await;
+        (done.code, done.out, done.err)
     }
 
     pub async fn start_gateway(&mut self, id: &str) {
@@ -309,7 +244,7 @@ impl Cluster {
 
     /// Starts a gateway with additional flags.
     pub async fn start_gateway_with(&mut self, id: &str, flags: &[&str]) {
-        let process = self.gateway_process(id, id, flags).await;
+        let process = Process::launched(self.gateway_launch(id, id, flags)).await;
         self.gateways.insert(id.to_owned(), process);
     }
 
@@ -323,64 +258,32 @@ impl Cluster {
         self.wait_ready().await;
     }
 
-    /// Starts a gateway with the addresses of `place` and the name `id` of another gateway. The
-    /// test refers to it as `place`.
-    pub async fn start_twin(&mut self, place: &str, id: &str) {
-        let process = self.gateway_process(place, id, &[]).await;
-        self.gateways.insert(place.to_owned(), process);
-    }
-
-    /// Starts two gateways with one name at the same time.
-    pub async fn start_twins(&mut self, places: [&str; 2], id: &str) {
-        let [one, two] = places.map(|place| self.gateway_process(place, id, &[]));
-        let (one, two) = tokio::join!(one, two);
-        self.gateways
-            .extend([(places[0].to_owned(), one), (places[1].to_owned(), two)]);
-    }
-
-    /// Starts a process with the addresses of `place` and the name `id`. `--directory` as the first
-    /// flag replaces the addresses of the nodes.
-    fn gateway_process(
-        &self,
-        place: &str,
-        id: &str,
-        flags: &[&str],
-    ) -> impl Future<Output = Process> + use<> {
-        let directory: Vec<String> = match flags {
-            ["--directory", own, ..] => vec![(*own).to_owned()],
-            _ => (1..=self.founders).map(|id| self.peer(id)).collect(),
+    /// Describes a gateway with the addresses of `place` and the name `id`. `--directory` as the
+    /// first flag replaces the addresses of the nodes.
+    fn gateway_launch(&self, place: &str, id: &str, flags: &[&str]) -> Launch {
+        let (directory, flags) = match flags {
+            ["--directory", own, others @ ..] => (vec![(*own).to_owned()], others),
+            _ => (self.peers(), flags),
         };
-        let mut arguments = arguments::gateway(id, &self.gateway_ip(place), &directory);
-        let flags = if flags.first() == Some(&"--directory") {
-            &flags[2..]
-        } else {
-            flags
-        };
-        arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let log = self.data.path().join(format!("{place}.log"));
+        let arguments = arguments::gateway(id, &self.gateway_ip(place), &directory);
+
         // The clients of these tests read only when they expect a frame, so they would answer pings
         // too late.
-        let mut environment = vec![("SWITCHBOARD_PING".to_owned(), "10min".to_owned())];
-        environment.extend(self.environment.iter().cloned());
-        if !self.defaults {
-            environment.push(("SWITCHBOARD_LEASE".to_owned(), setting(LEASE)));
+        let launch = self
+            .launch(place, &self.program, arguments)
+            .with_flags(flags)
+            .with_variable("SWITCHBOARD_PING", "10min")
+            .with_environment(&self.environment);
+        if self.defaults {
+            launch
+        } else {
+            launch.with_variable("SWITCHBOARD_LEASE", &setting(LEASE))
         }
-        let program = self.program.clone();
-        async move { Process::start_program(program, &arguments, &log, &environment).await }
     }
 
     /// Folder with the data directories of the nodes.
     pub fn data(&self) -> &Path {
         self.data.path()
-    }
-
-    pub fn data_dir(&self, id: u64) -> PathBuf {
-        self.data.path().join(format!("node-{id}"))
-    }
-
-    /// Path for a file of the test.
-    pub fn file(&self, name: &str) -> PathBuf {
-        self.data.path().join(name)
     }
 
     /// Runs a verb of the command line to its end, with the key of [`Self::http`].
@@ -405,21 +308,14 @@ impl Cluster {
 
     /// Control of a node's disk.
     pub fn disk(&self, id: u64) -> Disk {
-        Disk::new(
-            &self.data_dir(id),
-            &self.data.path().join(format!("disk-{id}")),
-        )
+        Disk::new(&self.data_dir(id), &self.file(&format!("disk-{id}")))
     }
 
     /// Waits until every running process is ready.
     pub async fn wait_ready(&self) {
-        for process in self
-            .nodes
-            .values()
-            .chain(self.gateways.values())
-            .filter(|process| process.is_running())
-        {
-            self.http.wait_ready(&process.api()).await;
+        let api = self.http.cluster_api(self.apis());
+        if let Err(why) = api.wait_ready(patience()).await {
+            panic!("{why}");
         }
     }
 
@@ -443,22 +339,11 @@ impl Cluster {
 
     /// Waits until all running nodes agree on a running leader.
     pub async fn leader(&self) -> u64 {
-        let running: Vec<_> = self
-            .nodes
-            .iter()
-            .filter(|(_, process)| process.is_running())
-            .collect();
+        let running = self.nodes.values().filter(|node| node.is_running());
+        let api = self.http.cluster_api(running.map(Process::api).collect());
         eventually("the nodes agree on a leader", async || {
-            let mut leaders = Vec::new();
-            for (_, process) in &running {
-                leaders.push(
-                    self.http.try_get(&process.api(), "/v1/cluster").await?.body["leader"]
-                        .as_u64()?,
-                );
-            }
-            leaders.dedup();
-            let runs = running.iter().any(|(id, _)| **id == leaders[0]);
-            (leaders.len() == 1 && runs).then_some(leaders[0])
+            let leader = api.agreed_leader().await?;
+            self.nodes.get(&leader)?.is_running().then_some(leader)
         })
         .await
     }

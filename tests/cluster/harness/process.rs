@@ -1,12 +1,13 @@
 //! One Switchboard process.
 
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 use serde_json::Value;
-use switchboard_test_kit::{Launch, Process as Program, Signal, cpu_seconds, resident_bytes};
+use switchboard_test_kit::{
+    CommandOutput, Launch, Process as Program, Signal, cpu_seconds, resident_bytes, run_command,
+};
 
 use super::patience;
 
@@ -47,15 +48,13 @@ impl Process {
         log: &Path,
         environment: &[(String, String)],
     ) -> Self {
-        let program = Program::new(Launch {
-            prefix: Vec::new(),
-            program,
-            arguments: arguments.to_vec(),
-            environment: environment.to_vec(),
-            log: log.to_owned(),
-        });
+        let launch = Launch::new(&program, arguments.to_vec(), log);
+        Self::launched(launch.with_environment(environment)).await
+    }
+
+    pub(super) async fn launched(launch: Launch) -> Self {
         let mut process = Self {
-            program,
+            program: Program::new(launch),
             ready: Value::Null,
             has_certificate: false,
             allows_undecodable_frames: false,
@@ -151,15 +150,9 @@ impl Process {
         self.program.signal(Signal::TERM).unwrap();
     }
 
-    /// Sends SIGHUP, after which a process reads its secrets and certificates again. Without the
-    /// signal it does so within 10 s. A process with a terminal gets no signal, because it would
-    /// end. Returns whether the signal was sent.
+    /// Makes the process read its secrets again, as [`Program::reload`] does.
     pub fn reload(&self) -> bool {
-        let is_service = !self.program.has_terminal();
-        if is_service {
-            self.program.signal(Signal::HUP).unwrap();
-        }
-        is_service
+        self.program.reload().unwrap()
     }
 
     /// Resident memory in bytes.
@@ -214,43 +207,11 @@ impl Process {
     }
 }
 
-/// Result of a command.
-#[derive(Debug)]
-pub struct CommandOutput {
-    pub code: i32,
-    pub out: String,
-    pub err: String,
-}
-
-impl CommandOutput {
-    /// Parsed standard output.
-    pub fn json(&self) -> Value {
-        serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error}: {self:?}"))
-    }
-}
-
 /// Runs a verb of the command line to its end, with additional environment variables.
 pub async fn verb(words: &[&str], environment: &[(&str, &str)]) -> CommandOutput {
-    let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
-    let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-    let environment: Vec<(String, String)> = environment.iter().map(own).collect();
-    let run = move || {
-        let mut command = Command::new(PROGRAM);
-        command
-            .args(words)
-            .env_remove("SWITCHBOARD_CONFIG")
-            .env_remove("SWITCHBOARD_API")
-            .stdin(Stdio::null());
-        command.envs(environment);
-        command.output().unwrap()
-    };
-    let output = tokio::task::spawn_blocking(run).await.unwrap();
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    CommandOutput {
-        code: output.status.code().unwrap_or(-1),
-        out: text(output.stdout),
-        err: text(output.stderr),
-    }
+    run_command(PROGRAM.as_ref(), words, environment)
+        .await
+        .unwrap()
 }
 
 impl Drop for Process {

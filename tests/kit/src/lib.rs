@@ -1,12 +1,15 @@
 //! Test kit for whole processes of Switchboard: launch, signals, logs, certificates, HTTP and
 //! WebSocket clients.
 //!
-//! The cluster tests, the failure tests and the benchmarks build their clusters from these parts.
+//! The cluster tests, the failure tests and the benchmarks share its [`Cluster`].
 //! The kit knows the product only from outside: by the path of its program, its flags and its
 //! protocols.
 
 pub mod arguments;
 mod authority;
+mod cluster;
+mod cluster_api;
+mod command;
 pub mod http;
 mod ledger;
 mod loopback;
@@ -22,6 +25,9 @@ mod tls;
 mod usage;
 
 pub use authority::{Authority, Certificate};
+pub use cluster::{Cluster, Host};
+pub use cluster_api::{ClusterApi, GroupChange};
+pub use command::{CommandOutput, run_command};
 pub use ledger::Ledger;
 pub use loopback::Loopback;
 pub use poll::{pause, poll};

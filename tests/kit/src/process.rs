@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::usage;
 
@@ -32,6 +32,38 @@ pub struct Launch {
     pub environment: Vec<(String, String)>,
     /// Log file. Each start appends to it.
     pub log: PathBuf,
+}
+
+impl Launch {
+    /// Describes a process without a prefix, in the environment of this one.
+    pub fn new(program: &Path, arguments: Vec<String>, log: &Path) -> Self {
+        Self {
+            prefix: Vec::new(),
+            program: program.to_owned(),
+            arguments,
+            environment: Vec::new(),
+            log: log.to_owned(),
+        }
+    }
+
+    /// Appends flags.
+    pub fn with_flags(mut self, flags: &[&str]) -> Self {
+        self.arguments
+            .extend(flags.iter().map(|flag| (*flag).to_owned()));
+        self
+    }
+
+    /// Sets an environment variable.
+    pub fn with_variable(mut self, name: &str, value: &str) -> Self {
+        self.environment.push((name.to_owned(), value.to_owned()));
+        self
+    }
+
+    /// Sets environment variables.
+    pub fn with_environment(mut self, environment: &[(String, String)]) -> Self {
+        self.environment.extend_from_slice(environment);
+        self
+    }
 }
 
 /// Reason why a process did not start.
@@ -53,6 +85,8 @@ pub struct Process {
     child: Option<Child>,
     /// Length of the log in bytes before the last start.
     logged_before: u64,
+    /// Word in the last message of an expected exit.
+    excuse: Option<&'static str>,
 }
 
 impl Process {
@@ -62,6 +96,7 @@ impl Process {
             launch,
             child: None,
             logged_before: 0,
+            excuse: None,
         }
     }
 
@@ -134,6 +169,7 @@ impl Process {
             .spawn()
             .map_err(failed)?;
         self.logged_before = logged_before;
+        self.excuse = None;
         Ok(child)
     }
 
@@ -162,6 +198,20 @@ impl Process {
         let status = self.child.as_mut()?.try_wait().ok()??;
         self.child = None;
         Some(status)
+    }
+
+    /// Allows the running process to end by itself if its last message contains this word.
+    pub fn excuse(&mut self, word: &'static str) {
+        self.excuse = Some(word);
+    }
+
+    /// Description of an exit without an [excuse](Self::excuse). Returns it once.
+    pub fn ended_by_itself(&mut self) -> Option<String> {
+        let status = self.exit_status()?;
+        let said = self.last_message();
+        let is_excused = self.excuse.take().is_some_and(|word| said.contains(word));
+        (!is_excused)
+            .then(|| format!("it ended by itself ({status}); the last thing that it said: {said}"))
     }
 
     /// Waits until the process ends by itself, and returns its exit status; `None` if it still
@@ -233,8 +283,49 @@ impl Process {
         Ok(kill_process(pid, signal)?)
     }
 
-    /// Whether the process has a terminal. Its loss is another meaning of SIGHUP.
-    pub fn has_terminal(&self) -> bool {
+    /// Sends SIGSTOP, and waits until every thread has stopped.
+    ///
+    /// # Errors
+    /// When the process does not run, or does not stop in time.
+    pub async fn freeze(&self, within: Duration) -> io::Result<()> {
+        self.signal(Signal::STOP)?;
+
+        let give_up = Instant::now() + within;
+        while !self.is_frozen() {
+            if Instant::now() > give_up {
+                return Err(io::Error::other("a frozen process does not stand still"));
+            }
+            sleep(Duration::from_millis(1)).await;
+        }
+        Ok(())
+    }
+
+    /// Sends SIGCONT, if there is a process.
+    ///
+    /// # Errors
+    /// When the system refuses.
+    pub fn thaw(&self) -> io::Result<()> {
+        if self.pid().is_some() {
+            self.signal(Signal::CONT)?;
+        }
+        Ok(())
+    }
+
+    /// Sends SIGHUP, after which a process reads its secrets and certificates again. Without the
+    /// signal it does so within 10 s. A process with a terminal gets no signal, because it would
+    /// end. Returns whether the signal was sent.
+    ///
+    /// # Errors
+    /// When the process does not run.
+    pub fn reload(&self) -> io::Result<bool> {
+        let is_service = !self.has_terminal();
+        if is_service {
+            self.signal(Signal::HUP)?;
+        }
+        Ok(is_service)
+    }
+
+    fn has_terminal(&self) -> bool {
         let stat = self
             .pid()
             .and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/stat")).ok());
@@ -334,10 +425,8 @@ mod tests {
         let mut process = script("echo hello; echo \"{\\\"api\\\":\\\"$API\\\"}\"; exec sleep 600");
         assert_eq!(process.start(SOON).await.expect("it starts")["api"], "a:1");
         assert!(process.runs() && !process.is_frozen());
-        process.signal(Signal::STOP).expect("it runs");
-        poll(SOON, async || process.is_frozen().then_some(()))
-            .await
-            .expect("it stands still");
+        process.freeze(SOON).await.expect("it stands still");
+        assert!(process.is_frozen());
         process
             .kill_blocking()
             .expect("a frozen process can be killed");

@@ -70,15 +70,8 @@ impl RedisServer {
             .into_iter()
             .chain(is_sentinel.then(|| "--sentinel".into()))
             .collect();
-        let launch = Launch {
-            prefix: Vec::new(),
-            program,
-            arguments,
-            environment: Vec::new(),
-            log,
-        };
         Some(Self {
-            process: Process::new(launch),
+            process: Process::new(Launch::new(&program, arguments, &log)),
             address,
             folder: folder.to_owned(),
         })

@@ -4,11 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use serde_json::Value;
-use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{StartError, arguments};
 
-use super::{Cluster, HarnessError, command};
+use super::{Cluster, HarnessError, READY_WITHIN, command};
 
 /// Maximum wait for the members that a node knows.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -63,7 +61,7 @@ impl Cluster {
             }
             let nth: usize = self.copies.values().map(BTreeMap::len).sum();
             let folder = PathBuf::from(self.temporary_file(&format!("copy-{nth}")));
-            self.process(&name).freeze().await?;
+            self.process(&name).freeze(READY_WITHIN).await?;
             let copied = copy(&self.data_dir_of(&name, id), &folder);
             self.process(&name).thaw()?;
             copied?;
@@ -77,15 +75,7 @@ impl Cluster {
 
     /// Id of the node on a host, and the members that it knows.
     async fn membership_at(&self, name: &str) -> Option<(u64, Membership)> {
-        let (_, cluster) = self
-            .ask(
-                Method::GET,
-                name,
-                "/v1/cluster",
-                &Value::Null,
-                ANSWER_WITHIN,
-            )
-            .await?;
+        let cluster = self.status(name, ANSWER_WITHIN).await;
         let members = cluster["members"].as_array()?;
         let ids = |role: &str| -> Vec<u64> {
             members
@@ -126,8 +116,8 @@ impl Cluster {
         )?;
         let process = self.process(name);
         process.launch().arguments = launch.arguments;
-        match process.restart().await {
-            Ok(()) => process.excuse(REPLACED),
+        match process.start(READY_WITHIN).await {
+            Ok(_) => process.excuse(REPLACED),
             Err(StartError::Ended(why)) if why.contains(REPLACED) => {}
             Err(StartError::Ended(why)) => {
                 self.violation(format!("{name} did not start on an old copy: {why}"))

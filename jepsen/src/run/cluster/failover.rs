@@ -36,7 +36,7 @@ impl Cluster {
         rng: &mut Rng,
     ) -> Result<(usize, usize), HarnessError> {
         // A running server keeps its folder under a new name.
-        fs::rename(self.store_folder(REDIS), self.folder.join(FORMER_FOLDER))?;
+        fs::rename(self.store_folder(REDIS), self.base.file(FORMER_FOLDER))?;
         let (mut next, ip) = (self.new_redis()?, self.redis_ip());
         let lasting = next.launch().arguments.clone();
         let as_replica = format!("--port {REPLICA_PORT} --replicaof {ip} {REDIS_PORT}");
@@ -109,7 +109,7 @@ impl Cluster {
         }
         former.kill().await?;
         tokio::time::sleep(ARRIVAL).await;
-        Ok(fs::remove_dir_all(self.folder.join(FORMER_FOLDER))?)
+        Ok(fs::remove_dir_all(self.base.file(FORMER_FOLDER))?)
     }
 
     /// Ids of the connections that reached the former master at the address of the store.

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::Value;
+use switchboard_test_kit::GroupChange;
 use switchboard_test_kit::http::Method;
 use tokio::time::Instant;
 
@@ -22,8 +23,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Group {
     members: BTreeMap<String, u64>,
     wanted: BTreeMap<String, u64>,
-    /// Ids and peer addresses of the nodes that began the cluster.
-    founders: Vec<(u64, String)>,
     /// Next unused id; ids are never reused.
     next_id: u64,
 }
@@ -36,19 +35,11 @@ impl Group {
             .map(|host| host.name.clone())
             .zip(1..)
             .collect();
-        let founders: Vec<_> = (1..)
-            .zip(founders.iter().map(|host| host.peer.clone()))
-            .collect();
         Self {
             next_id: founders.len() as u64 + 1,
             wanted: members.clone(),
             members,
-            founders,
         }
-    }
-
-    pub(super) fn founders(&self) -> &[(u64, String)] {
-        &self.founders
     }
 
     /// Hosts that have a member or will have one.
@@ -67,14 +58,6 @@ impl Group {
             .copied()
             .unwrap_or_default()
     }
-}
-
-/// Outcome of a request to change the membership.
-enum ChangeOutcome {
-    Done,
-    /// A temporary failure; the request may succeed later.
-    Again(String),
-    Refused(String),
 }
 
 impl Cluster {
@@ -132,24 +115,8 @@ impl Cluster {
 
     /// Host of the leader, according to the member that knows the latest term.
     pub async fn leader(&self) -> Option<String> {
-        let mut latest: Option<(u64, u64)> = None;
-        for name in self.free_members() {
-            let answer = self
-                .ask(
-                    Method::GET,
-                    &name,
-                    "/v1/cluster",
-                    &Value::Null,
-                    Duration::from_secs(1),
-                )
-                .await;
-            let Some((200, body)) = answer else { continue };
-            let known = (body["term"].as_u64(), body["leader"].as_u64());
-            if let (Some(term), Some(leader)) = known {
-                latest = latest.max(Some((term, leader)));
-            }
-        }
-        let (_, leader) = latest?;
+        let api = self.api(&self.free_members(), Duration::from_secs(1));
+        let leader = api.latest_leader().await?;
         self.group
             .members
             .iter()
@@ -160,15 +127,7 @@ impl Cluster {
     /// Term and revision of the cluster, according to its leader.
     pub async fn position(&self) -> Option<Position> {
         let leader = self.leader().await?;
-        let (_, cluster) = self
-            .ask(
-                Method::GET,
-                &leader,
-                "/v1/cluster",
-                &Value::Null,
-                ANSWER_WITHIN,
-            )
-            .await?;
+        let cluster = self.status(&leader, ANSWER_WITHIN).await;
         let (_, stats) = self
             .ask(
                 Method::GET,
@@ -195,7 +154,9 @@ impl Cluster {
             self.discard(name, self.group.id(name)).await?;
         }
         let (first, others) = names.split_first().ok_or("there is no member")?;
-        self.group = Group::new(std::slice::from_ref(self.addresses.place(first)));
+        let founder = self.addresses.place(first);
+        self.group = Group::new(std::slice::from_ref(founder));
+        self.base.founders = vec![(1, founder.peer.clone())];
         let data = self.data_dir(first).display().to_string();
         let restored = self
             .command(&[
@@ -241,7 +202,7 @@ impl Cluster {
             .processes
             .remove(name)
             .ok_or("a member has no process")?;
-        process.kill().await.map_err(|error| error.0)?;
+        process.kill().await.map_err(|error| error.to_string())?;
         self.claims.note_harm(name);
         let _ = std::fs::remove_dir_all(self.data_dir_of(name, id));
         Ok(())
@@ -277,13 +238,7 @@ impl Cluster {
         for (name, id) in self.group.members.clone() {
             if self.group.wanted.get(&name) != Some(&id) {
                 if !(self.plan.autopilot && self.group.wanted.contains_key(&name)) {
-                    self.change(
-                        Method::DELETE,
-                        &format!("/v1/cluster/members/{id}"),
-                        &Value::Null,
-                        give_up,
-                    )
-                    .await?;
+                    self.change(GroupChange::Remove(id), give_up).await?;
                 }
                 self.group.members.remove(&name);
                 self.discard(&name, id).await?;
@@ -302,22 +257,14 @@ impl Cluster {
             if self.plan.autopilot {
                 self.await_vote(&name, id, give_up).await?;
             } else {
-                let peer = self.addresses.place(&name).peer.clone();
-                let body = |role| json!({ "id": id, "peer": peer, "role": role });
+                let peer = &self.addresses.place(&name).peer.clone();
+                let add = |role| GroupChange::Add { id, peer, role };
                 if self.plan.old_copies {
                     // A node that votes already refuses this, and then has no such membership.
-                    let _ = self
-                        .change(
-                            Method::POST,
-                            "/v1/cluster/members",
-                            &body("learner"),
-                            give_up,
-                        )
-                        .await;
+                    let _ = self.change(add("learner"), give_up).await;
                     self.keep_copies().await.map_err(|error| error.0)?;
                 }
-                self.change(Method::POST, "/v1/cluster/members", &body("voter"), give_up)
-                    .await?;
+                self.change(add("voter"), give_up).await?;
             }
             self.group.members.insert(name, id);
         }
@@ -334,16 +281,7 @@ impl Cluster {
         let votes = |member: &Value| member["id"] == id && member["role"] == "voter";
         loop {
             self.keep_copies().await.map_err(|error| error.0)?;
-            let answer = self
-                .ask(
-                    Method::GET,
-                    name,
-                    "/v1/cluster",
-                    &Value::Null,
-                    ANSWER_WITHIN,
-                )
-                .await;
-            let group = answer.map(|(_, body)| body).unwrap_or_default();
+            let group = self.status(name, ANSWER_WITHIN).await;
             if group["changing"] == false
                 && group["members"]
                     .as_array()
@@ -365,66 +303,17 @@ impl Cluster {
     /// # Errors
     /// When the transfer does not complete in time, with the reason.
     pub async fn transfer_leader(&mut self, name: &str, within: Duration) -> Result<(), String> {
-        let to = json!({ "to": self.group.id(name) });
-        self.change(
-            Method::POST,
-            "/v1/cluster/transfer-leader",
-            &to,
-            Instant::now() + within,
-        )
-        .await
+        let transfer = GroupChange::TransferLeader(self.group.id(name));
+        self.change(transfer, Instant::now() + within).await
     }
 
-    /// Sends a membership change to one process after the other until it is done. Repeating it is
-    /// safe.
-    async fn change(
-        &self,
-        method: Method,
-        path: &str,
-        body: &Value,
-        give_up: Instant,
-    ) -> Result<(), String> {
-        let mut last = "nobody could be asked".to_owned();
-        loop {
-            let mut names = self.free_members();
-            names.extend(self.free_gateways());
-            for name in names
-                .iter()
-                .filter(|name| self.processes.contains_key(*name))
-            {
-                let answer = self
-                    .ask(method.clone(), name, path, body, ANSWER_WITHIN)
-                    .await;
-                match answered(answer) {
-                    ChangeOutcome::Done => return Ok(()),
-                    ChangeOutcome::Again(why) => last = format!("{name}: {why}"),
-                    ChangeOutcome::Refused(why) => {
-                        return Err(format!("{method} {path} {body}: {name}: {why}"));
-                    }
-                }
-                if Instant::now() > give_up {
-                    return Err(format!(
-                        "{method} {path} {body}: not done in time; the last answer was: {last}"
-                    ));
-                }
-                tokio::time::sleep(PAUSE).await;
-            }
-            if names.is_empty() {
-                return Err(last);
-            }
-        }
-    }
-}
+    /// Requests a change from the processes that are under no fault, until it is done.
+    async fn change(&self, change: GroupChange<'_>, give_up: Instant) -> Result<(), String> {
+        let mut names = self.free_members();
+        names.extend(self.free_gateways());
+        names.retain(|name| self.processes.contains_key(name));
 
-fn answered(answer: Option<(u16, Value)>) -> ChangeOutcome {
-    let Some((status, body)) = answer else {
-        return ChangeOutcome::Again("no answer".to_owned());
-    };
-    let passes = body["error"]["temporary"] == true || body["error"]["code"] == "unavailable";
-    match status {
-        200 => ChangeOutcome::Done,
-        202 => ChangeOutcome::Again(body.to_string()),
-        _ if passes => ChangeOutcome::Again(body.to_string()),
-        _ => ChangeOutcome::Refused(format!("{status} {body}")),
+        let left = give_up.saturating_duration_since(Instant::now());
+        self.api(&names, ANSWER_WITHIN).change(change, left).await
     }
 }

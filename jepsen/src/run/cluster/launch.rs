@@ -1,24 +1,27 @@
 //! Command lines of the processes, and of the operator's commands.
 
-use std::process::Stdio;
+use std::ops::Range;
+use std::path::Path;
 
 use switchboard::simulation::LIMITS_VARIABLE;
-use switchboard_test_kit::{Launch, StartError, arguments};
-use tokio::process::Command;
+use switchboard_test_kit::{Launch, StartError, arguments, run_command};
 
-use super::{Cluster, HarnessError, Host, Process, READY_WITHIN, Shim, sweep};
+use super::{Cluster, Credentials, HarnessError, Host, Process, READY_WITHIN, Shim, sweep};
 
 /// Port for the TCP clients of goim.
 const GOIM_PORT: u16 = 3101;
+
+/// Last bytes of the addresses of gateways that come and go.
+const PASSING: Range<u64> = 150..250;
 
 impl Cluster {
     /// Starts the process of a host, with the id that its directory node has now.
     pub(super) async fn start_process(&mut self, name: &str) -> Result<(), StartError> {
         let launch = self.launch(&self.addresses.place(name).clone());
         let mut process = Process::new(launch.map_err(|error| StartError::Failed(error.0))?);
-        let started = process.restart().await;
+        let started = process.start(READY_WITHIN).await;
         self.processes.insert(name.to_owned(), process);
-        started
+        started.map(drop)
     }
 
     /// Gives the next start of a process the current members and credentials.
@@ -37,9 +40,10 @@ impl Cluster {
     /// # Errors
     /// When a credential can't be written.
     pub fn passing_gateway(&mut self, nth: u64) -> Result<(Host, Process), HarnessError> {
-        let host = self.addresses.passing_gateway(nth);
+        let last = PASSING.start + nth % (PASSING.end - PASSING.start);
+        let host = self.base.host_at(&format!("passing-{nth}"), last);
         let launch = Launch {
-            log: self.folder.join("passing.log"),
+            log: self.base.file("passing.log"),
             ..self.launch(&host)?
         };
         Ok((host, Process::new(launch)))
@@ -98,17 +102,16 @@ impl Cluster {
                 .take(2)
                 .cloned(),
         );
-        Ok(Launch {
-            prefix: self
-                .namespaces
-                .as_ref()
-                .map(|made| made.inside(name))
-                .unwrap_or_default(),
-            program: std::env::current_exe()?,
-            arguments,
-            environment: vec![(sweep::OWNER.to_owned(), std::process::id().to_string())],
-            log: self.folder.join(format!("{name}.log")),
-        })
+        Ok(self.launch_at(name, &std::env::current_exe()?, arguments))
+    }
+
+    /// Describes a process in the network of its host, with the mark by which a sweep finds it.
+    pub(super) fn launch_at(&self, name: &str, program: &Path, arguments: Vec<String>) -> Launch {
+        let mut launch = self.base.launch(name, program, arguments);
+        if let Some(namespaces) = &self.namespaces {
+            launch.prefix = namespaces.inside(name);
+        }
+        launch.with_variable(sweep::OWNER, &std::process::id().to_string())
     }
 
     /// Completes the arguments of a process, whose certificate names it as `peer`.
@@ -124,24 +127,12 @@ impl Cluster {
             Some(credentials) => arguments.extend(credentials.flags(peer)?),
             None => arguments.extend(self.namespaces.is_some().then(|| "--insecure".to_owned())),
         }
-        let mut environment = self
-            .shims
-            .get(name)
-            .map(Shim::environment)
-            .unwrap_or_default();
-        environment.push((sweep::OWNER.to_owned(), std::process::id().to_string()));
-        environment.push((LIMITS_VARIABLE.to_owned(), self.plan.limits.variable()));
-        Ok(Launch {
-            prefix: self
-                .namespaces
-                .as_ref()
-                .map(|made| made.inside(name))
-                .unwrap_or_default(),
-            program: self.plan.binary.clone(),
-            arguments,
-            environment,
-            log: self.folder.join(format!("{name}.log")),
-        })
+
+        let of_shim = self.shims.get(name).map(Shim::environment);
+        Ok(self
+            .launch_at(name, &self.plan.binary, arguments)
+            .with_environment(&of_shim.unwrap_or_default())
+            .with_variable(LIMITS_VARIABLE, &self.plan.limits.variable()))
     }
 
     fn node_arguments(&self, host: &Host) -> Vec<String> {
@@ -151,7 +142,7 @@ impl Cluster {
             let listed = arguments::listed_node(&host.ip, &data, &self.node_list());
             listed.into_iter().chain([format!("--id={id}")]).collect()
         } else {
-            arguments::directory_node(id, &host.ip, &data, self.group.founders())
+            arguments::directory_node(id, &host.ip, &data, &self.base.founders)
         })
     }
 
@@ -209,25 +200,21 @@ impl Cluster {
     pub async fn command(&self, words: &[&str]) -> Result<String, String> {
         let failed =
             |why: &dyn std::fmt::Display| format!("switchboard {}: {why}", words.join(" "));
-        let mut command = Command::new(&self.plan.binary);
-        command
-            .args(words)
-            .env_remove("SWITCHBOARD_CONFIG")
-            .env("SWITCHBOARD_API", &self.addresses.gateways[0].api);
-        if let Some(credentials) = &self.credentials {
-            command.envs(credentials.environment().map_err(|error| failed(&error))?);
+        let credentials = self.credentials.as_ref().map(Credentials::environment);
+        let credentials = credentials.transpose().map_err(|error| failed(&error))?;
+        let mut environment = vec![("SWITCHBOARD_API", self.addresses.gateways[0].api.as_str())];
+        for (name, value) in credentials.iter().flatten() {
+            environment.push((name, value));
         }
-        let output = tokio::time::timeout(
-            READY_WITHIN,
-            command.stdin(Stdio::null()).kill_on_drop(true).output(),
-        )
-        .await;
-        let output = output
+
+        let running = run_command(&self.plan.binary, words, &environment);
+        let done = tokio::time::timeout(READY_WITHIN, running)
+            .await
             .map_err(|late| failed(&late))?
             .map_err(|error| failed(&error))?;
-        if !output.status.success() {
-            return Err(failed(&String::from_utf8_lossy(&output.stderr).trim()));
+        if done.code != 0 {
+            return Err(failed(&done.err.trim()));
         }
-        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        Ok(done.out.trim().to_owned())
     }
 }

@@ -10,7 +10,6 @@ mod group;
 mod launch;
 mod netem;
 mod network;
-mod process;
 mod shim;
 mod store;
 mod streams;
@@ -24,10 +23,9 @@ use std::time::Duration;
 use serde_json::Value;
 use switchboard::node;
 use switchboard_test_kit::http::{Client as HttpClient, Method};
-use switchboard_test_kit::{Loopback, StartError, arguments};
+use switchboard_test_kit::{self as kit, ClusterApi, StartError};
 use thiserror::Error;
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 pub use claims::{Claims, PARTITIONS};
 pub use copies::{Copies, Membership, OldCopy};
@@ -35,10 +33,10 @@ pub use credentials::{Credentials, PeerTrust, new_secret};
 pub use disk::{Disks, Image};
 pub use netem::Delay;
 pub use network::{BlockedLinks, Namespaces, Network, Packets};
-pub use process::Process;
 pub use shim::Shim;
 pub use store::{BUSY_STREAMS, Engine, QUIET_STREAM, REDIS};
 pub use sweep::sweep;
+pub use switchboard_test_kit::{Host, Process};
 
 use group::Group;
 use sweep::Workplace;
@@ -58,17 +56,17 @@ impl From<std::io::Error> for HarnessError {
     }
 }
 
+impl From<StartError> for HarnessError {
+    fn from(error: StartError) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// Maximum time for a process to start, and for all processes to become ready after healing.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// Offset of the last byte of a gateway's address.
-const GATEWAYS: u64 = 100;
-
 /// Offset of the last byte of a server's address.
 const FIRST_SERVER: u64 = 130;
-
-/// Last bytes of the addresses of gateways that come and go.
-const PASSING: std::ops::Range<u64> = 150..250;
 
 /// Cluster to start.
 #[derive(Debug, Clone)]
@@ -166,43 +164,8 @@ impl Plan {
     }
 }
 
-/// Name and addresses of one process, whether it runs or not.
-#[derive(Debug, Clone)]
-pub struct Host {
-    /// IP address.
-    pub ip: String,
-    /// `node-1`, `gw-1`, `srv-1`. A directory node with a new id takes over the name and the
-    /// addresses of the node that it replaces.
-    pub name: String,
-    /// `http://host:port`, or `https://…` in a secured cluster.
-    pub api: String,
-    /// `host:port` for peers.
-    pub peer: String,
-    /// `host:port` for WebSockets; only gateways and servers listen there.
-    pub clients: String,
-}
-
-impl Host {
-    fn new(name: String, scheme: &str, ip: String) -> Self {
-        Self {
-            api: format!("{scheme}://{ip}:{}", arguments::API_PORT),
-            peer: format!("{ip}:{}", arguments::PEER_PORT),
-            clients: format!("{ip}:{}", arguments::CLIENT_PORT),
-            ip,
-            name,
-        }
-    }
-
-    /// `host:port` of the HTTP API.
-    pub fn api_address(&self) -> &str {
-        self.api
-            .split_once("://")
-            .expect("addresses are made here")
-            .1
-    }
-}
-
-/// Hosts of a cluster, which stay the same for the whole run.
+/// Hosts of a cluster, which stay the same for the whole run. A directory node with a new id takes
+/// over the host of the node that it replaces.
 #[derive(Debug, Clone, Default)]
 pub struct Addresses {
     /// Founding directory nodes, in the order of their ids from 1.
@@ -216,37 +179,19 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    fn of(plan: &Plan, prefix: &str) -> Self {
-        let scheme = if plan.security.is_some() {
-            "https"
-        } else {
-            "http"
-        };
-        let place = |name: String, last: u64| Host::new(name, scheme, format!("{prefix}.{last}"));
-        let nodes = |ids: std::ops::RangeInclusive<u64>| {
-            ids.map(|id| place(format!("node-{id}"), id)).collect()
-        };
+    fn of(plan: &Plan, base: &kit::Cluster) -> Self {
+        let node = |id| base.node_host(id);
+        let server = |nth| base.host_at(&format!("srv-{nth}"), FIRST_SERVER + nth);
         Self {
-            nodes: nodes(1..=plan.nodes),
-            spares: nodes(plan.nodes + 1..=plan.nodes + plan.spares),
+            nodes: (1..=plan.nodes).map(node).collect(),
+            spares: (plan.nodes + 1..=plan.nodes + plan.spares)
+                .map(node)
+                .collect(),
             gateways: (1..=plan.gateways)
-                .map(|nth| place(format!("gw-{nth}"), GATEWAYS + nth))
+                .map(|nth| base.gateway_host(nth))
                 .collect(),
-            servers: (1..=plan.servers)
-                .map(|nth| place(format!("srv-{nth}"), FIRST_SERVER + nth))
-                .collect(),
+            servers: (1..=plan.servers).map(server).collect(),
         }
-    }
-
-    /// Host of a gateway that comes and goes, in the network of the others.
-    fn passing_gateway(&self, nth: u64) -> Host {
-        let Host { api, ip, .. } = &self.nodes[0];
-        let ((scheme, _), (prefix, _)) = api
-            .split_once(':')
-            .zip(ip.rsplit_once('.'))
-            .expect("addresses are made here");
-        let last = PASSING.start + nth % (PASSING.end - PASSING.start);
-        Host::new(format!("passing-{nth}"), scheme, format!("{prefix}.{last}"))
     }
 
     /// Base URLs of all HTTP APIs, nodes first.
@@ -294,8 +239,7 @@ pub struct Cluster {
     former_redis: Option<Process>,
     images: BTreeMap<String, Image>,
     namespaces: Option<Namespaces>,
-    /// Network of a cluster without namespaces.
-    _loopback: Option<Loopback>,
+    base: kit::Cluster,
     workplace: Workplace,
     /// Processes that are under a fault.
     pub claims: Claims,
@@ -307,7 +251,6 @@ pub struct Cluster {
     copies: Copies,
     http: HttpClient,
     plan: Plan,
-    folder: PathBuf,
     violations: Vec<String>,
 }
 
@@ -367,28 +310,28 @@ impl Cluster {
         let nth = CLUSTERS.fetch_add(1, Ordering::Relaxed);
         let workplace = Workplace::new(nth)
             .map_err(|error| HarnessError(format!("a temporary folder: {error}")))?;
-        let (namespaces, loopback, prefix) = match plan.network {
-            Network::Namespaces => {
-                let made = Namespaces::new(nth)?;
-                let prefix = made.prefix().to_owned();
-                (Some(made), None, prefix)
-            }
-            Network::Loopback => {
-                let reserved =
-                    Loopback::reserve().map_err(|error| HarnessError(error.to_string()))?;
-                let prefix = reserved.prefix().to_owned();
-                (None, Some(reserved), prefix)
-            }
+        // Processes receive this path as an argument, so it must not depend on their working
+        // directory.
+        let folder = std::path::absolute(folder)?;
+        let founders = if plan.old_copies { 1 } else { plan.nodes };
+        let namespaces = (plan.network == Network::Namespaces)
+            .then(|| Namespaces::new(nth))
+            .transpose()?;
+        let mut base = match &namespaces {
+            Some(made) => kit::Cluster::in_network(made.prefix(), &folder, founders),
+            None => kit::Cluster::on_loopback(&folder, founders)?,
         };
+        base.has_tls = plan.security.is_some();
+
         let library = if plan.shim {
             Some(shim::compile(workplace.path())?)
         } else {
             None
         };
-        let addresses = Addresses::of(plan, &prefix);
+        let addresses = Addresses::of(plan, &base);
         let credentials = plan
             .security
-            .map(|trust| Credentials::new(workplace.path(), &prefix, trust))
+            .map(|trust| Credentials::new(workplace.path(), base.prefix(), trust))
             .transpose()?;
         let mut cluster = Self {
             tasks: JoinSet::new(),
@@ -397,23 +340,16 @@ impl Cluster {
             former_redis: None,
             images: BTreeMap::new(),
             namespaces,
-            _loopback: loopback,
+            base,
             workplace,
             claims: Claims::default(),
             shims: BTreeMap::new(),
-            group: Group::new(if plan.old_copies {
-                &addresses.nodes[..1]
-            } else {
-                &addresses.nodes
-            }),
+            group: Group::new(&addresses.nodes[..founders as usize]),
             copies: Copies::new(),
             addresses,
             http: http_client(credentials.as_ref()),
             credentials,
             plan: plan.clone(),
-            // Processes receive this path as an argument, so it must not depend on their working
-            // directory.
-            folder: std::path::absolute(folder).map_err(|error| HarnessError(error.to_string()))?,
             violations: Vec::new(),
         };
         for place in cluster.addresses.clone().all() {
@@ -447,7 +383,7 @@ impl Cluster {
     fn disk_of(&self, name: &str) -> PathBuf {
         self.images
             .get(name)
-            .map_or_else(|| self.folder.join(name), Image::place)
+            .map_or_else(|| self.base.file(name), Image::place)
     }
 
     /// Data directory of the directory node on this host.
@@ -465,11 +401,11 @@ impl Cluster {
             .addresses
             .nodes
             .iter()
-            .take(self.group.founders().len())
+            .take(self.base.founders.len())
             .map(|host| node::Settings {
                 id: self.group.id(&host.name),
                 data_dir: self.data_dir(&host.name),
-                listen_api: format!("{}:{}", host.ip, arguments::API_PORT),
+                listen_api: host.api_address().to_owned(),
                 listen_peer: host.peer.clone(),
                 disk_reserve: 0,
                 ..node::Settings::default()
@@ -562,8 +498,8 @@ impl Cluster {
         if process.runs() {
             return Ok(());
         }
-        match process.restart().await {
-            Ok(()) => Ok(()),
+        match process.start(READY_WITHIN).await {
+            Ok(_) => Ok(()),
             Err(StartError::Failed(why)) => Err(HarnessError(why)),
             Err(StartError::Ended(why)) => {
                 self.violations
@@ -627,6 +563,23 @@ impl Cluster {
         &mut self.tasks
     }
 
+    /// APIs of these processes, with a maximum wait for each answer.
+    fn api(&self, names: &[String], answer_within: Duration) -> ClusterApi<'_> {
+        let url = |name: &String| self.addresses.place(name).api.clone();
+        ClusterApi {
+            http: &self.http,
+            key: self.credentials.as_ref().map(|known| known.key.as_str()),
+            urls: names.iter().map(url).collect(),
+            answer_within,
+        }
+    }
+
+    /// Answer of a process to `GET /v1/cluster`; null without an answer in time.
+    async fn status(&self, name: &str, within: Duration) -> Value {
+        let api = self.api(&[name.to_owned()], within);
+        api.status(&api.urls[0]).await
+    }
+
     /// Sends a request to a process; `None` without an answer in time.
     pub fn ask(
         &self,
@@ -668,16 +621,8 @@ impl Cluster {
     /// # Errors
     /// When a process is not ready in time.
     pub async fn wait_ready(&self, within: Duration) -> Result<(), HarnessError> {
-        let give_up = Instant::now() + within;
-        for name in &self.names() {
-            let left = give_up.saturating_duration_since(Instant::now());
-            let ready = self
-                .http
-                .wait_ready(&self.addresses.place(name).api, left)
-                .await;
-            ready.map_err(|why| HarnessError(format!("{name}: {why}")))?;
-        }
-        Ok(())
+        let api = self.api(&self.names(), within);
+        api.wait_ready(within).await.map_err(HarnessError)
     }
 
     /// Stops all processes, waits for their end, and copies the nodes' disks to the folder of the
@@ -701,6 +646,6 @@ impl Cluster {
         }
         self.images
             .iter()
-            .try_for_each(|(name, image)| image.copy_to(&self.folder.join(name)))
+            .try_for_each(|(name, image)| image.copy_to(&self.base.file(name)))
     }
 }

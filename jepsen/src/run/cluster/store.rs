@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
-use super::{Cluster, HarnessError, Process, READY_WITHIN, command, sweep};
+use super::{Cluster, HarnessError, Process, READY_WITHIN, command};
 use crate::limits::RULE_COUNT;
 
 /// Engine of the message store.
@@ -39,11 +39,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 impl Cluster {
     pub(super) fn redis_ip(&self) -> String {
-        let (prefix, _) = self.addresses.nodes[0]
-            .ip
-            .rsplit_once('.')
-            .expect("addresses are made here");
-        format!("{prefix}.{REDIS_HOST}")
+        self.base.ip(REDIS_HOST)
     }
 
     /// Flags of every node and gateway.
@@ -77,23 +73,13 @@ impl Cluster {
         );
         std::fs::create_dir_all(&data)?;
         let server = RedisServer::new(
-            &self.folder,
+            self.base.dir(),
             Some(&address),
             &format!("dir {data:?}\nappendonly yes"),
         );
-        let mut launch = server
-            .expect("the program was found before")
-            .process
-            .launch()
-            .clone();
-        launch.prefix = self
-            .namespaces
-            .as_ref()
-            .map(|made| made.inside(REDIS))
-            .unwrap_or_default();
-        launch
-            .environment
-            .push((sweep::OWNER.to_owned(), std::process::id().to_string()));
+        let mut server = server.expect("the program was found before");
+        let plain = server.process.launch();
+        let launch = self.launch_at(REDIS, &plain.program, plain.arguments.clone());
         Ok(Process::new(launch))
     }
 
@@ -242,7 +228,7 @@ impl Cluster {
     /// Folder with the files of the store on this host.
     pub fn store_folder(&self, host: &str) -> PathBuf {
         if host == REDIS {
-            self.folder.join(REDIS)
+            self.base.file(REDIS)
         } else {
             self.data_dir(host).join("messages")
         }

@@ -13,7 +13,7 @@ use switchboard_test_kit::StartError;
 use super::disk::END_WITHIN;
 use super::members::{REPLACED, regroup};
 use super::{Fault, FaultError, Need, choice};
-use crate::run::cluster::{Cluster, HarnessError};
+use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN};
 
 const TORN: &str = "torn-write";
 const TAIL: &str = "torn-tail";
@@ -168,10 +168,10 @@ async fn corrupt(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultErr
             "the log of {name} is too short yet"
         )));
     };
-    let said = match cluster.process(&name).restart().await {
+    let said = match cluster.process(&name).start(READY_WITHIN).await {
         Err(StartError::Ended(_)) => cluster.process(&name).last_message(),
         Err(StartError::Failed(why)) => return Err(HarnessError(why).into()),
-        Ok(()) => {
+        Ok(_) => {
             cluster.process(&name).kill().await?;
             cluster.violation(format!(
                 "{name} started although its log is damaged: {flipped}"

@@ -46,6 +46,12 @@ pub enum FaultError {
     Failed(HarnessError),
 }
 
+impl From<std::io::Error> for FaultError {
+    fn from(error: std::io::Error) -> Self {
+        Self::Failed(error.into())
+    }
+}
+
 impl From<HarnessError> for FaultError {
     fn from(error: HarnessError) -> Self {
         Self::Failed(error)

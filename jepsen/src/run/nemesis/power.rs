@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 
 use super::{Fault, FaultError, Need, Start, choice};
-use crate::run::cluster::{Cluster, HarnessError};
+use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN};
 
 const FAMILY: &str = "power";
 
@@ -65,7 +65,7 @@ async fn cut(cluster: &mut Cluster, names: &[String]) -> Result<(), HarnessError
     // No process may acknowledge anything between the cut and its own end.
     for name in names {
         if cluster.process(name).runs() {
-            cluster.process(name).freeze().await?;
+            cluster.process(name).freeze(READY_WITHIN).await?;
         }
     }
     for name in names {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use serde_json::{Value, json};
+use switchboard_test_kit::Signal;
 
 use super::{Fault, FaultError, Need, Start, Stop, choice};
 use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN};
@@ -218,7 +219,7 @@ async fn pause_past_the_lease(cluster: &mut Cluster, rng: &mut Rng) -> Result<Va
 async fn freeze(cluster: &mut Cluster, names: &[String]) -> Result<(), HarnessError> {
     cluster.claims.take("pause", names.iter().cloned());
     for name in names {
-        cluster.process(name).freeze().await?;
+        cluster.process(name).freeze(READY_WITHIN).await?;
     }
     Ok(())
 }
@@ -247,7 +248,7 @@ pub(crate) async fn restart_in_order(
     let process = cluster.process(name);
     // If the process has ended by itself, `revive` reports that.
     if process.runs() {
-        process.terminate()?;
+        process.signal(Signal::TERM)?;
         match process.ended(END_WITHIN).await {
             Some(status) if status.success() => {}
             Some(status) => {

@@ -15,7 +15,7 @@ use switchboard_test_kit::pause;
 use super::store::{FAMILY, fault, host};
 use super::{Fault, FaultError, choice};
 use crate::check::messages::{KILL_SENDER, ORPHAN};
-use crate::run::cluster::{BUSY_STREAMS, Cluster, QUIET_STREAM};
+use crate::run::cluster::{BUSY_STREAMS, Cluster, QUIET_STREAM, READY_WITHIN};
 
 pub(super) const KILL: Fault = fault(
     KILL_SENDER,
@@ -68,11 +68,11 @@ async fn attempt(
     // After a push, the process has a connection to the store.
     push(cluster, sender, "topics/unheard", &message, ANSWER_WITHIN).await;
     cluster.claims.take(FAMILY, [store.clone(), sender.clone()]);
-    cluster.process(&store).freeze().await?;
+    cluster.process(&store).freeze(READY_WITHIN).await?;
     let answered =
         join_all(streams.map(|stream| push(cluster, sender, stream, &message, append_within)))
             .await;
-    cluster.process(sender).freeze().await?;
+    cluster.process(sender).freeze(READY_WITHIN).await?;
     cluster.process(&store).thaw()?;
     cluster.claims.release(FAMILY);
     cluster.claims.take(FAMILY, [sender.clone()]);

@@ -12,7 +12,7 @@ use switchboard_test_kit::http::Method;
 
 use super::{Fault, FaultError, Need, Start, Stop, choice};
 use crate::check::messages::MOVE_STORE;
-use crate::run::cluster::{Cluster, HarnessError, REDIS};
+use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN, REDIS};
 
 pub(super) const FAMILY: &str = "store";
 
@@ -117,7 +117,7 @@ async fn kill(cluster: &mut Cluster) -> Result<Value, FaultError> {
 
 async fn pause(cluster: &mut Cluster) -> Result<Value, FaultError> {
     let host = claimed_host(cluster).await?;
-    cluster.process(&host).freeze().await?;
+    cluster.process(&host).freeze(READY_WITHIN).await?;
     Ok(json!(host))
 }
 
@@ -213,7 +213,7 @@ async fn roll_back(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultE
     let host = claimed_host(cluster).await?;
     let folder = cluster.store_folder(&host);
     // The files of a frozen process are those of a crash at that moment.
-    cluster.process(&host).freeze().await?;
+    cluster.process(&host).freeze(READY_WITHIN).await?;
     let mut copy = read_files(&folder).map_err(HarnessError::from)?;
     cluster.process(&host).thaw()?;
     let lost_ms = rng.u64(LOST_MS);

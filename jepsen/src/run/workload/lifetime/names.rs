@@ -3,6 +3,7 @@
 
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
+use switchboard_test_kit::Signal;
 use switchboard_test_kit::http::Method;
 
 use super::operator::{Operator, StageError, until};
@@ -63,7 +64,10 @@ async fn pass(
     host: Host,
     mut process: Process,
 ) -> Result<(), StageError> {
-    process.restart().await.map_err(|error| error.to_string())?;
+    process
+        .start(READY_WITHIN)
+        .await
+        .map_err(|error| error.to_string())?;
     operator
         .cluster
         .http()
@@ -81,7 +85,7 @@ async fn pass(
         return Ok(process.kill().await?);
     }
     visitor.leave().await;
-    process.terminate()?;
+    process.signal(Signal::TERM)?;
     match process.ended(READY_WITHIN).await {
         Some(status) if status.success() => Ok(()),
         status => Err(format!("{} was told to stop, and its end is {status:?}", host.name).into()),

@@ -73,7 +73,7 @@ async fn replace_files(
     }
     change(operator.credentials_mut())?;
     for name in operator.cluster.names() {
-        operator.cluster.process(&name).ask_to_reload()?;
+        operator.cluster.process(&name).reload()?;
     }
     for (name, before, line) in reports {
         until(async || {
