@@ -44,7 +44,18 @@ pub(crate) async fn get(stream: net::Stream, path: &str) -> Option<Value> {
     exchange(stream, "GET", path, "").await
 }
 
-async fn exchange(mut stream: net::Stream, method: &str, path: &str, body: &str) -> Option<Value> {
+async fn exchange(stream: net::Stream, method: &str, path: &str, body: &str) -> Option<Value> {
+    let answer = request(stream, method, path, body).await?;
+    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+}
+
+/// Sends a request over an open stream, and returns the answer with its head.
+pub(crate) async fn request(
+    mut stream: net::Stream,
+    method: &str,
+    path: &str,
+    body: &str,
+) -> Option<String> {
     let head = "host: switchboard\r\nconnection: close\r\ncontent-type: application/json";
     let request = format!(
         "{method} {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}",
@@ -53,5 +64,5 @@ async fn exchange(mut stream: net::Stream, method: &str, path: &str, body: &str)
     stream.write_all(request.as_bytes()).await.ok()?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+    Some(answer)
 }

@@ -1,17 +1,11 @@
 //! Killed, frozen and restarted processes: no acknowledged registration is lost, and no outdated
 //! one stays.
 
-use std::time::Duration;
-
 use axum::http::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, LEASE, Load, eventually, scaled};
-
-/// Maximum time from the silence of a gateway until its connections disappear: the lease and 0.5 s,
-/// plus 3.5 s of tolerance.
-const CLEAN_UP: Duration = Duration::from_millis(3000 + 500 + 3500);
+use crate::harness::{Cluster, Load, effort, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_is_restarted_at_once_replaces_its_former_self() {
@@ -51,7 +45,7 @@ async fn a_node_that_was_away_catches_up_by_log_and_by_snapshot() {
     let mut all = Vec::new();
     // After a few entries the node catches up from the log. After many more than are retained
     // behind a snapshot, it needs the snapshot.
-    for (round, registrations) in [(0, 20), (1, 4000)] {
+    for (round, registrations) in [(0, 20), (1, effort(1600, 4000))] {
         cluster.nodes.get_mut(&away).unwrap().kill();
         let load = Load::start_named(&others, 2, round);
         load.more(registrations).await;
@@ -219,68 +213,6 @@ async fn a_node_that_lost_its_disk_stays_out_and_says_so() {
     // The other nodes continue without it.
     cluster.nodes.get_mut(&lost).unwrap().kill();
     cluster.assert_all_online(&users).await;
-}
-
-/// Freezes all nodes for two leases. The gateway that is awake afterwards keeps its session,
-/// because the nodes were stalled. Another gateway stays frozen, and its connections disappear in
-/// time.
-async fn stall_all_nodes(nodes: u64) {
-    let cluster = Cluster::start(nodes, 2).await;
-    let mut client = cluster.connect("gw-1", "calm").await;
-    let _lost = cluster.connect("gw-2", "silent").await;
-    cluster
-        .nodes
-        .values()
-        .chain(cluster.gateways.values())
-        .for_each(|process| process.freeze());
-    let froze = Instant::now();
-    eventually("two leases go by", async || {
-        (froze.elapsed() > scaled(LEASE * 2)).then_some(())
-    })
-    .await;
-    cluster.gateway("gw-1").thaw();
-    cluster.nodes.values().for_each(|node| node.thaw());
-    let thawed = Instant::now();
-    let api = cluster.node(1).api();
-    eventually("the silent gateway's user is gone", async || {
-        let answer = cluster.http.try_get(&api, "/v1/users/silent").await?;
-        (answer.status == 200 && answer.body["online"] == false).then_some(())
-    })
-    .await;
-    assert!(
-        thawed.elapsed() < scaled(CLEAN_UP),
-        "it took {:?}",
-        thawed.elapsed()
-    );
-    let user = cluster.user(&api, "calm").await;
-    assert_eq!(
-        user["connections"][0]["id"], client.id,
-        "its session lived through it"
-    );
-    let pushed = cluster
-        .http
-        .post(&api, "/v1/users/calm/push", json!({ "data": 1 }))
-        .await;
-    assert_eq!(pushed.body["outcome"], "delivered", "{}", pushed.body);
-    assert_eq!(client.expect_push().await, 1);
-    let (mut expired, nodes) = (0.0, cluster.nodes.values());
-    for node in nodes {
-        expired += cluster
-            .metric(&node.api(), "switchboard_session_expirations_total")
-            .await;
-    }
-    assert_eq!(expired, 1.0, "the silent gateway's session alone was ended");
-    cluster.gateway("gw-2").thaw();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_node_that_was_stalled_ends_no_session() {
-    stall_all_nodes(1).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_group_that_was_stalled_ends_no_session() {
-    stall_all_nodes(3).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -13,7 +13,7 @@ use switchboard_client::{
     Push, To, WatchItem, Worker,
 };
 
-use crate::harness::{Cluster, LEASE, eventually, in_time, scaled};
+use crate::harness::{Cluster, LEASE, effort, eventually, in_time, scaled};
 
 impl Cluster {
     /// Client of these processes, in this order.
@@ -267,7 +267,7 @@ async fn two_registrations_at_the_same_time_have_exactly_one_owner() {
         );
     }
     let mut wins = [0; 3];
-    for round in 0..200 {
+    for round in 0..effort(50, 200) {
         let name = format!("name-{round}");
         let claims = workers.iter().map(|worker| worker.claim(name.as_str()));
         let claimed = futures_util::future::join_all(claims).await;

@@ -83,7 +83,6 @@ mod tenancy;
 mod tokens;
 mod topics;
 mod trace_context;
-mod twins;
 mod upstream;
 mod waiting;
 mod webhook_losses;

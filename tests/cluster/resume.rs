@@ -1,8 +1,8 @@
 //! Clients that lose their sockets and resume at any gateway.
 
 mod broken_streams;
+mod failures;
 mod repetitions;
-mod stalls;
 
 use serde_json::{Value, json};
 

@@ -394,6 +394,16 @@ impl Cluster {
     }
 
     pub(super) fn start_gateway(&mut self, at: usize, now: Duration) {
+        self.start_gateway_with(at, now, |_| {});
+    }
+
+    /// Starts a gateway after `change` has edited its settings.
+    pub(super) fn start_gateway_with(
+        &mut self,
+        at: usize,
+        now: Duration,
+        change: impl FnOnce(&mut gateway::Settings),
+    ) {
         let host = self.shape.nodes + at;
         let mut settings = gateway::Settings {
             id: format!("gw-{}", at + 1),
@@ -407,6 +417,8 @@ impl Cluster {
             ..gateway::Settings::default()
         };
         shrink(&mut settings, &self.shape.limits, at);
+        change(&mut settings);
+
         self.book.note(format!("gateway gw-{} starts", at + 1));
         self.network.start(host);
         self.gateways[at].start(now, |slot, stop| async move {

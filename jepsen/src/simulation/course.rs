@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fastrand::Rng;
+use tracing::subscriber::DefaultGuard;
 
 use super::availability::Availability;
 use super::book::Trace;
@@ -68,71 +69,27 @@ pub(super) struct Verdict {
 }
 
 /// State of a run.
-struct SimulationRun {
-    cluster: Cluster,
-    clients: Machine,
+pub(super) struct SimulationRun {
+    pub(super) cluster: Cluster,
+    pub(super) clients: Machine,
     faults: Faults,
-    checks: Checks,
+    pub(super) checks: Checks,
     /// `None` until the clients have started.
     calls: Option<Calls>,
     /// `None` until the clients have started, and without servers.
     residents: Option<Residents>,
-    book: Trace,
-    now: Duration,
+    pub(super) book: Trace,
+    pub(super) now: Duration,
+    _warnings: DefaultGuard,
+    _dir: tempfile::TempDir,
 }
 
 /// Executes a run; it needs its own thread.
 pub(super) fn run(plan: &Plan) -> Verdict {
-    randomness::seed(plan.seed);
     let mut rng = Rng::with_seed(plan.seed);
-    let book = Trace::default();
-    let _warnings = warnings::listen(book.clone());
-    let past = plan.age.past(plan.seed);
-    book.pages().past = past;
-    switchboard::simulation::shrink(&plan.limits.variable());
     let shape = Shape::draw(&mut rng, plan.limits.clone(), plan.servers);
-    let addresses: Vec<_> = (0..shape.machines()).map(|host| address(host, 0)).collect();
-    let network = Network::new(rng.u64(..), &addresses, shape.weather.clone());
-    switchboard::simulation::enter(Arc::new(SimulatedSystem {
-        network: network.clone(),
-        book: book.clone(),
-        used_serials: past.map_or(0, |past| past.serial),
-    }));
-    switchboard::node::probe::enter();
-    book.note(format!("seed {}: {shape:?} after {past:?}", plan.seed));
-    let dir = scratch();
-    let mut cluster = Cluster::new(
-        shape,
-        dir.path().to_owned(),
-        (network, book.clone()),
-        rng.fork(),
-        plan.planted,
-    );
-    if let Some(past) = past {
-        cluster.write_past(past);
-    }
-    let host = cluster.shape.machines() - 1;
-    let clients = Machine::new(host, String::from("the clients"), &mut rng);
-    let seats = cluster
-        .nodes
-        .iter()
-        .map(|seat| &seat.machine)
-        .chain(cluster.gateways.iter().map(|seat| &seat.machine));
-    let seats = seats.chain(cluster.servers.iter().map(|seat| &seat.machine));
-    book.pages().names = seats.map(|machine| machine.name.clone()).collect();
-    let faults = Faults::new(rng.fork(), plan.strands_leader, plan.servers > 0);
-    let mut checks = Checks::default();
-    checks.availability = plan.partial.then(Availability::default);
-    let mut course = SimulationRun {
-        cluster,
-        clients,
-        faults,
-        checks,
-        calls: None,
-        residents: None,
-        book,
-        now: Duration::ZERO,
-    };
+    let mut course = SimulationRun::new(plan, shape, &mut rng);
+
     course.start(&mut rng);
     course.go_wrong(plan.faults);
     course.recover();
@@ -154,6 +111,63 @@ fn scratch() -> tempfile::TempDir {
 }
 
 impl SimulationRun {
+    /// Makes this thread part of a simulated world, in which no process runs yet.
+    pub(super) fn new(plan: &Plan, shape: Shape, rng: &mut Rng) -> Self {
+        randomness::seed(plan.seed);
+        let book = Trace::default();
+        let warnings = warnings::listen(book.clone());
+        let past = plan.age.past(plan.seed);
+        book.pages().past = past;
+        switchboard::simulation::shrink(&plan.limits.variable());
+
+        let addresses: Vec<_> = (0..shape.machines()).map(|host| address(host, 0)).collect();
+        let network = Network::new(rng.u64(..), &addresses, shape.weather.clone());
+        switchboard::simulation::enter(Arc::new(SimulatedSystem {
+            network: network.clone(),
+            book: book.clone(),
+            used_serials: past.map_or(0, |past| past.serial),
+        }));
+        switchboard::node::probe::enter();
+        book.note(format!("seed {}: {shape:?} after {past:?}", plan.seed));
+
+        let dir = scratch();
+        let mut cluster = Cluster::new(
+            shape,
+            dir.path().to_owned(),
+            (network, book.clone()),
+            rng.fork(),
+            plan.planted,
+        );
+        if let Some(past) = past {
+            cluster.write_past(past);
+        }
+        let host = cluster.shape.machines() - 1;
+        let clients = Machine::new(host, String::from("the clients"), rng);
+        let seats = cluster
+            .nodes
+            .iter()
+            .map(|seat| &seat.machine)
+            .chain(cluster.gateways.iter().map(|seat| &seat.machine));
+        let seats = seats.chain(cluster.servers.iter().map(|seat| &seat.machine));
+        book.pages().names = seats.map(|machine| machine.name.clone()).collect();
+
+        let faults = Faults::new(rng.fork(), plan.strands_leader, plan.servers > 0);
+        let mut checks = Checks::default();
+        checks.availability = plan.partial.then(Availability::default);
+        Self {
+            cluster,
+            clients,
+            faults,
+            checks,
+            calls: None,
+            residents: None,
+            book,
+            now: Duration::ZERO,
+            _warnings: warnings,
+            _dir: dir,
+        }
+    }
+
     fn start(&mut self, rng: &mut Rng) {
         for at in 0..self.cluster.nodes.len() {
             self.cluster.start_node(at, self.now);
@@ -227,7 +241,8 @@ impl SimulationRun {
         Reader::new(CLUSTER, &nodes, users, self.book.clone(), rng)
     }
 
-    fn step(&mut self) {
+    /// Advances all machines by one step, and checks the invariants.
+    pub(super) fn step(&mut self) {
         self.now += STEP;
         self.book.set_now(self.now);
         self.cluster.network.tick(self.now);
@@ -378,7 +393,7 @@ impl SimulationRun {
         }
     }
 
-    fn end(mut self) -> Verdict {
+    pub(super) fn end(mut self) -> Verdict {
         self.calls.iter().for_each(Calls::end);
         self.residents.iter().for_each(Residents::end);
         self.clients.crash();

@@ -15,6 +15,7 @@
 //! | `cluster`, `servers` | processes |
 //! | `clients`, `prober`, `resumers`, `calls`, `residents` | users and services |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
+//! | `tests` | scenarios: scripted steps in place of random faults and users |
 //! | `machine`, `network`, `pipes` | simulated clocks, links and sockets |
 //! | `randomness`, `world` | random numbers, and the interface to the product |
 
@@ -35,6 +36,8 @@ mod randomness;
 mod residents;
 mod resumers;
 mod runs;
+#[cfg(test)]
+mod tests;
 mod servers;
 mod stream_checks;
 mod warnings;

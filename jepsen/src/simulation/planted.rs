@@ -1,5 +1,5 @@
-//! Flaws of simulated disks and clocks, which the checks must find. Bugs of the product are patches
-//! in `jepsen/mutants`.
+//! Flaws of simulated disks and clocks, which the checks must find. Bugs of the product are in
+//! `jepsen/mutants`.
 
 use switchboard::node::probe::Flaw;
 

@@ -12,7 +12,7 @@ use crate::age::Age;
 use crate::limits::{Limits, Shrinking, Tolerance};
 
 /// Number of trace lines that are printed with a violation.
-const LAST_LINES: usize = 60;
+pub(super) const LAST_LINES: usize = 60;
 
 /// Settings of the verb `simulate`.
 #[derive(Debug, Clone, clap::Args)]

@@ -6,11 +6,10 @@ use std::sync::{Arc, OnceLock};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
 use super::come_back;
-use super::stalls::{detach, expect_no_loss, failures};
-use crate::harness::{Cluster, LEASE, scaled};
+use super::failures::{detach, expect_no_loss};
+use crate::harness::Cluster;
 
 /// Way to `gw-1` that breaks a stream in place of an answer with some text.
 #[derive(Default)]
@@ -101,28 +100,5 @@ async fn a_hand_over_whose_answer_is_lost_is_repeated() {
     assert_eq!(
         again.greeting["resumed"], false,
         "no other connection gets the answer"
-    );
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_first_client_waits_a_lease_for_a_gateway_that_never_answers() {
-    let (cluster, way, _tasks) = start().await;
-    let clients = [
-        ("ann", detach(&cluster, "ann").await),
-        ("bob", detach(&cluster, "bob").await),
-    ];
-    way.lose("", usize::MAX);
-    let mut waited_a_lease = Vec::new();
-    for (user, former) in &clients {
-        let began = Instant::now();
-        assert_eq!(
-            come_back(&cluster, "gw-2", user, former).await.greeting["missed"],
-            true
-        );
-        waited_a_lease.push(began.elapsed() >= scaled(LEASE));
-    }
-    assert_eq!(
-        (waited_a_lease, failures(&cluster, "no_answer").await),
-        (vec![true, false], 2.0)
     );
 }

@@ -446,7 +446,8 @@ impl Faults {
     }
 }
 
-fn thaw<P>(seat: &mut SimulatedProcess<P>, book: &Trace, now: Duration) {
+/// Thaws a process, if it is frozen.
+pub(super) fn thaw<P>(seat: &mut SimulatedProcess<P>, book: &Trace, now: Duration) {
     if seat.machine.frozen {
         book.note(format!("{} goes on", seat.machine.name));
         seat.silent_since = None;

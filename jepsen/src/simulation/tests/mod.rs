@@ -1,0 +1,9 @@
+//! Scenarios about the timing of leases. Each is a script of faults and requests in a simulated
+//! cluster without other users, and the invariants are checked after every step.
+
+mod clients;
+mod ownership;
+mod resumes;
+mod script;
+mod stalls;
+mod twins;
