@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, LEASE, Load, eventually, in_time, pause, scaled};
+use crate::harness::{Cluster, LEASE, Load, eventually, in_time, let_pass, pause, scaled};
 
 /// Duration of the failures.
 const TROUBLE: Duration = Duration::from_secs(14);
@@ -83,13 +83,13 @@ async fn trouble(cluster: &mut Cluster, rng: &mut fastrand::Rng) {
             println!("node {node} is killed for {some_time:?}");
             let process = cluster.nodes.get_mut(&node).unwrap();
             process.kill();
-            wait(some_time).await;
+            let_pass(some_time, "the fault lasts").await;
             process.restart().await;
         }
         2 => {
             println!("node {node} is frozen for {some_time:?}");
             cluster.node(node).freeze();
-            wait(some_time).await;
+            let_pass(some_time, "the fault lasts").await;
             cluster.node(node).thaw();
         }
         3 => {
@@ -98,7 +98,7 @@ async fn trouble(cluster: &mut Cluster, rng: &mut fastrand::Rng) {
             for id in [node, other] {
                 cluster.nodes.get_mut(&id).unwrap().kill();
             }
-            wait(some_time).await;
+            let_pass(some_time, "the fault lasts").await;
             for id in [node, other] {
                 cluster.nodes.get_mut(&id).unwrap().restart().await;
             }
@@ -107,26 +107,18 @@ async fn trouble(cluster: &mut Cluster, rng: &mut fastrand::Rng) {
             println!("{gateway} is killed for {some_time:?}");
             let process = cluster.gateways.get_mut(&gateway).unwrap();
             process.kill();
-            wait(some_time).await;
+            let_pass(some_time, "the fault lasts").await;
             process.restart().await;
         }
         _ => {
             let past_its_lease = some_time + scaled(LEASE);
             println!("{gateway} is frozen for {past_its_lease:?}");
             cluster.gateway(&gateway).freeze();
-            wait(past_its_lease).await;
+            let_pass(past_its_lease, "the fault lasts").await;
             cluster.gateway(&gateway).thaw();
         }
     }
     cluster.wait_ready().await;
-}
-
-async fn wait(time: Duration) {
-    let began = Instant::now();
-    eventually("some time goes by", async || {
-        (began.elapsed() >= time).then_some(())
-    })
-    .await;
 }
 
 /// Clients that reconnect at the next gateway after each loss of their socket.

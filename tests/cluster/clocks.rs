@@ -3,9 +3,8 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
-use tokio::time::Instant;
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, let_pass};
 use crate::soak::{settled, upheavals};
 
 /// Five times the defaults, so that a busy machine causes no election. A jump of one hour exceeds
@@ -63,11 +62,7 @@ async fn a_wall_clock_that_jumps_an_hour_ends_no_session_and_elects_nobody() {
                 .disk(*id)
                 .obey(if *id == leader { of_leader } else { of_others });
         }
-        let began = Instant::now();
-        eventually("a while goes by", async || {
-            (began.elapsed() > A_WHILE).then_some(())
-        })
-        .await;
+        let_pass(A_WHILE, "leases are renewed under these clocks").await;
         let user = format!("late-{nth}");
         clients.push(cluster.connect("gw-1", &user).await);
         let now = SystemTime::now()

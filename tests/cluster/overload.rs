@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval};
 
-use crate::harness::{Cluster, Http, Load, Socket, pause};
+use crate::harness::{Cluster, Http, Load, Socket, let_pass, pause};
 use crate::soak::{settled, upheavals};
 
 /// Ten leases of 3 s.
@@ -138,9 +138,7 @@ async fn overload_a_flood_of_registrations_ends_no_session() {
         ));
     }
     let began = Instant::now();
-    tokio::time::timeout(TEN_LEASES, std::future::pending::<()>())
-        .await
-        .unwrap_err();
+    let_pass(TEN_LEASES, "the flood lasts").await;
     stop.store(true, Relaxed);
     while let Some(done) = flooders.join_next().await {
         done.unwrap();

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::time::Instant;
 
-use crate::harness::{Cluster, LEASE, Load, eventually, scaled, within};
+use crate::harness::{Cluster, LEASE, Load, let_pass, scaled, within};
 use crate::session_stream::Stream;
 
 /// Maximum time from the silence of a gateway until its connections disappear: the lease and 0.5 s,
@@ -134,11 +133,10 @@ async fn a_frozen_leader_is_replaced_and_its_gateways_notice_nothing() {
     load.more(100).await;
     cluster.node(frozen).freeze();
     load.more(200).await;
-    // Longer than every lease that the frozen leader knew.
-    let froze = Instant::now();
-    eventually("a lease and more goes by", async || {
-        (froze.elapsed() > scaled(LEASE * 4 / 3)).then_some(())
-    })
+    let_pass(
+        scaled(LEASE * 4 / 3),
+        "every lease that the frozen leader knew runs out",
+    )
     .await;
     cluster.node(frozen).thaw();
     load.more(100).await;

@@ -139,9 +139,14 @@ pub(crate) const WORDS: [Word; 13] = [
     Word {
         words: &["sleep("],
         code: Where::Tests,
-        // The test kit pauses between two checks of a condition. A benchmark keeps a pace, and
-        // looks again and again at processes.
-        homes: &["tests/kit/", "raft/tests/it/harness.rs", "benches/"],
+        // The test kit pauses between two checks of a condition, and `let_pass` waits with a
+        // reason. A benchmark keeps a pace, and looks again and again at processes.
+        homes: &[
+            "tests/kit/",
+            "tests/cluster/harness/time.rs",
+            "raft/tests/it/harness.rs",
+            "benches/",
+        ],
         why: "a test waits for a condition with a deadline, by the test kit, or pauses the clock",
     },
 ];

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use switchboard_test_kit::{Ledger, released_program};
 
 use super::{ORDERS, Redis, metrics};
-use crate::harness::{Cluster, Process, Socket, eventually, pause};
+use crate::harness::{Cluster, Process, Socket, eventually, let_pass, pause};
 
 /// Time after which a bridge has lost its lease.
 const BEYOND_LEASE: Duration = Duration::from_millis(5500);
@@ -164,9 +164,10 @@ async fn messages_have_an_outcome_while_redis_and_gateways_are_frozen_added_and_
         };
         let began = Instant::now();
         eventually("the bridge is not ready", is_unready).await;
-        eventually("its lease is over", async || {
-            (began.elapsed() > BEYOND_LEASE).then_some(())
-        })
+        let_pass(
+            BEYOND_LEASE.saturating_sub(began.elapsed()),
+            "its lease runs out",
+        )
         .await;
         redis.signal("-CONT").await;
         cluster.http.wait_ready(&metrics(&bridge)).await;

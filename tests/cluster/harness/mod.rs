@@ -16,6 +16,7 @@ pub mod packages;
 mod preload;
 mod process;
 mod socket;
+mod time;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -40,6 +41,7 @@ pub use process::{PROGRAM, Process, verb};
 pub use socket::{Socket, connect_from, while_they_stay};
 pub use switchboard_test_kit::{CommandOutput, pause};
 pub(crate) use switchboard_test_support::{effort, patience, scaled};
+pub use time::let_pass;
 
 /// Default lease of a gateway. Test clusters use it [`scaled`].
 pub const LEASE: Duration = Duration::from_secs(3);
@@ -244,7 +246,7 @@ impl Cluster {
 
     /// Starts a gateway with additional flags.
     pub async fn start_gateway_with(&mut self, id: &str, flags: &[&str]) {
-        let process = Process::launched(self.gateway_launch(id, id, flags)).await;
+        let process = Process::launched(self.gateway_launch(id, flags)).await;
         self.gateways.insert(id.to_owned(), process);
     }
 
@@ -258,19 +260,18 @@ impl Cluster {
         self.wait_ready().await;
     }
 
-    /// Describes a gateway with the addresses of `place` and the name `id`. `--directory` as the
-    /// first flag replaces the addresses of the nodes.
-    fn gateway_launch(&self, place: &str, id: &str, flags: &[&str]) -> Launch {
+    /// Describes a gateway. `--directory` as the first flag replaces the addresses of the nodes.
+    fn gateway_launch(&self, id: &str, flags: &[&str]) -> Launch {
         let (directory, flags) = match flags {
             ["--directory", own, others @ ..] => (vec![(*own).to_owned()], others),
             _ => (self.peers(), flags),
         };
-        let arguments = arguments::gateway(id, &self.gateway_ip(place), &directory);
+        let arguments = arguments::gateway(id, &self.gateway_ip(id), &directory);
 
         // The clients of these tests read only when they expect a frame, so they would answer pings
         // too late.
         let launch = self
-            .launch(place, &self.program, arguments)
+            .launch(id, &self.program, arguments)
             .with_flags(flags)
             .with_variable("SWITCHBOARD_PING", "10min")
             .with_environment(&self.environment);

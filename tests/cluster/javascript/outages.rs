@@ -17,7 +17,7 @@ use super::drain;
 use super::network::{Condition, Network};
 use super::program::{Client, built};
 use crate::harness::packages::chromium;
-use crate::harness::{Answer, Cluster, Http, effort, in_time, pause};
+use crate::harness::{Answer, Cluster, Http, effort, in_time, let_pass};
 
 /// Interval of a stream. Beside other tests, Chromium can't report 150 pushes a second: the page
 /// would fall behind by more than its replay buffer.
@@ -210,13 +210,13 @@ impl Table {
 
     async fn fail_network(&self, condition: Condition, seconds: u64) {
         self.network.set(condition);
-        last_for(seconds).await;
+        let_pass(Duration::from_secs(seconds), "the outage lasts").await;
         self.network.set(Condition::Working);
     }
 
     async fn freeze_tab(&mut self, seconds: u64) {
         self.page.command("freeze").await;
-        last_for(seconds).await;
+        let_pass(Duration::from_secs(seconds), "the outage lasts").await;
         self.page.command("thaw").await;
         self.page.command("show").await;
     }
@@ -287,14 +287,6 @@ impl Table {
                 story(&events)
             );
         }
-    }
-}
-
-/// Lets an outage last.
-async fn last_for(seconds: u64) {
-    let end = Instant::now() + Duration::from_secs(seconds);
-    while Instant::now() < end {
-        pause().await;
     }
 }
 

@@ -1,10 +1,10 @@
 //! Registrations with `newest_wins` that wait behind a partition, while a newer one is granted.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use switchboard_client::{Claim, ClaimError, Client, Error};
 
-use crate::harness::{Cluster, LaggingLink, Socket, eventually};
+use crate::harness::{Cluster, LaggingLink, Socket, eventually, let_pass};
 
 /// Age from which a registration displaces nobody, with a margin. Only time makes one late.
 const LATE: Duration = Duration::from_millis(2500);
@@ -13,11 +13,7 @@ const LATE: Duration = Duration::from_millis(2500);
 const LEASE: Duration = Duration::from_secs(60);
 
 async fn until_late() {
-    let began = Instant::now();
-    eventually("the waiting registrations are late", async || {
-        (began.elapsed() >= LATE).then_some(())
-    })
-    .await;
+    let_pass(LATE, "the waiting registrations become late").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -10,11 +10,11 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_test_kit::{RELEASES, released_program};
 
-use super::calls::{agent, echo, let_pass, until_open};
+use super::calls::{agent, echo, until_open};
 use super::driver::Driver;
 use super::inbox::Inbox;
 use super::{assert_has, patient};
-use crate::harness::{Cluster, Socket, patience};
+use crate::harness::{Cluster, Socket, let_pass, patience};
 
 /// Asserts that a call is answered, and that no other call has reached the client before it.
 async fn assert_next_call_is_new(driver: &mut Driver, socket: &mut Socket) {
@@ -239,7 +239,11 @@ async fn shrink_the_wait(driver: &mut Driver) {
             &json!({ "event": "e", "data": 1, "timeout_ms": 7 }),
         );
         rests.push(request.json()["wait_ms"].as_u64().unwrap());
-        let_pass(Duration::from_millis(200)).await;
+        let_pass(
+            Duration::from_millis(200),
+            "the attempt uses a part of the wait",
+        )
+        .await;
         request.answer(refusal(503, "unavailable", json!({ "reason": reason })));
     }
     assert!(

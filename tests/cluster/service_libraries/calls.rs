@@ -1,12 +1,12 @@
 //! Calls of a service to clients: results, the wait, cancellation, and many at once.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::driver::Driver;
 use super::{ODD_NAMES, assert_has, connect, patient};
-use crate::harness::{Cluster, Socket, eventually, patience, within};
+use crate::harness::{Cluster, Socket, eventually, let_pass, patience};
 
 /// Calls that are open at once. The pools of HTTP libraries have limits of 100 and 256.
 const CROWD: usize = 300;
@@ -37,15 +37,6 @@ pub(super) async fn until_open(cluster: &Cluster, api: &str, count: f64) {
     let has_them =
         async || (cluster.metric(api, "switchboard_calls_open").await == count).then_some(());
     eventually(&format!("{count} calls are open"), has_them).await;
-}
-
-/// Waits for a time that the libraries must outlast or count.
-pub(super) async fn let_pass(time: Duration) {
-    let began = Instant::now();
-    within(time + patience(), "the time has passed", async || {
-        (began.elapsed() >= time).then_some(())
-    })
-    .await;
 }
 
 async fn start() -> Cluster {
@@ -213,7 +204,7 @@ async fn a_call_waits_for_a_late_connection_and_a_slow_answer_beyond_the_deadlin
         calls.push((socket.frame("call").await, socket));
     }
     // Longer than an attempt with its grace, and than the 5 s for which an idle connection lives.
-    let_pass(Duration::from_secs(7)).await;
+    let_pass(Duration::from_secs(7), "the calls stay open").await;
     for ((driver, open), (call, socket)) in drivers.iter_mut().zip(&open).zip(&mut calls) {
         socket
             .send(json!({ "type": "answer", "re": call["id"], "data": call["data"] }))
