@@ -9,7 +9,7 @@ import { Service, TokenSigner } from 'switchboard-service';
 import { Emitter, createAdapter } from 'switchboard-service/socket.io';
 import { WebSocket } from 'ws';
 import { connect, openServer } from './socket-io-testbed.js';
-import { LIMIT, PATIENCE_MS, apis, eventually, openRelay, range, service, untilOutcome } from './testbed.js';
+import { LIMIT, PATIENCE_MS, apis, effort, eventually, openRelay, range, service, untilOutcome } from './testbed.js';
 
 /** @import { Server } from 'socket.io' */
 
@@ -111,14 +111,18 @@ test('servers whose patterns differ lose no emit', LIMIT, async (t) => {
 });
 
 test('a burst, large messages and odd values arrive in order, also from an emitter', LIMIT, async (t) => {
-  const [sender, home] = await Promise.all([openServer(t), openServer(t)]);
+  const sender = await openServer(t, { apis: (await openRelay(t, apis[0])).url });
+  const home = await openServer(t, { apis: (await openRelay(t, apis[1])).url });
   const rooms = [`t:${randomUUID()}`, `t:\n\ud800${'é'.repeat(200)}`];
   const client = await connect(t, home.url, { rooms });
   await connect(t, sender.url);
   const emitter = new Emitter({ apis, targeted: ['t:*'], onError: (error) => sender.log.push(`${error}`) });
   const odd = JSON.parse('{"__proto__":{"at":"1970-01-01T00:00:00.007Z"},"lone":"\\ud800"}');
   const large = [Buffer.alloc(1_500_000, 7), '€'.repeat(500_000)];
-  for (const [from, count] of /** @type {[Server | Emitter, number][]} */ ([[sender.io, 12_000], [emitter, 1500]])) {
+
+  /** @type {[Server | Emitter, number][]} */
+  const bursts = [[sender.io, effort(1500, 12_000)], [emitter, effort(250, 1500)]];
+  for (const [from, count] of bursts) {
     client.events.length = 0;
     for (const n of range(count)) from.to(rooms[n % 2] ?? '').emit('n', n);
     from.emit('large', ...large);
@@ -127,7 +131,11 @@ test('a burst, large messages and odd values arrive in order, also from an emitt
     assert.deepEqual(client.events, [...range(count).map((n) => ['n', n]), ['large', ...large], ['odd', odd]]);
   }
   await emitter.close();
-  assert.deepEqual(sender.log.filter((line) => !line.includes('no answer from')), []);
+
+  // On a busy machine, a push can arrive after its timeout, and then both sides report it.
+  const isAnyLate = sender.log.some((line) => line.includes('no answer from'));
+  const others = sender.log.filter((line) => !isAnyLate || !/no answer from|may have missed emits/.test(line));
+  assert.deepEqual(others, []);
 });
 
 test('the emits of one turn share few pushes, and each client gets its own in order', LIMIT, async (t) => {

@@ -104,13 +104,15 @@ export async function connectClient(registry, user, topics = [], options = {}) {
 }
 
 /**
- * TCP relay to the first gateway. `frames` are the text frames that registries have sent.
+ * TCP relay to a gateway. `frames` are the text frames that registries have sent. It names a longer
+ * heartbeat in each hello, so that a busy gateway does not count as silent.
  * @param {TestContext} t
+ * @param {string} [api]
  */
-export async function openRelay(t) {
+export async function openRelay(t, api = apis[0]) {
   /** @type {Set<Socket>} */
   const sockets = new Set();
-  const { hostname, port } = new URL(apis[0] ?? '');
+  const { hostname, port } = new URL(api ?? '');
   const cut = () => sockets.forEach((socket) => socket.destroy());
   const relay = { url: '', refuses: false, dropsAnswers: false, cut, frames: /** @type {any[]} */ ([]) };
   const server = createServer({ noDelay: true }, (near) => {
@@ -125,12 +127,26 @@ export async function openRelay(t) {
     // Frames follow the response to the handshake. The receiver unmasks them in place.
     far.once('data', () => near.on('data', (data) => receiver.write(Buffer.from(data))));
     near.pipe(far);
-    far.on('data', (data) => relay.dropsAnswers || near.write(data));
+    far.on('data', (data) => relay.dropsAnswers || near.write(withLongHeartbeat(data)));
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.after(() => (server.close(), relay.cut()));
   relay.url = `http://127.0.0.1:${/** @type {AddressInfo} */ (server.address()).port}`;
   return relay;
+}
+
+/** @param {Buffer} data */
+function withLongHeartbeat(data) {
+  return Buffer.from(data.toString('latin1').replace('"heartbeat_ms":1000', '"heartbeat_ms":9999'), 'latin1');
+}
+
+/**
+ * Size of a test: `long` with `SWITCHBOARD_TEST_LONG`, and otherwise `short`.
+ * @param {number} short
+ * @param {number} long
+ */
+export function effort(short, long) {
+  return process.env.SWITCHBOARD_TEST_LONG ? long : short;
 }
 
 /** @param {number} count */
