@@ -289,18 +289,23 @@ mod python {
     adapter_tests!(channels, "channels", "uvicorn");
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn passes_its_own_tests_and_runs_its_examples_1_of_3() {
-        LIBRARY.pass_its_tests(&["--part", "1/3"]).await;
+    async fn passes_its_own_tests_and_runs_its_examples_1_of_4() {
+        LIBRARY.pass_its_tests(&["--part", "1/4"]).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn passes_its_own_tests_and_runs_its_examples_2_of_3() {
-        LIBRARY.pass_its_tests(&["--part", "2/3"]).await;
+    async fn passes_its_own_tests_and_runs_its_examples_2_of_4() {
+        LIBRARY.pass_its_tests(&["--part", "2/4"]).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn passes_its_own_tests_and_runs_its_examples_3_of_3() {
-        LIBRARY.pass_its_tests(&["--part", "3/3"]).await;
+    async fn passes_its_own_tests_and_runs_its_examples_3_of_4() {
+        LIBRARY.pass_its_tests(&["--part", "3/4"]).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn passes_its_own_tests_and_runs_its_examples_4_of_4() {
+        LIBRARY.pass_its_tests(&["--part", "4/4"]).await;
     }
 }
 
