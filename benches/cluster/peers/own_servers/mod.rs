@@ -3,13 +3,16 @@
 //! `benches/README.md`.
 
 mod idle_streams;
+mod logins;
 mod routers;
+mod upkeep;
 
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use rustix::process::Signal;
 use tokio::time::sleep;
 
 use super::callers::Callers;
@@ -19,52 +22,87 @@ use super::{Contender, Plan, has_flag, in_turns, servers};
 use crate::processes::Cluster;
 use crate::push::RATE;
 use crate::table::{Table, Target, median};
-use routers::{PUB_SUB, REGISTRY};
+use routers::{NAIVE_REGISTRY, PUB_SUB, REGISTRY, SWITCHBOARD};
 
-/// Numbers of servers. The target beside pub-sub and the killed servers apply to the larger one.
+/// Numbers of servers. The target beside pub-sub and the lost servers apply to the larger one.
 const FEW: usize = 2;
 const MANY: usize = 10;
 
-/// Servers that are killed, at even distances within a period of the renewals in Redis.
+/// Servers with which logins and the upkeep of connections are measured.
+const SOME: usize = 5;
+
+/// Servers that are killed, at even distances within a period of the renewals in Redis. As many
+/// others are frozen.
 const VICTIMS: u32 = 3;
 
 /// Pushes of each server before the first measured one. Until then Node's compiler takes a large
 /// part of the CPU time.
 const WARM_UP_PUSHES: u64 = 20_000;
 
+/// Sizes and times of a run.
+struct Scale {
+    plan: Plan,
+    /// Lifetime of the entries in Redis.
+    ttl: Duration,
+    idle_streams: usize,
+    /// Users who log in twice, and users who move.
+    logins: usize,
+    /// Connections that stay registered while CPU time is measured.
+    connections: usize,
+}
+
+const FULL: Scale = Scale {
+    plan: Plan {
+        rounds: 15,
+        turn: Duration::from_secs(1),
+        has_extras: false,
+    },
+    ttl: Duration::from_secs(30),
+    idle_streams: 500,
+    logins: 200,
+    connections: 100_000,
+};
+
+const QUICK: Scale = Scale {
+    plan: Plan {
+        rounds: 1,
+        turn: Duration::from_millis(250),
+        has_extras: false,
+    },
+    ttl: Duration::from_secs(3),
+    idle_streams: 50,
+    logins: 20,
+    connections: 5_000,
+};
+
 pub(crate) async fn run(table: &mut Table) {
     let Some(folder) = servers::packages("benches/cluster/peers/ws-server", &["clients/node"])
     else {
         return;
     };
-    let is_quick = has_flag("--quick");
-    let (rounds, turn_ms, ttl_s, streams) = if is_quick {
-        (1, 250, 3, 50)
-    } else {
-        (15, 1000, 30, 500)
-    };
-    let plan = Plan {
-        rounds,
-        turn: Duration::from_millis(turn_ms),
-        has_extras: false,
-    };
+    let script = folder.join("server.js");
+    let scale = if has_flag("--quick") { QUICK } else { FULL };
+
     for count in [FEW, MANY] {
-        compare(
-            plan,
-            &folder.join("server.js"),
-            count,
-            Duration::from_secs(ttl_s),
-            table,
-        )
-        .await;
+        compare(scale.plan, &script, count, scale.ttl, table).await;
     }
-    idle_streams::run(streams, table).await;
+    idle_streams::run(scale.idle_streams, table).await;
+
+    let cluster = Cluster::start().await;
+    let names = [SWITCHBOARD, REGISTRY, NAIVE_REGISTRY];
+    let mut fleets = routers::start(&cluster, &script, &names, SOME, scale.ttl).await;
+    logins::run(&fleets, scale.logins, table).await;
+
+    // Both registries in Redis renew their entries alike, twice in this window.
+    fleets.truncate(2);
+    upkeep::run(&fleets, scale.connections, scale.ttl * 2 / 3, table).await;
 }
 
 /// Runs this number of servers with each router. `ttl` is that of the entries in Redis.
 async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: &mut Table) {
     let cluster = Cluster::start().await;
-    let fleets = routers::start(&cluster, script, count, ttl).await;
+    let names = [SWITCHBOARD, REGISTRY, PUB_SUB];
+    let fleets = routers::start(&cluster, script, &names, count, ttl).await;
     let warm_up = if plan.rounds == 1 {
         1
     } else {
@@ -113,7 +151,8 @@ async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: 
         );
     }
     if count == MANY {
-        killed_servers(&fleets, ttl, table).await;
+        lost_servers(&fleets, Signal::KILL, ttl, table).await;
+        lost_servers(&fleets, Signal::STOP, ttl, table).await;
     }
 }
 
@@ -170,17 +209,24 @@ fn latency(what: &str, fleets: &[Fleet], table: &mut Table) {
     }
 }
 
-/// Measures the time until the users of a killed server are offline. Pub-sub can't say who is.
-async fn killed_servers(fleets: &[Fleet], ttl: Duration, table: &mut Table) {
+/// Measures the time until the users of a killed or frozen server are offline. Pub-sub can't say
+/// who is.
+async fn lost_servers(fleets: &[Fleet], signal: Signal, ttl: Duration, table: &mut Table) {
+    let (fate, last_victim, target) = if signal == Signal::KILL {
+        ("killed", MANY - 1, Target::AtMost(500.0))
+    } else {
+        ("frozen", MANY - 1 - VICTIMS as usize, Target::None)
+    };
+
     let measure = async |fleet: &Fleet| {
-        let kill = async |victim: u32| {
+        let lose = async |victim: u32| {
             // The servers renew their entries three times in a `ttl`.
             sleep(ttl / 3 * victim / VICTIMS).await;
-            routers::ms_until_offline(fleet, MANY - 1 - victim as usize).await
+            routers::ms_until_offline(fleet, last_victim - victim as usize, signal).await
         };
-        let times = join_all((0..VICTIMS).map(kill)).await;
+        let times = join_all((0..VICTIMS).map(lose)).await;
         println!(
-            "  servers killed, {}: users offline after {times:.0?} ms",
+            "  servers {fate}, {}: users offline after {times:.0?} ms",
             fleet.system.name
         );
         (fleet.system.name, median(&times).0)
@@ -192,12 +238,7 @@ async fn killed_servers(fleets: &[Fleet], ttl: Duration, table: &mut Table) {
             .map(measure),
     )
     .await;
-    let what = "server killed, until its users are offline";
-    table.line(
-        what,
-        "ms",
-        Target::AtMost(500.0),
-        medians[0].1,
-        medians.get(1).copied(),
-    );
+
+    let what = format!("server {fate}, until its users are offline");
+    table.line(&what, "ms", target, medians[0].1, medians.get(1).copied());
 }

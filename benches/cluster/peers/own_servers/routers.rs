@@ -15,33 +15,47 @@ use crate::peers::fleet::{Backend, Fleet, NO_MEMORY_REDUCER};
 use crate::processes::Cluster;
 use crate::push::RATE;
 
-/// Names of the routers on Redis.
+/// Names of the routers.
+pub(super) const SWITCHBOARD: &str = "Switchboard";
 pub(super) const REGISTRY: &str = "Redis registry";
+pub(super) const NAIVE_REGISTRY: &str = "naive Redis registry";
 pub(super) const PUB_SUB: &str = "Redis pub-sub to all";
 
-/// Starts a fleet with each router that is installed, Switchboard first. `ttl` is that of the
-/// entries in Redis.
+/// Name of each router, its argument for the script, and the number of the host of its first
+/// server. Redis has the host before that.
+const ROUTERS: [(&str, &str, usize); 4] = [
+    (SWITCHBOARD, "switchboard", 20),
+    (REGISTRY, "registry", 40),
+    (PUB_SUB, "pub-sub", 60),
+    (NAIVE_REGISTRY, "naive-registry", 80),
+];
+
+/// Starts a fleet with each of the named routers that is installed, Switchboard first. `ttl` is
+/// that of the entries in Redis.
 pub(super) async fn start(
     cluster: &Cluster,
     script: &Path,
+    names: &[&str],
     count: usize,
     ttl: Duration,
 ) -> Vec<Fleet> {
-    let (mut fleets, ttl_ms) = (Vec::new(), ttl.as_millis().to_string());
+    let mut fleets = Vec::new();
     let Some(node) = installed_as(&["node"]) else {
         return fleets;
     };
-    for (name, router, first_host, backend) in [
-        (
-            "Switchboard",
-            "switchboard",
-            20,
-            Some(Backend::switchboard(cluster).await),
-        ),
-        (REGISTRY, "registry", 40, Backend::redis(cluster, 39).await),
-        (PUB_SUB, "pub-sub", 60, Backend::redis(cluster, 59).await),
-    ] {
+    let ttl_ms = ttl.as_millis().to_string();
+
+    for (name, router, first_host) in ROUTERS
+        .into_iter()
+        .filter(|(name, ..)| names.contains(name))
+    {
+        let backend = if name == SWITCHBOARD {
+            Some(Backend::switchboard(cluster).await)
+        } else {
+            Backend::redis(cluster, first_host - 1).await
+        };
         let Some(backend) = backend else { continue };
+
         let server = |[host, port, backend]: [&str; 3]| {
             let mut command = Command::new(&node);
             command
@@ -74,8 +88,9 @@ pub(super) async fn uninvolved_bytes(fleet: &Fleet, time: Duration) -> f64 {
     (read() - before) as f64 / pushes as f64 / uninvolved.len() as f64
 }
 
-/// Kills a server. Returns the time until the first server finds none of its users online.
-pub(super) async fn ms_until_offline(fleet: &Fleet, victim: usize) -> f64 {
+/// Kills or freezes a server. Returns the time until the first server finds none of its users
+/// online.
+pub(super) async fn ms_until_offline(fleet: &Fleet, victim: usize, signal: Signal) -> f64 {
     let users = json!({ "users": users_at(fleet.addresses.len(), |n| n == victim) });
     assert_eq!(
         command(&fleet.addresses[0], "online", &users).await,
@@ -84,10 +99,10 @@ pub(super) async fn ms_until_offline(fleet: &Fleet, victim: usize) -> f64 {
         fleet.system.name
     );
     let pid = Pid::from_raw(fleet.system.pids[victim].cast_signed()).expect("a process has an id");
-    let killed = Instant::now();
-    kill_process(pid, Signal::KILL).expect("the server runs");
+    let signalled = Instant::now();
+    kill_process(pid, signal).expect("the server runs");
     command(&fleet.addresses[0], "offline", &users).await;
-    killed.elapsed().as_secs_f64() * 1e3
+    signalled.elapsed().as_secs_f64() * 1e3
 }
 
 /// Bytes that a process has read so far, from sockets and anything else.

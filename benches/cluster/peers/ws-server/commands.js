@@ -2,12 +2,17 @@
 
 import { setTimeout as sleep } from 'node:timers/promises';
 
+import { WebSocket } from 'ws';
+
 import { pace, saturate } from './load.js';
 
 /** @import { Router } from './server.js' */
 
 /** Pause between two lookups of users who are still online. */
 const LOOKUP_MS = 5;
+
+/** Users without a connection that are registered at the same time. */
+const HOLD_AT_ONCE = 1000;
 
 /**
  * Returns 1 if one of these users is online, and otherwise 0.
@@ -32,5 +37,18 @@ async function offline(router, { users }) {
   return users.length;
 }
 
+/**
+ * Registers users without a connection for the life of this server, and returns their number.
+ * @param {Router} router
+ * @param {{ users: string[] }} body
+ */
+async function hold(router, { users }) {
+  const socket = { readyState: WebSocket.OPEN, send() {}, close() {}, on() {} };
+  for (let first = 0; first < users.length; first += HOLD_AT_ONCE) {
+    await Promise.all(users.slice(first, first + HOLD_AT_ONCE).map((user) => router.add(user, socket)));
+  }
+  return users.length;
+}
+
 /** @type {Record<string, (router: Router, body: any) => Promise<number>>} */
-export const commands = { saturate, pace, online, offline };
+export const commands = { saturate, pace, online, offline, hold };

@@ -11,12 +11,16 @@ export function switchboard(carrier) {
   const apis = `http://${carrier}`;
   const [registry, service] = [new Registry({ apis }), new Service({ apis })];
   return {
-    async add(user, socket) {
-      const registration = registry.register(user, {
-        push: ({ data }) => write(socket, data),
-        close: (code, reason) => socket.close(code, reason),
-        missed: () => socket.send(JSON.stringify({ type: 'missed' })),
-      });
+    async add(user, socket, isExclusive) {
+      const registration = registry.register(
+        user,
+        {
+          push: ({ data }) => write(socket, data),
+          close: (code, reason) => socket.close(code, reason),
+          missed: () => socket.send(JSON.stringify({ type: 'missed' })),
+        },
+        isExclusive ? { policy: 'newest_wins' } : {},
+      );
       socket.on('close', () => registry.unregister(registration));
       await registry.registered(registration);
     },
