@@ -321,7 +321,10 @@ fn start_gateway() -> (Runtime, gateway::RunningGateway, impl Sized) {
         listen_peer: any(),
         lease: switchboard_test_support::scaled(gateway::Settings::default().lease),
         // On a slow machine, pings to all clients would count as the cost of pushes.
-        heartbeat: std::time::Duration::from_secs(600),
+        clients: gateway::ClientLimits {
+            heartbeat: std::time::Duration::from_secs(600),
+            ..gateway::ClientLimits::default()
+        },
         ..gateway::Settings::default()
     };
     let gateway = runtime
