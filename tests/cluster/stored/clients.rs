@@ -6,7 +6,7 @@ use axum::http::Method;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Socket, eventually};
+use crate::harness::{Cluster, Socket, eventually, in_time};
 
 const SECRET: &str = "a secret of the tests that is long enough";
 
@@ -328,7 +328,10 @@ async fn a_last_message_that_was_never_routed_comes_with_the_heartbeat() {
     cluster.gateway("gw-1").thaw();
     assert_eq!((status, &answer["delivered"]), (202, &json!(0)), "{answer}");
     assert_ne!(answer["offline"], true);
-    assert_eq!(position(&client.frame("push").await), position(&answer));
+
+    // Each ping would begin the time limit of `frame` anew.
+    let frame = in_time("the message", client.frame("push")).await;
+    assert_eq!(position(&frame), position(&answer));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
