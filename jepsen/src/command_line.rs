@@ -53,16 +53,9 @@ enum Verb {
     },
     /// Runs whole clusters in simulated time, with faults drawn from seeds.
     Simulate(simulation::Arguments),
-    /// Applies each mutant to a copy of the tree and checks that its tests fail. Exit code 1: a
-    /// mutant survived.
-    Mutants {
-        /// Name of a mutant to try; repeatable. Default: all.
-        #[arg(long)]
-        only: Vec<String>,
-        /// Only list the mutants.
-        #[arg(long)]
-        list: bool,
-    },
+    /// Applies the mutants to a copy of the tree and checks that their tests fail. Exit code 1: a
+    /// mutant was not caught.
+    Mutants(mutants::Arguments),
     /// Lists workloads and faults.
     List,
     /// Runs one server of a test.
@@ -198,8 +191,7 @@ pub fn run() -> ExitCode {
         Verb::Check { folder } => check(&folder).map(|results| results.verdict),
         Verb::Runs { folders } => return exit(table(&folders)),
         Verb::Simulate(arguments) => return simulation::run(&arguments),
-        Verb::Mutants { list: true, .. } => return exit(mutants::list().map(|()| 0)),
-        Verb::Mutants { only, .. } => return exit(try_mutants(&only)),
+        Verb::Mutants(arguments) => return exit(try_mutants(&arguments)),
         Verb::Serve(arguments) => {
             runtime().and_then(|runtime| Err(runtime.block_on(server::run(arguments)).into()))
         }
@@ -347,8 +339,8 @@ fn runtime() -> Result<Runtime, HarnessError> {
     Runtime::new().map_err(|error| HarnessError(error.to_string()))
 }
 
-fn try_mutants(only: &[String]) -> Result<u8, HarnessError> {
-    let all_caught = runtime()?.block_on(mutants::run(only))?;
+fn try_mutants(arguments: &mutants::Arguments) -> Result<u8, HarnessError> {
+    let all_caught = runtime()?.block_on(mutants::run(arguments))?;
     Ok(u8::from(!all_caught))
 }
 

@@ -14,7 +14,7 @@
 //! | [`simulation`] | the whole cluster in one thread on simulated time |
 //! | `calls`, `residents`, `sockets` | clients for both kinds of runs |
 //! | `server` | WebSocket server with a session stream, for both kinds of runs |
-//! | [`mutants`] | patches that each break one promise, to test the tests |
+//! | [`mutants`] | changes that each break a promise or revert a fix, to test the tests |
 //!
 //! Invariants of the harness:
 //! - An operation without an answer stays `info` forever. A checker must accept both outcomes.

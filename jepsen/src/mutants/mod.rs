@@ -1,28 +1,52 @@
-//! Mutants: copies of the product with one promise broken on purpose, to test the tests.
+//! Mutants: the product with one promise broken or one fix reverted, to test the tests.
 //!
-//! Each mutant is a patch in `jepsen/mutants`. Its head names the broken promise and the runs that
-//! must fail. The patch is applied to a copy of the tree, where these runs are built and executed.
-//! They must pass on the unchanged copy first; otherwise their failure would prove nothing. A
-//! surviving mutant is a gap in the tests.
+//! Each mutant is a file in `jepsen/mutants` that names the runs which must fail with it. They must
+//! pass without it; otherwise their failure would prove nothing. A surviving mutant is a gap in the
+//! tests.
+//!
+//! All mutants in Rust are applied to one copy of the tree, each behind a switch that reads an
+//! environment variable. So one build serves them all, and the product has no switch.
 
-mod patch;
+mod mutant;
+mod outcome;
+mod places;
+mod targets;
+#[cfg(test)]
+mod tests;
+mod tree;
 mod trial;
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::num::NonZero;
 use std::path::Path;
 
-use crate::run::cluster::HarnessError;
-pub use patch::{Patch, patches};
-pub use trial::Trial;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use tokio::signal::unix::{SignalKind, signal};
 
-/// Result of the runs on a mutant, or on the unchanged program.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TrialOutcome {
-    /// Every run failed; contains the failed tests.
-    Caught(String),
-    /// These runs passed.
-    Survived(String),
-    /// The runs prove nothing, for this reason.
-    Unclear(String),
+use crate::run::cluster::HarnessError;
+use mutant::{Mutant, Run};
+use outcome::Outcome;
+use trial::Trial;
+
+/// Tests that run at once for each core. A test that fails mostly waits for its deadline.
+const TESTS_PER_CORE: usize = 2;
+
+/// Arguments of `jepsen mutants`.
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Name of a mutant to try; repeatable. Default: all.
+    #[arg(long)]
+    only: Vec<String>,
+    /// Run only the tests of the gate, and no failure tests or simulations.
+    #[arg(long)]
+    gate: bool,
+    /// Keep the copy and its build in `target/mutants` for the next run.
+    #[arg(long)]
+    keep: bool,
+    /// Only list the mutants.
+    #[arg(long)]
+    list: bool,
 }
 
 /// Folder of the workspace at build time.
@@ -32,133 +56,134 @@ pub fn root() -> &'static Path {
         .expect("this crate is in a folder of the workspace")
 }
 
-/// Lists the mutants.
-pub fn list() -> Result<(), HarnessError> {
-    for patch in patches(root())? {
-        println!("{}: {} ({})", patch.name, patch.breaks, patch.invariants);
-        patch.caught_by.iter().for_each(|run| println!("    {run}"));
-    }
-    Ok(())
-}
-
-/// Tries these mutants, or all if `only` is empty, and prints a table. Returns whether all were
-/// caught.
+/// Lists the mutants, or tries them and prints a table. Returns `false` unless all were caught.
 ///
 /// # Errors
-/// When a name is unknown, or the copy can't be created.
-pub async fn run(only: &[String]) -> Result<bool, HarnessError> {
-    let known = patches(root())?;
-    if let Some(name) = only
+/// When a name is unknown, the copy can't be built, or a signal ends the run.
+pub async fn run(arguments: &Arguments) -> Result<bool, HarnessError> {
+    let mut mutants = mutant::read_all(root())?;
+    if arguments.gate {
+        for mutant in &mut mutants {
+            mutant.caught_by.retain(Run::is_in_gate);
+        }
+    }
+    let chosen = choose(&mutants, &arguments.only)?;
+    if arguments.list {
+        list(&chosen);
+        return Ok(true);
+    }
+
+    let copy = root().join("target/mutants/tree");
+    let logs = copy.with_file_name("logs");
+    let mut terminate = signal(SignalKind::terminate())?;
+    remove(&logs);
+
+    // The copy has all mutants, so that another choice needs no other build.
+    let trial = async { try_all(Trial::new(root(), &copy, &logs, &mutants)?, &chosen).await };
+    let result = tokio::select! {
+        result = trial => result,
+        _ = tokio::signal::ctrl_c() => Err(HarnessError("interrupted".to_owned())),
+        _ = terminate.recv() => Err(HarnessError("terminated".to_owned())),
+    };
+
+    if !arguments.keep {
+        remove(&copy);
+    }
+    if matches!(result, Ok(true)) {
+        remove(&logs);
+    } else {
+        eprintln!("the logs are in {}", logs.display());
+    }
+    result
+}
+
+fn choose<'a>(mutants: &'a [Mutant], only: &[String]) -> Result<Vec<&'a Mutant>, HarnessError> {
+    if only.is_empty() {
+        return Ok(mutants.iter().collect());
+    }
+
+    let find = |name: &String| {
+        let found = mutants.iter().find(|mutant| mutant.name == *name);
+        found.ok_or_else(|| HarnessError(format!("no mutant is called {name}; see --list")))
+    };
+    only.iter().map(find).collect()
+}
+
+fn list(mutants: &[&Mutant]) {
+    for mutant in mutants {
+        println!("{}: {} ({})", mutant.name, mutant.breaks, mutant.origin);
+        for run in &mutant.caught_by {
+            println!("    {run}");
+        }
+    }
+}
+
+async fn try_all(mut trial: Trial, mutants: &[&Mutant]) -> Result<bool, HarnessError> {
+    let runs: BTreeSet<&Run> = mutants
         .iter()
-        .find(|name| known.iter().all(|patch| patch.name != **name))
-    {
-        let names: Vec<&str> = known.iter().map(|patch| patch.name.as_str()).collect();
-        return Err(HarnessError(format!(
-            "no mutant is called {name}; there are: {}",
-            names.join(", ")
-        )));
-    }
-    let chosen: Vec<Patch> = known
-        .into_iter()
-        .filter(|patch| only.is_empty() || only.contains(&patch.name))
+        .flat_map(|mutant| &mutant.caught_by)
         .collect();
-    let trial = Trial::new(root())?;
-    let mut runs: Vec<&String> = chosen.iter().flat_map(|patch| &patch.caught_by).collect();
-    runs.sort_unstable();
-    runs.dedup();
-    let baseline = trial.baseline(&runs).await?;
-    println!("| mutant | what it breaks | invariants | result |\n|---|---|---|---|");
-    println!(
-        "| baseline | nothing: all {} runs must pass | - | {} |",
-        runs.len(),
-        baseline_text(&baseline)
-    );
-    let mut all = matches!(baseline, TrialOutcome::Survived(_));
-    for patch in &chosen {
-        let fate = trial.of(patch).await?;
-        all &= matches!(fate, TrialOutcome::Caught(_));
-        println!(
-            "| {} | {} | {} | {} |",
-            patch.name,
-            patch.breaks,
-            patch.invariants,
-            outcome_text(&fate)
-        );
-    }
-    Ok(all)
-}
+    trial.build(&runs).await?;
+    trial.install(mutants).await?;
 
-fn outcome_text(fate: &TrialOutcome) -> String {
-    match fate {
-        TrialOutcome::Caught(by) => format!("caught by {by}"),
-        TrialOutcome::Survived(runs) => format!("SURVIVED: {runs}"),
-        TrialOutcome::Unclear(why) => format!("UNCLEAR: {why}"),
-    }
-}
+    let trial = &trial;
+    let at_once = TESTS_PER_CORE * std::thread::available_parallelism().map_or(1, NonZero::get);
+    let baseline: BTreeMap<&Run, Outcome> = stream::iter(runs.into_iter().enumerate())
+        .map(|(nth, run)| async move { trial.baseline(run, nth).await.map(|it| (run, it)) })
+        .buffer_unordered(at_once)
+        .try_collect()
+        .await?;
 
-fn baseline_text(fate: &TrialOutcome) -> String {
-    match fate {
-        TrialOutcome::Caught(by) => format!("FAILED: {by}"),
-        TrialOutcome::Survived(_) => "passed".to_owned(),
-        TrialOutcome::Unclear(why) => format!("UNCLEAR: {why}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_mutant_applies_and_is_documented() {
-        let readme = std::fs::read_to_string(root().join("jepsen/README.md")).unwrap();
-        let known = patches(root()).unwrap();
-        assert!(known.len() >= 12, "{}", known.len());
-        for patch in &known {
-            patch.check(root()).unwrap();
-            assert!(
-                readme.contains(&format!("| {} |", patch.name)),
-                "jepsen/README.md does not tell of {}",
-                patch.name
-            );
-        }
-        let rows = readme
-            .lines()
-            .skip_while(|line| !line.starts_with("| mutant |"))
-            .skip(3);
-        for row in rows.take_while(|line| line.starts_with("| ")) {
-            let name = row.trim_start_matches("| ").split(" |").next().unwrap();
-            assert!(
-                known.iter().any(|patch| patch.name == name),
-                "jepsen/README.md tells of {name}, which is not there"
-            );
+    let baseline = &baseline;
+    let mut results = stream::iter(mutants)
+        .map(|mutant| async move { (mutant, faults_of(trial, mutant, baseline).await) })
+        .buffer_unordered(at_once);
+    let mut caught = 0;
+    println!("| mutant | result |\n|---|---|");
+    while let Some((mutant, faults)) = results.next().await {
+        let faults = faults?;
+        if faults.is_empty() {
+            caught += 1;
+            println!("| {} | caught |", mutant.name);
+        } else {
+            println!("| {} | {} |", mutant.name, faults.join("; "));
         }
     }
 
-    #[test]
-    fn a_patch_that_does_not_fit_is_told() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir_all(folder.path().join("jepsen/mutants")).unwrap();
-        std::fs::write(folder.path().join("file"), "one\ntwo\n").unwrap();
-        let write = |text: &str| {
-            std::fs::write(folder.path().join("jepsen/mutants/m.patch"), text).unwrap()
+    println!("{caught} of {} mutants are caught", mutants.len());
+    Ok(caught == mutants.len())
+}
+
+/// Tries a mutant, and describes each run that does not catch it.
+async fn faults_of(
+    trial: &Trial,
+    mutant: &Mutant,
+    baseline: &BTreeMap<&Run, Outcome>,
+) -> Result<Vec<String>, HarnessError> {
+    let mut faults = Vec::new();
+    for (nth, run) in mutant.caught_by.iter().enumerate() {
+        let outcome = match &baseline[run] {
+            Outcome::Passed => trial.with(mutant, nth).await?,
+            Outcome::Failed => Outcome::unclear("it fails without a mutant"),
+            Outcome::Unclear(why) => Outcome::Unclear(format!("without a mutant, {why}")),
         };
-        let head = "Breaks: x\nInvariants: I1\nCaught-by: cargo test x\n";
-        write(&format!(
-            "{head}\n--- a/file\n+++ b/file\n@@ -1,2 +1,2 @@\n one\n-two\n+three\n"
-        ));
-        patches(folder.path()).unwrap()[0]
-            .check(folder.path())
-            .unwrap();
-        write(&format!(
-            "{head}\n--- a/file\n+++ b/file\n@@ -1,2 +1,2 @@\n one\n-four\n+three\n"
-        ));
-        let refused = patches(folder.path()).unwrap()[0]
-            .check(folder.path())
-            .unwrap_err()
-            .to_string();
-        assert!(refused.contains("m does not apply"), "{refused}");
-        write("Breaks: x\n");
-        let refused = patches(folder.path()).unwrap_err().to_string();
-        assert!(refused.contains("Invariants"), "{refused}");
+        match outcome {
+            Outcome::Failed => {}
+            Outcome::Passed => faults.push(format!("SURVIVED `{run}`")),
+            Outcome::Unclear(why) => faults.push(format!("UNCLEAR `{run}`: {why}")),
+        }
     }
+    Ok(faults)
+}
+
+fn remove(folder: &Path) {
+    if let Err(error) = std::fs::remove_dir_all(folder)
+        && folder.exists()
+    {
+        eprintln!("{}", failed(folder, error));
+    }
+}
+
+fn failed(path: &Path, why: impl Display) -> HarnessError {
+    HarnessError(format!("{}: {why}", path.display()))
 }

@@ -1,19 +1,26 @@
-//! Trial of a mutant: copies the tree, builds it, and executes the runs.
+//! Trial of mutants: one build of the copy, and the runs in it.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
 use std::fs::File;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::Value;
 use tokio::process::Command;
+use tokio::sync::RwLock;
+use tokio::time::timeout;
 
-use super::{Patch, TrialOutcome};
+use super::mutant::{Mutant, Run};
+use super::outcome::Outcome;
+use super::targets::{self, Target};
+use super::{failed, places, tree};
 use crate::run::cluster::HarnessError;
 
 /// Maximum time for a build. The first one builds all dependencies.
-const BUILD_WITHIN: Duration = Duration::from_secs(30 * 60);
+const BUILD_WITHIN: Duration = Duration::from_secs(60 * 60);
 
 /// Maximum time for a run. Tests have their own deadlines, but a mutant may break these, too.
 const RUN_WITHIN: Duration = Duration::from_secs(10 * 60);
@@ -21,366 +28,260 @@ const RUN_WITHIN: Duration = Duration::from_secs(10 * 60);
 /// Time for a stopped run to remove its resources.
 const END_WITHIN: Duration = Duration::from_secs(10);
 
-/// Maximum number of failed tests in a result.
-const FAILED_TESTS_MAX: usize = 3;
+/// Environment of the build. Every selection of packages gets the features of the whole workspace,
+/// as in the gate; Cargo's setting for that is not stable yet.
+const BUILD_ENVIRONMENT: [(&str, &str); 5] = [
+    ("RUSTC_BOOTSTRAP", "1"),
+    ("CARGO_UNSTABLE_FEATURE_UNIFICATION", "true"),
+    ("CARGO_RESOLVER_FEATURE_UNIFICATION", "workspace"),
+    ("CARGO_PROFILE_DEV_DEBUG", "none"),
+    ("RUSTC_WORKSPACE_WRAPPER", ""),
+];
 
-/// Folders that are not copied: build results, reports and the repository.
-const LEFT_OUT: [&str; 3] = ["target", ".git", "jepsen/store"];
+/// Variables that would lead a run out of the copy, or beyond the gate.
+const FOREIGN_VARIABLES: [&str; 5] = [
+    "CARGO_BUILD_BUILD_DIR",
+    "CARGO_TARGET_TMPDIR",
+    "SWITCHBOARD_TEST_LONG",
+    "SWITCHBOARD_TEST_PROGRAM",
+    places::VARIABLE,
+];
 
-/// Folders of the trials. The copy stays, so that the next mutant reuses unchanged build results.
+/// Copy of the tree with all switched mutants, and its executables.
 #[derive(Debug)]
-pub struct Trial {
-    root: PathBuf,
+pub(super) struct Trial {
     tree: PathBuf,
-    built: PathBuf,
     logs: PathBuf,
+    targets: BTreeMap<String, Target>,
+    /// Executables with tests, by the names of their targets.
+    executables: BTreeMap<String, PathBuf>,
+    /// Tests share the machine. A run of `jepsen` or a change of the copy needs it alone.
+    machine: RwLock<()>,
 }
 
 impl Trial {
-    /// Creates the folders in `target/mutants` of this tree.
-    ///
-    /// # Errors
-    /// When the folders can't be created.
-    pub fn new(root: &Path) -> Result<Self, HarnessError> {
-        let place = root.join("target/mutants");
-        let trial = Self {
-            root: root.to_owned(),
-            tree: place.join("tree"),
-            built: place.join("target"),
-            logs: place.join("logs"),
-        };
-        for folder in [&trial.tree, &trial.logs] {
-            std::fs::create_dir_all(folder).map_err(|error| failed(folder, &error))?;
+    /// Copies `root` to `tree`, with those mutants that have a switch.
+    pub(super) fn new(
+        root: &Path,
+        tree: &Path,
+        logs: &Path,
+        mutants: &[Mutant],
+    ) -> Result<Self, HarnessError> {
+        for folder in [tree, logs] {
+            std::fs::create_dir_all(folder).map_err(|error| failed(folder, error))?;
         }
-        Ok(trial)
-    }
 
-    /// Executes these runs on the unchanged program. All of them must pass.
-    ///
-    /// # Errors
-    /// When the copy can't be created.
-    pub async fn baseline(&self, runs: &[&String]) -> Result<TrialOutcome, HarnessError> {
-        self.copy()?;
-        for (nth, run) in runs.iter().enumerate() {
-            match self.fate("baseline", run, nth).await? {
-                TrialOutcome::Survived(_) => {}
-                TrialOutcome::Caught(by) => {
-                    return Ok(TrialOutcome::Caught(format!("{run}: {by}")));
-                }
-                TrialOutcome::Unclear(why) => {
-                    return Ok(TrialOutcome::Unclear(format!("{run}: {why}")));
-                }
-            }
-        }
-        Ok(TrialOutcome::Survived("all runs".to_owned()))
-    }
-
-    /// Executes the runs of a mutant.
-    ///
-    /// # Errors
-    /// When the copy can't be created.
-    pub async fn of(&self, patch: &Patch) -> Result<TrialOutcome, HarnessError> {
-        self.copy()?;
-        if let Err(error) = patch.apply(&self.tree) {
-            return Ok(TrialOutcome::Unclear(error.to_string()));
-        }
-        let (mut noticed, mut passed) = (Vec::new(), Vec::new());
-        for (nth, run) in patch.caught_by.iter().enumerate() {
-            match self.fate(&patch.name, run, nth).await? {
-                TrialOutcome::Survived(run) => passed.push(run),
-                TrialOutcome::Caught(by) => noticed.push(by),
-                unclear @ TrialOutcome::Unclear(_) => return Ok(unclear),
-            }
-        }
-        Ok(if passed.is_empty() {
-            TrialOutcome::Caught(noticed.join(", "))
-        } else {
-            TrialOutcome::Survived(passed.join(", "))
+        let switched = mutants.iter().filter(|mutant| mutant.is_switched());
+        tree::synchronize(root, tree, &places::mutated(root, switched)?)?;
+        Ok(Self {
+            tree: tree.to_owned(),
+            logs: logs.to_owned(),
+            targets: targets::targets(tree)?,
+            executables: BTreeMap::new(),
+            machine: RwLock::new(()),
         })
     }
 
-    /// Synchronizes the copy with the tree. Equal files stay untouched, so cargo does not rebuild
-    /// them.
-    fn copy(&self) -> Result<(), HarnessError> {
-        let wanted = files(&self.root, &LEFT_OUT)?;
-        for name in files(&self.tree, &[])?
-            .iter()
-            .filter(|name| !wanted.contains(name))
-        {
-            let file = self.tree.join(name);
-            std::fs::remove_file(&file).map_err(|error| failed(&file, &error))?;
-        }
-        for name in &wanted {
-            let (from, to) = (self.root.join(name), self.tree.join(name));
-            let text = std::fs::read(&from).map_err(|error| failed(&from, &error))?;
-            if std::fs::read(&to).is_ok_and(|there| there == text) {
+    /// Builds the executables of these runs.
+    pub(super) async fn build(&mut self, runs: &BTreeSet<&Run>) -> Result<(), HarnessError> {
+        let mut programs = BTreeSet::new();
+        let mut libraries = BTreeSet::new();
+        for run in runs {
+            let Run::Test { target: name, .. } = run else {
+                programs.extend(["--bin=jepsen", "--bin=switchboard"].map(str::to_owned));
                 continue;
+            };
+            let unknown = || HarnessError(format!("{run}: no such target"));
+            let target = self.targets.get(name).ok_or_else(unknown)?;
+            if target.is_library {
+                libraries.insert(format!("--package={}", target.package));
+            } else {
+                programs.insert(format!("--test={name}"));
             }
-            let folder = to.parent().expect("it is in the copy");
-            let written = std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&to, &text));
-            written.map_err(|error| failed(&to, &error))?;
         }
+
+        self.cargo(&["build", "--workspace"], &programs).await?;
+        self.cargo(&["test", "--no-run", "--lib"], &libraries).await
+    }
+
+    /// Builds a selection unless it is empty, and records its executables with tests.
+    async fn cargo(
+        &mut self,
+        verb: &[&str],
+        selection: &BTreeSet<String>,
+    ) -> Result<(), HarnessError> {
+        if selection.is_empty() {
+            return Ok(());
+        }
+
+        let log = self.logs.join(format!("cargo-{}.log", verb[0]));
+        let mut cargo = self.command(targets::cargo());
+        cargo.args(verb).args(selection).envs(BUILD_ENVIRONMENT);
+        cargo.args(["--locked", "--message-format=json-render-diagnostics"]);
+        let output = prepare(&mut cargo, &log).await?;
+        self.executables
+            .extend(output.lines().filter_map(test_executable));
         Ok(())
     }
 
-    /// Builds and executes one run, and judges its output.
-    async fn fate(&self, name: &str, run: &str, nth: usize) -> Result<TrialOutcome, HarnessError> {
-        eprintln!("{name}: {run}");
-        let words: Vec<&str> = run.split_whitespace().collect();
-        let store = self.logs.join(format!("{name}-{nth}"));
-        let (build, arguments) = match words.as_slice() {
-            ["cargo", "test", rest @ ..] => {
-                let words =
-                    |extra: &[&str]| [&["test", "--locked"], extra, rest].concat().join(" ");
-                (words(&["--no-run"]), words(&[]))
-            }
-            ["jepsen", rest @ ..] => {
-                let mut run = ["run", "--locked", "--quiet", "-p", "jepsen", "--"].join(" ");
-                run.push_str(&format!(" {}", rest.join(" ")));
-                if rest.first() == Some(&"test") {
-                    run.push_str(&format!(" --store {}", store.display()));
-                }
-                (
-                    "build --locked -p jepsen -p switchboard --bins".to_owned(),
-                    run,
-                )
-            }
-            _ => {
-                return Ok(TrialOutcome::Unclear(format!(
-                    "neither a cargo test nor a jepsen run: {run}"
-                )));
-            }
-        };
-        let log = self.logs.join(format!("{name}-{nth}.log"));
-        match self.cargo(&build, &log, BUILD_WITHIN).await? {
-            Some(status) if status.success() => {}
-            _ => {
-                return Ok(TrialOutcome::Unclear(format!(
-                    "it does not build; see {}",
-                    log.display()
-                )));
-            }
+    /// Installs the packages of npm and Python that the tests of these mutants need, with the
+    /// present sources of the copy.
+    pub(super) async fn install(&self, mutants: &[&Mutant]) -> Result<(), HarnessError> {
+        let names: BTreeSet<_> = mutants.iter().flat_map(|mutant| &mutant.packages).collect();
+        if names.is_empty() {
+            return Ok(());
         }
-        let ended = self.cargo(&arguments, &log, RUN_WITHIN).await?;
-        let said = std::fs::read_to_string(&log).map_err(|error| failed(&log, &error))?;
-        let Some(status) = ended else {
-            return Ok(TrialOutcome::Unclear(format!(
-                "no end within {RUN_WITHIN:?}; see {}",
-                log.display()
-            )));
+
+        let mut script = self.command(self.tree.join(".ci/packages"));
+        prepare(script.args(names), &self.logs.join("packages.log")).await?;
+        Ok(())
+    }
+
+    /// Executes a run without a mutant.
+    pub(super) async fn baseline(&self, run: &Run, nth: usize) -> Result<Outcome, HarnessError> {
+        self.run(run, None, &format!("baseline-{nth}")).await
+    }
+
+    /// Executes a run with a mutant.
+    pub(super) async fn with(&self, mutant: &Mutant, nth: usize) -> Result<Outcome, HarnessError> {
+        let label = format!("{}-{nth}", mutant.name);
+        self.run(&mutant.caught_by[nth], Some(mutant), &label).await
+    }
+
+    async fn run(
+        &self,
+        run: &Run,
+        mutant: Option<&Mutant>,
+        label: &str,
+    ) -> Result<Outcome, HarnessError> {
+        let unswitched = mutant.filter(|mutant| !mutant.is_switched());
+        if run.is_in_gate() && unswitched.is_none() {
+            let _shared = self.machine.read().await;
+            return self.judge(run, mutant, label).await;
+        }
+
+        let _alone = self.machine.write().await;
+        let former = tree::swap(&self.tree, &places::mutated(&self.tree, unswitched)?)?;
+        self.install(unswitched.as_slice()).await?;
+        let outcome = self.judge(run, mutant, label).await;
+        tree::swap(&self.tree, &former)?;
+        outcome
+    }
+
+    async fn judge(
+        &self,
+        run: &Run,
+        mutant: Option<&Mutant>,
+        label: &str,
+    ) -> Result<Outcome, HarnessError> {
+        eprintln!("{label}: {run}");
+        let mut command = self.command_of(run, label);
+        if let Some(mutant) = mutant {
+            command.env(places::VARIABLE, &mutant.name);
+        }
+
+        let log = self.logs.join(format!("{label}.log"));
+        let (Some(status), output) = execute(&mut command, &log, RUN_WITHIN).await? else {
+            return Ok(Outcome::Unclear(format!("no end within {RUN_WITHIN:?}")));
         };
-        Ok(match words[0] {
-            "cargo" => of_tests(run, status.success(), &said),
-            _ => of_run(run, status.code(), &said),
+
+        let failing = mutant.and_then(|mutant| mutant.failing.as_deref());
+        Ok(match run {
+            Run::Test { .. } => Outcome::of_test(status.success(), &output, failing),
+            Run::Jepsen(_) => Outcome::of_jepsen(status.code()),
         })
     }
 
-    /// Runs cargo in the copy, in its own process group, with its output in `log`. Returns `None`
-    /// after a timeout, which ends the whole group.
-    async fn cargo(
-        &self,
-        arguments: &str,
-        log: &Path,
-        within: Duration,
-    ) -> Result<Option<ExitStatus>, HarnessError> {
-        let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
-        let out = File::create(log).map_err(|error| failed(log, &error))?;
-        let errors = out.try_clone().map_err(|error| failed(log, &error))?;
-        let mut child = Command::new(&cargo)
-            .args(arguments.split_whitespace())
-            .current_dir(&self.tree)
-            .env("CARGO_TARGET_DIR", &self.built)
-            .env("SWITCHBOARD_TEST_LONG", "1")
-            .stdin(Stdio::null())
-            .stdout(out)
-            .stderr(errors)
-            .process_group(0)
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(|error| HarnessError(format!("cargo: {error}")))?;
-        let group = child
-            .id()
-            .and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        let interrupted = tokio::select! {
-            ended = child.wait() => return ended.map(Some).map_err(|error| HarnessError(format!("cargo: {error}"))),
-            () = tokio::time::sleep(within) => false,
-            _ = tokio::signal::ctrl_c() => true,
-        };
-        for signal in [Signal::TERM, Signal::KILL] {
+    fn command_of(&self, run: &Run, label: &str) -> Command {
+        match run {
+            Run::Test { target, name } => {
+                let mut test = self.command(&self.executables[target]);
+                test.arg(name).current_dir(&self.targets[target].folder);
+                test
+            }
+            Run::Jepsen(arguments) => {
+                let programs = self.tree.join("target/debug");
+                let mut jepsen = self.command(programs.join("jepsen"));
+                jepsen.args(arguments.split_whitespace());
+                if arguments.starts_with("test ") {
+                    jepsen.arg("--binary").arg(programs.join("switchboard"));
+                    jepsen.arg("--store").arg(self.logs.join(label));
+                }
+                jepsen
+            }
+        }
+    }
+
+    fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(&self.tree);
+        command.env("CARGO_TARGET_DIR", self.tree.join("target"));
+        for name in FOREIGN_VARIABLES {
+            command.env_remove(name);
+        }
+        command
+    }
+}
+
+/// Target and path of an executable with tests, if a message of Cargo announces one.
+fn test_executable(line: &str) -> Option<(String, PathBuf)> {
+    let message: Value = serde_json::from_str(line).ok()?;
+    let name = message["target"]["name"].as_str()?;
+    let path = message["executable"].as_str()?;
+    (message["profile"]["test"] == true).then(|| (name.to_owned(), path.into()))
+}
+
+/// Process group, which is asked to end when this is dropped.
+struct Group(Option<Pid>);
+
+impl Group {
+    fn signal(&self, signal: Signal) {
+        if let Some(group) = self.0 {
             // The group may have ended already.
-            let _ = group.map(|group| kill_process_group(group, signal));
-            if tokio::time::timeout(END_WITHIN, child.wait()).await.is_ok() {
-                break;
-            }
-        }
-        if interrupted {
-            Err(HarnessError("interrupted".to_owned()))
-        } else {
-            Ok(None)
+            let _ = kill_process_group(group, signal);
         }
     }
 }
 
-fn failed(path: &Path, error: &io::Error) -> HarnessError {
-    HarnessError(format!("{}: {error}", path.display()))
-}
-
-/// All files below a folder, as paths relative to it.
-fn files(root: &Path, left_out: &[&str]) -> Result<Vec<PathBuf>, HarnessError> {
-    let (mut found, mut folders) = (Vec::new(), vec![PathBuf::new()]);
-    while let Some(folder) = folders.pop() {
-        let here = root.join(&folder);
-        for entry in std::fs::read_dir(&here).map_err(|error| failed(&here, &error))? {
-            let entry = entry.map_err(|error| failed(&here, &error))?;
-            let name = folder.join(entry.file_name());
-            if left_out.iter().any(|left_out| name == Path::new(left_out)) {
-                continue;
-            }
-            match entry.file_type().map_err(|error| failed(&here, &error))? {
-                kind if kind.is_dir() => folders.push(name),
-                kind if kind.is_file() => found.push(name),
-                _ => {}
-            }
-        }
-    }
-    found.sort_unstable();
-    Ok(found)
-}
-
-/// Judges the output of `cargo test`. A run without tests proves nothing.
-fn of_tests(run: &str, passed: bool, said: &str) -> TrialOutcome {
-    let count = |line: &str| {
-        line.strip_prefix("running ")?
-            .split(' ')
-            .next()?
-            .parse::<u64>()
-            .ok()
-    };
-    if said.lines().filter_map(count).sum::<u64>() == 0 {
-        return TrialOutcome::Unclear("it ran no test".to_owned());
-    }
-    if passed {
-        return TrialOutcome::Survived(format!("`{run}`"));
-    }
-    let failed = said
-        .lines()
-        .filter_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
-    let mut names: Vec<&str> = failed
-        .map(|name| name.rsplit("::").next().unwrap_or(name))
-        .collect();
-    let more = names.len().saturating_sub(FAILED_TESTS_MAX);
-    names.truncate(FAILED_TESTS_MAX);
-    let mut told: Vec<String> = names.iter().map(|name| format!("`{name}`")).collect();
-    if told.is_empty() {
-        told.push("tests that ended at once".to_owned());
-    }
-    if more > 0 {
-        told.push(format!("{more} more"));
-    }
-    TrialOutcome::Caught(told.join(", "))
-}
-
-/// Judges a run of `jepsen` by its exit code.
-fn of_run(run: &str, code: Option<i32>, said: &str) -> TrialOutcome {
-    match code {
-        Some(0) => TrialOutcome::Survived(format!("`{run}`")),
-        Some(1) => {
-            let checker = said
-                .lines()
-                .find_map(|line| line.strip_prefix("Invalid  ")?.split_once(':'));
-            let seen = said
-                .lines()
-                .find_map(|line| line.split_once(": VIOLATION of ")?.1.split_once(':'));
-            TrialOutcome::Caught(match (checker, seen) {
-                (Some((checker, _)), _) => format!("the checker {checker}"),
-                (None, Some((promise, _))) => format!("the simulation ({promise})"),
-                (None, None) => "a run".to_owned(),
-            })
-        }
-        Some(2) => TrialOutcome::Unclear("the verdict is unknown".to_owned()),
-        _ => TrialOutcome::Unclear("the harness failed".to_owned()),
+impl Drop for Group {
+    fn drop(&mut self) {
+        self.signal(Signal::TERM);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Runs a build or an installation, and returns its output.
+async fn prepare(command: &mut Command, log: &Path) -> Result<String, HarnessError> {
+    match execute(command, log, BUILD_WITHIN).await? {
+        (Some(status), output) if status.success() => Ok(output),
+        _ => Err(failed(log, "the copy does not build")),
+    }
+}
 
-    #[test]
-    fn what_tests_say_is_told_apart() {
-        let failed = "running 0 tests\n\nrunning 2 tests\ntest a::b::one_of_them ... FAILED\ntest two ... ok\n";
-        let tests = |passed, said| of_tests("cargo test x", passed, said);
-        assert_eq!(
-            tests(false, failed),
-            TrialOutcome::Caught("`one_of_them`".to_owned())
-        );
-        assert_eq!(
-            tests(true, "running 2 tests\n"),
-            TrialOutcome::Survived("`cargo test x`".to_owned())
-        );
-        assert!(
-            matches!(tests(true, "running 0 tests\n"), TrialOutcome::Unclear(_)),
-            "a name that is gone shows nothing"
-        );
-        assert!(matches!(
-            tests(false, "running 1 test\nSIGABRT\n"),
-            TrialOutcome::Caught(_)
-        ));
-        let run = |code, said| of_run("jepsen test x", code, said);
-        assert_eq!(
-            run(Some(1), "Invalid  register: x\n"),
-            TrialOutcome::Caught("the checker register".to_owned())
-        );
-        assert_eq!(
-            run(Some(1), "seed 3: VIOLATION of I3: x\n"),
-            TrialOutcome::Caught("the simulation (I3)".to_owned())
-        );
-        assert_eq!(
-            run(Some(0), ""),
-            TrialOutcome::Survived("`jepsen test x`".to_owned())
-        );
-        assert!(
-            [Some(2), Some(3), None]
-                .iter()
-                .all(|code| matches!(run(*code, ""), TrialOutcome::Unclear(_)))
-        );
+/// Runs a command in its own process group. Returns its status, or `None` after a timeout, and its
+/// output, which also stays in `log`.
+async fn execute(
+    command: &mut Command,
+    log: &Path,
+    within: Duration,
+) -> Result<(Option<ExitStatus>, String), HarnessError> {
+    let file = File::create(log).map_err(|error| failed(log, error))?;
+    command
+        .stdin(Stdio::null())
+        .stdout(file.try_clone()?)
+        .stderr(file);
+    let mut child = command
+        .process_group(0)
+        .spawn()
+        .map_err(|error| failed(log, error))?;
+    let group = Group(child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)));
+
+    let status = timeout(within, child.wait()).await.ok().transpose()?;
+    if status.is_none() {
+        group.signal(Signal::TERM);
+        let _ = timeout(END_WITHIN, child.wait()).await;
+        group.signal(Signal::KILL);
     }
 
-    #[test]
-    fn the_copy_follows_the_tree_and_touches_nothing_that_is_equal() {
-        let root = tempfile::tempdir().unwrap();
-        let write = |name: &str, text: &str| {
-            let file = root.path().join(name);
-            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
-            std::fs::write(file, text).unwrap();
-        };
-        let copied = |name: &str| {
-            std::fs::read_to_string(root.path().join("target/mutants/tree").join(name)).ok()
-        };
-        write("src/a", "1");
-        write("src/b", "1");
-        write("jepsen/store/x", "1");
-        let trial = Trial::new(root.path()).unwrap();
-        trial.copy().unwrap();
-        let changed = std::fs::metadata(trial.tree.join("src/a"))
-            .unwrap()
-            .modified()
-            .unwrap();
-        // Changes like those of a mutant.
-        std::fs::write(trial.tree.join("src/b"), "2").unwrap();
-        std::fs::write(trial.tree.join("src/c"), "2").unwrap();
-        trial.copy().unwrap();
-        assert_eq!(
-            [copied("src/a"), copied("src/b")],
-            [Some("1".to_owned()), Some("1".to_owned())]
-        );
-        assert_eq!([copied("src/c"), copied("jepsen/store/x")], [None, None]);
-        assert_eq!(
-            std::fs::metadata(trial.tree.join("src/a"))
-                .unwrap()
-                .modified()
-                .unwrap(),
-            changed
-        );
-    }
+    let output = std::fs::read(log).map_err(|error| failed(log, error))?;
+    Ok((status, String::from_utf8_lossy(&output).into_owned()))
 }
