@@ -9,9 +9,12 @@ use super::clients::Client;
 use super::script::Process::{Gateway, Node};
 use super::script::{CLEAN_UP, PATIENCE, SHARED, SOON, Script, simulate};
 
-/// Maximum time until a process gives up an id that another one holds. It tries for a lease and
-/// 9 s, and pauses for 0.5 s between two attempts.
-const GIVES_UP: Duration = Duration::from_secs(13);
+/// Time for which a process tries to get an id that another one holds: a lease and 9 s.
+const GIVES_UP: Duration = Duration::from_secs(12);
+
+/// Longest time between two attempts: the leader waits up to 0.5 s for the holder of the id, and
+/// the gateway pauses for up to 0.75 s.
+const ATTEMPT: Duration = Duration::from_millis(1250);
 
 fn same_id(settings: &mut Settings) {
     settings.id = String::from("same");
@@ -31,7 +34,7 @@ fn of_two_that_start_at_once_under_one_id_one_ends_and_says_why() {
         script.until_ready(SOON, winner);
         let mut client = script.connect(winner, "user=calm");
 
-        let end = script.until_ended(GIVES_UP, loser);
+        let end = script.until_ended(GIVES_UP + ATTEMPT, loser);
         for part in ["Err(", "same", "already runs", "--id"] {
             assert!(end.contains(part), "{end}");
         }
@@ -48,7 +51,7 @@ fn a_frozen_one_that_lost_its_id_gives_way_and_does_not_come_back() {
 
         script.freeze(Gateway(1));
         script.start(Gateway(2), same_id);
-        script.until_ready(CLEAN_UP + SOON, Gateway(2));
+        script.until_ready(CLEAN_UP + ATTEMPT, Gateway(2));
         let mut client = script.connect(Gateway(2), "user=calm");
 
         script.thaw(Gateway(1));
@@ -58,7 +61,7 @@ fn a_frozen_one_that_lost_its_id_gives_way_and_does_not_come_back() {
         assert!(end.contains("this one gives way to it"), "{end}");
 
         script.start(Gateway(1), same_id);
-        let end = script.until_ended(GIVES_UP, Gateway(1));
+        let end = script.until_ended(GIVES_UP + ATTEMPT, Gateway(1));
         assert!(end.contains("already runs under the gateway id"), "{end}");
         assert_undisturbed(script, &mut client);
     });
