@@ -40,8 +40,8 @@ select_area() {
     program) rust_area "$with_cluster" "binary(=switchboard) | test(/^(command_line|installation|settings)::/)" ;;
     docs) rust_area "--workspace --test tidy --test cluster" "binary(tidy) | test(/^manual::/)" ;;
     javascript) library_area javascript '^javascript::' ;;
-    node) library_area node 'libraries::(node|socket_io)::' ;;
-    python) library_area python 'libraries::(python|python_socketio|channels)::' ;;
+    node) library_area node 'libraries::node::|^service_libraries::|^examples::.*_in_node' ;;
+    python) library_area python 'libraries::python::|^service_libraries::|^examples::.*_in_python' ;;
     go) library_area go 'libraries::go::' ;;
     java) library_area java 'libraries::java::' ;;
 

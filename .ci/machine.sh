@@ -112,5 +112,5 @@ install_programs() {
 }
 
 install_packages() {
-    .ci/packages || skip "packages of npm or Python: .ci/packages fails"
+    .ci/packages || { [[ $? -eq 3 ]] && skip "packages of npm or Python: .ci/packages can't install them"; }
 }

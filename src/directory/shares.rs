@@ -44,8 +44,8 @@ mod tests {
 
     use crate::scope::scoped;
     use crate::{
-        ApiKey, App, AppCommand, AuditRecord, Ban, Command, Entry, KeyHash, Outcome, Revocation,
-        Role, Secret, Webhook,
+        ApiKey, App, AppCommand, AuditRecord, Ban, Command, Entry, KeyHash, Outcome, Role, Secret,
+        Webhook,
     };
 
     use super::*;
@@ -125,8 +125,9 @@ mod tests {
         }
     }
 
+    #[cfg(feature = "testing")]
     fn logout(app: &str, n: u64) -> Command {
-        let revocation = Revocation {
+        let revocation = crate::Revocation {
             issued_before_ms: 1,
             until_ms: 2,
         };
@@ -176,6 +177,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(feature = "testing")]
     #[ignore = "a long run"]
     fn an_app_that_fills_its_share_of_bans_or_logouts_leaves_those_of_others() {
         check_shares(ban, BANS_MAX);
