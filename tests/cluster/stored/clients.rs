@@ -322,6 +322,12 @@ async fn a_last_message_that_was_never_routed_comes_with_the_heartbeat() {
     )
     .await;
     client.frame("synced").await;
+
+    // The gateway reads the head once more after the welcome, which could find the message, too.
+    in_time("a ping", client.raw().peek(&mut [0]))
+        .await
+        .unwrap();
+
     // The node has no link to the gateway yet, and a frozen gateway does not complete one.
     cluster.gateway("gw-1").freeze();
     let (status, answer) = push(&cluster, "users/alice", json!({ "data": 1, "store": true })).await;
