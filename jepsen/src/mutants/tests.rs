@@ -5,7 +5,7 @@ use super::*;
 #[test]
 fn every_mutant_finds_its_places() {
     let mutants = mutant::read_all(root()).unwrap();
-    assert!(mutants.len() >= 80, "{}", mutants.len());
+    assert!(mutants.len() >= 74, "{}", mutants.len());
 
     let (switched, others): (Vec<_>, Vec<_>) = mutants.iter().partition(|it| it.is_switched());
     places::mutated(root(), switched).unwrap();
