@@ -156,13 +156,16 @@ impl Socket {
 
     /// Next frame other than a ping, or the close frame as an error.
     pub async fn next(&mut self) -> Result<Value, Option<CloseFrame>> {
-        loop {
-            let text = in_time("a frame", self.socket.text()).await?;
-            let frame: Value = serde_json::from_str(&text).unwrap();
-            if frame["type"] != "ping" {
-                return Ok(frame);
+        // Pings must not extend the wait.
+        let other_than_ping = async {
+            loop {
+                let frame: Value = serde_json::from_str(&self.socket.text().await?).unwrap();
+                if frame["type"] != "ping" {
+                    return Ok(frame);
+                }
             }
-        }
+        };
+        in_time("a frame", other_than_ping).await
     }
 
     /// Next frame other than a ping, without a time limit; `None` at the end of the socket. Answers

@@ -177,14 +177,17 @@ async fn the_open_pushes_of_streams_count_their_lists() {
     devices[0] = json!("web");
     let push = json!({ "user": "alice", "data": 1, "ack": "client", "timeout_ms": 60_000, "devices": devices });
     let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
-    for _ in 0..effort(30, 100) {
+    for n in 1..=effort(30, 100) {
         stream.begin("push", push.clone()).await;
+        // Renews the lease, which a busy machine may need for all pushes.
+        if n % 10 == 0 {
+            stream.sync(json!({})).await;
+        }
     }
     let refusal = stream.frame("response").await;
     assert_eq!(refusal["status"], 429, "{refusal}");
 
-    // All frames have been read when the `sync` has its answer.
-    stream.sync(json!({})).await;
+    // All frames were read when the last `sync` had its answer.
     let growth = peak_resident_bytes(gateway.pid()) - before;
     assert!(growth <= 128 << 20, "{} MiB", growth >> 20);
 
