@@ -36,10 +36,10 @@ mod randomness;
 mod residents;
 mod resumers;
 mod runs;
-#[cfg(test)]
-mod tests;
 mod servers;
 mod stream_checks;
+#[cfg(test)]
+mod tests;
 mod warnings;
 mod world;
 
