@@ -23,6 +23,12 @@ async fn a_newcomer_is_served_only_after_a_frozen_gateway_has_lost_its_lease() {
     assert_ne!(pushed.body["outcome"], "delivered", "{}", pushed.body);
 
     let mut new = cluster.connect("gw-2", "alice").await;
+    let gateways = cluster.http.get(&api, "/v1/gateways").await.body;
+    let living = gateways["gateways"].as_array().unwrap();
+    assert!(
+        living.iter().all(|gateway| gateway["id"] != "gw-1"),
+        "{gateways}"
+    );
     cluster.gateway("gw-1").thaw();
 
     // The old client gets its goodbye, and nothing before it.
