@@ -372,6 +372,13 @@ impl Raft {
         )
     }
 
+    /// Whether the leader that this member names has been silent for the longest election timeout.
+    /// A member without a majority wins no pre-vote, and so goes on naming a dead leader. The call
+    /// waits while the member writes a vote.
+    pub async fn has_silent_leader(&self) -> bool {
+        elections::has_silent_leader(&self.inner.raft, &self.inner.local.elections).await
+    }
+
     /// Current term. The [`status`](Raft::status) says the same at a higher cost.
     pub fn term(&self) -> u64 {
         self.inner.raft.metrics().borrow_watched().current_term

@@ -1,11 +1,13 @@
 //! Killed, frozen and restarted processes: no acknowledged registration is lost, and no outdated
 //! one stays.
 
+use std::time::Duration;
+
 use axum::http::Method;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, Load, effort, eventually};
+use crate::harness::{Cluster, Load, effort, eventually, let_pass, scaled};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_that_is_restarted_at_once_replaces_its_former_self() {
@@ -274,6 +276,62 @@ async fn a_leader_that_is_left_alone_reports_no_leases() {
         .for_each(|(_, node)| node.kill());
     eventually("the lease is unknown", async || {
         lease().await.filter(Value::is_null)
+    })
+    .await;
+}
+
+/// Starts `gw-1` with a short `--lease-lost-grace`, and returns that time.
+async fn start_with_short_grace(cluster: &mut Cluster) -> Duration {
+    let grace = scaled(Duration::from_secs(1));
+    let setting = format!("{}ms", grace.as_millis());
+    cluster
+        .start_gateway_with("gw-1", &["--lease-lost-grace", &setting])
+        .await;
+    cluster.wait_ready().await;
+    grace
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sockets_stay_open_while_only_a_follower_is_left() {
+    let mut cluster = Cluster::start(3, 0).await;
+    let grace = start_with_short_grace(&mut cluster).await;
+    let mut alice = cluster.connect("gw-1", "alice").await;
+    let api = cluster.gateway("gw-1").api();
+    cluster.user(&api, "alice").await;
+
+    let survivor = cluster.follower().await;
+    for (id, node) in &mut cluster.nodes {
+        if *id != survivor {
+            node.kill();
+        }
+    }
+    eventually("the lease is over", async || {
+        let log = cluster.gateway("gw-1").log();
+        log.contains("the gateway's lease is over").then_some(())
+    })
+    .await;
+    let_pass(grace * 3 / 2, "the grace ends").await;
+
+    let pushed = cluster
+        .http
+        .post(&api, "/v1/users/alice/push", json!({ "data": 1 }))
+        .await;
+    assert_eq!(pushed.body["outcome"], "delivered", "{}", pushed.body);
+    assert_eq!(alice.expect_push().await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_that_reaches_no_node_closes_its_sockets_after_the_grace_and_says_so() {
+    let mut cluster = Cluster::start(1, 0).await;
+    start_with_short_grace(&mut cluster).await;
+    let mut alice = cluster.connect("gw-1", "alice").await;
+
+    cluster.nodes.get_mut(&1).unwrap().kill();
+
+    alice.expect_close(4102).await;
+    eventually("the log names the cause", async || {
+        let log = cluster.gateway("gw-1").log();
+        log.contains("all sockets are closed").then_some(())
     })
     .await;
 }

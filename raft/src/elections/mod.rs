@@ -264,6 +264,20 @@ fn voters(raft: &OpenRaft, id: NodeId) -> (bool, bool) {
     (votes, effective.voter_ids().eq([id]))
 }
 
+/// Whether this member follows a leader that has been silent for the longest election timeout.
+pub(crate) async fn has_silent_leader(raft: &OpenRaft, elections: &Elections) -> bool {
+    if leads(raft) {
+        return false;
+    }
+
+    // Each message of the leader renews the time of the vote.
+    let heard = raft.with_raft_state(|state| state.vote_last_modified());
+    let Ok(heard) = heard.await else {
+        return false;
+    };
+    heard.is_none_or(|heard| openraft::Instant::elapsed(&heard) > elections.timers.silence.1)
+}
+
 /// Starts the tasks that decide when this member asks for votes, and that control its heartbeats as
 /// a leader. `removed` says whether this member was removed from the group.
 pub(crate) fn start(

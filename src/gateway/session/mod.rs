@@ -362,22 +362,33 @@ async fn close_after_grace(
     grace: Duration,
 ) -> std::convert::Infallible {
     let mut lost_since: Option<Instant> = None;
+    let mut is_reported = false;
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         if lease.is_held() {
             lost_since = None;
+            is_reported = false;
             continue;
         }
+
         let since = *lost_since.get_or_insert_with(Instant::now);
         let said = *no_quorum
             .lock()
             .expect("no code panics while holding this lock");
         let has_no_quorum = said.is_some_and(|said| said.elapsed() < NO_QUORUM_COUNTS);
-        if since.elapsed() >= grace && !has_no_quorum {
-            table.close_all(|| CloseCode::LeaseLost.into());
+        if since.elapsed() < grace || has_no_quorum {
+            continue;
         }
+
+        if !is_reported {
+            tracing::warn!(
+                "the gateway has had no lease for --lease-lost-grace, and no directory node reports a lost majority; all sockets are closed"
+            );
+            is_reported = true;
+        }
+        table.close_all(|| CloseCode::LeaseLost.into());
     }
 }
 

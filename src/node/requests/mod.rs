@@ -299,13 +299,25 @@ impl Requests {
     /// the request.
     pub(super) async fn refuse(&self, failure: Failure) -> Failure {
         let is_a_leaders = matches!(failure, Failure::NoSpace { .. } | Failure::Overloaded);
-        match is_a_leaders && !self.has_majority().await {
-            true => {
-                self.point_to_leader(Failure::NotLeader { leader: None })
-                    .await
+        let failure = if is_a_leaders && !self.has_majority().await {
+            Failure::NotLeader { leader: None }
+        } else {
+            failure
+        };
+
+        match self.point_to_leader(failure).await {
+            // Gateways keep their sockets only while a node reports the lack of a majority.
+            Failure::NotLeader { leader: Some(_) } if self.has_silent_leader().await => {
+                Failure::NoQuorum
             }
-            false => self.point_to_leader(failure).await,
+            failure => failure,
         }
+    }
+
+    /// A node that takes long to answer this is writing a vote, so an election is under way.
+    async fn has_silent_leader(&self) -> bool {
+        let is_silent = Deadline::after(LEADER_WITHIN).limit(self.raft.has_silent_leader());
+        is_silent.await.unwrap_or(false)
     }
 
     async fn has_majority(&self) -> bool {
