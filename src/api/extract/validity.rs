@@ -51,7 +51,8 @@ impl Validity {
         self.key.is_some() || self.app.is_some()
     }
 
-    /// Runs `work` until the end. The end is looked for before each of its steps.
+    /// Runs `work` until the end. The end is looked for before each of its steps, and after the
+    /// last one, whose result the end may have caused.
     pub(crate) async fn limit<T>(
         &self,
         backend: &dyn Backend,
@@ -60,7 +61,7 @@ impl Validity {
         tokio::select! {
             biased;
             refusal = self.end(backend) => Err(refusal),
-            done = work => Ok(done),
+            done = work => self.check(backend).map(|()| done),
         }
     }
 
@@ -170,9 +171,28 @@ pub(crate) fn check_expiry(key: &ApiKey) -> Result<(), Error> {
 #[cfg(test)]
 mod tests {
     use axum::response::IntoResponse;
+    use switchboard_directory::{KeyHash, Role};
 
     use super::*;
     use crate::testing::TestBackend;
+
+    #[tokio::test]
+    async fn an_end_during_the_last_step_of_a_request_replaces_its_result() {
+        let backend = TestBackend::new();
+        let key = Arc::new(ApiKey::unlimited(
+            "service",
+            KeyHash::of("text"),
+            Role::Push,
+            0,
+        ));
+        backend.told.lock().unwrap().keys.push(Arc::clone(&key));
+        let validity = Validity::of(&Caller::new(key));
+        assert!(validity.limit(&*backend, async {}).await.is_ok());
+
+        let revoke = async { backend.told.lock().unwrap().keys.clear() };
+        let refusal = validity.limit(&*backend, revoke).await.unwrap_err();
+        assert_eq!(refusal.into_response().status(), 401);
+    }
 
     #[tokio::test]
     async fn a_download_breaks_off_when_its_app_is_gone() {
