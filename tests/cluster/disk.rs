@@ -123,8 +123,34 @@ async fn a_disk_that_fails_for_snapshots_ends_its_node_too() {
     cluster.assert_all_online(&load.finish().await).await;
 }
 
+/// The cluster is idle, because an entry behind another one would wait for the disk in any case.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn slow_disks_delay_commits_and_neither_heartbeats_nor_renewals() {
+async fn a_commit_waits_for_slow_disks() {
+    let mut cluster = Cluster::on_failing_disks(3);
+    cluster.start_all(&[], 0).await;
+    let api = cluster.node(cluster.leader().await).api();
+    let open = async |gateway: &str| {
+        let session = json!({ "gateway": gateway, "nonce": "n", "lease_ms": 60_000 });
+        let opened = cluster.http.post(&api, "/v1/sessions", session).await;
+        assert_eq!(opened.status, 201, "{}", opened.body);
+    };
+    open("first").await;
+
+    let slow = scaled(Duration::from_millis(300));
+    for id in 1..=3 {
+        cluster
+            .disk(id)
+            .obey(&format!("fsync delay {}", slow.as_millis()));
+    }
+    let began = Instant::now();
+    open("second").await;
+
+    let waited = began.elapsed();
+    assert!(waited >= slow, "acknowledged after {waited:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slow_disks_delay_neither_heartbeats_nor_renewals() {
     let mut cluster = Cluster::on_failing_disks(3);
     cluster.start_all(&[], 2).await;
     let mut client = cluster.connect("gw-1", "stays").await;
@@ -161,17 +187,6 @@ async fn slow_disks_delay_commits_and_neither_heartbeats_nor_renewals() {
             "in twice their time: {:?}",
             began.elapsed()
         );
-        if whose.len() == 3 {
-            // An entry is acknowledged only after it is on disk.
-            let began = Instant::now();
-            let session = json!({ "gateway": format!("gw-slow-{}", slow.as_millis()), "nonce": "n", "lease_ms": 60_000 });
-            cluster.http.post(&nodes[0], "/v1/sessions", session).await;
-            assert!(
-                began.elapsed() >= slow,
-                "acknowledged after {:?}",
-                began.elapsed()
-            );
-        }
         whose.iter().for_each(|id| cluster.disk(*id).heal());
         load.more(20).await;
     }
