@@ -156,8 +156,11 @@ pub(crate) async fn hold(
     pending: &[Serial],
 ) -> Result<Option<Response>, Error> {
     let batch = ops.batch(epoch, seq, api.limits.batch_ops_max)?;
-    // Both at once: a lease is also renewed while a full disk or a slow one holds up changes.
-    let (applied, renewed) = tokio::join!(apply(api, batch), sessions::renew_lease(api, epoch, 0));
+
+    // Both at once: a lease is also renewed while a full disk or a slow one holds up changes. The
+    // leader confirms a renewal without a delay if it follows a batch.
+    let renewal = sessions::renew_lease(api, epoch, 0);
+    let (applied, renewed) = tokio::join!(biased; apply(api, batch), renewal);
     let Some(renewed) = renewed? else {
         return Ok(None);
     };
@@ -210,6 +213,11 @@ fn answer(
     applied: Option<Result<BatchAnswer, Error>>,
     granted: Vec<Option<Revision>>,
 ) -> SyncAnswer {
+    // The renewal can be confirmed before the batch is committed.
+    let revision = match &applied {
+        Some(Ok(done)) => done.revision.max(renewed.revision),
+        _ => renewed.revision,
+    };
     let (results, error) = match applied {
         None => (Vec::new(), None),
         Some(Ok(done)) => (done.results, None),
@@ -224,6 +232,6 @@ fn answer(
         granted,
         requests: renewed.requests,
         draining: renewed.draining,
-        revision: renewed.revision,
+        revision,
     }
 }

@@ -37,15 +37,16 @@ use crate::log::replicated::ReplicatedDirectory;
 use releases::Lag;
 use switchboard_wire::peer::{Answer, Failure};
 
-/// Shortest time between two confirmations. Renewals that arrive meanwhile share the next one.
+/// Shortest time between two confirmations, unless a batch waits for one. Renewals that arrive
+/// meanwhile share the next one.
 const RENEWAL_WINDOW: Duration = Duration::from_millis(20);
 
 /// Interval at which punctual renewals of our own gateways share one confirmation. They have most
 /// of their lease left, and no registration waits for them.
 const PUNCTUAL_WINDOW: Duration = Duration::from_millis(100);
 
-/// Maximum windows that wait for their confirmation. They cover more than a second.
-const WINDOWS_UNDER_WAY: usize = 64;
+/// Maximum windows that wait for their confirmation. Each of hundreds of servers can have its own.
+const WINDOWS_UNDER_WAY: usize = 1024;
 
 /// Interval at which a renewal is checked again while its session is being ended.
 const DECISION_PAUSE: Duration = Duration::from_millis(5);
@@ -68,6 +69,19 @@ pub(super) struct Lease {
     lag: Lag,
     /// Whether that request is so old that renewals no longer extend the lease.
     ignores: bool,
+    /// Whether a batch of a custom gateway has arrived since the latest renewal.
+    has_batch: bool,
+}
+
+/// Longest wait of a renewal for others that can share its confirmation, the shortest first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Patience {
+    /// No wait: the renewal is part of a `sync` whose batch has no answer before it.
+    None,
+    /// Up to [`RENEWAL_WINDOW`].
+    Window,
+    /// Up to [`PUNCTUAL_WINDOW`].
+    Punctual,
 }
 
 /// Leases of the current term, while this node leads.
@@ -88,8 +102,7 @@ pub(super) struct Renewal {
     /// Revision up to which the gateway has handled release requests.
     handled: Revision,
     received: Instant,
-    /// Whether the renewal can wait for [`PUNCTUAL_WINDOW`].
-    is_punctual: bool,
+    patience: Patience,
     answer: oneshot::Sender<Result<Answer, Failure>>,
 }
 
@@ -126,6 +139,7 @@ impl LeaseTable {
         if let Some(lease) = self.leases.get_mut(&epoch) {
             lease.heard = Some(received);
             lease.moved = Duration::ZERO;
+            lease.has_batch = false;
         }
     }
 
@@ -220,6 +234,17 @@ impl Lease {
             moved: Duration::ZERO,
             lag: Lag::default(),
             ignores: false,
+            has_batch: false,
+        }
+    }
+
+    fn patience(&self, received: Instant, is_custom: bool) -> Patience {
+        if self.has_batch {
+            Patience::None
+        } else if !is_custom && self.is_punctual(received) {
+            Patience::Punctual
+        } else {
+            Patience::Window
         }
     }
 
@@ -276,18 +301,17 @@ impl Leases {
         is_custom: bool,
     ) -> Result<Answer, Failure> {
         let received = Instant::now();
-        let is_punctual = {
+        let patience = {
             let mut table = self.table();
             if table.leadership.is_none() {
                 return Err(Failure::NotLeader { leader: None });
             }
-            let is_punctual = !is_custom
-                && table
-                    .leases
-                    .get(&epoch)
-                    .is_some_and(|lease| lease.is_punctual(received));
+            let lease = table.leases.get(&epoch);
+            let patience = lease.map_or(Patience::Window, |lease| {
+                lease.patience(received, is_custom)
+            });
             table.hear(epoch, received);
-            is_punctual
+            patience
         };
         let (answer, answered) = oneshot::channel();
         self.queue
@@ -295,11 +319,18 @@ impl Leases {
                 epoch,
                 handled,
                 received,
-                is_punctual,
+                patience,
                 answer,
             })
             .map_err(|_| Failure::Overloaded)?;
         answered.await.unwrap_or(Err(Failure::Unknown))
+    }
+
+    /// Notes a batch of a custom gateway. A `sync` sends its renewal right after its batch.
+    pub(super) fn note_batch(&self, epoch: Epoch) {
+        if let Some(lease) = self.table().leases.get_mut(&epoch) {
+            lease.has_batch = true;
+        }
     }
 
     /// Starts the lease of a session that was just opened.
@@ -335,27 +366,36 @@ impl Leases {
     }
 }
 
-/// Waits for further renewals that can share the confirmation of the `waiting` ones. If one of them
-/// is in a hurry, the wait ends at `earliest`.
+/// Collects renewals that can share the confirmation of `first`, for as long as all of them can
+/// wait. The current window ends at `window`.
 async fn gather(
     queue: &mut mpsc::Receiver<Renewal>,
-    waiting: &mut Vec<Renewal>,
-    earliest: Deadline,
-) {
+    first: Renewal,
+    window: Deadline,
+) -> Vec<Renewal> {
     let mut tick = std::pin::pin!(clock::tick(PUNCTUAL_WINDOW));
-    let mut is_punctual = waiting.iter().all(|renewal| renewal.is_punctual);
-    while is_punctual {
-        tokio::select! {
-            () = &mut tick => return,
-            Some(next) = queue.recv() => {
-                is_punctual = next.is_punctual;
-                waiting.push(next);
-            }
-        }
+    let mut patience = first.patience;
+    let mut waiting = vec![first];
+
+    loop {
+        let next = match patience {
+            Patience::None => None,
+            Patience::Window if window.has_passed() => None,
+            Patience::Window => window.limit(queue.recv()).await.ok().flatten(),
+            Patience::Punctual => tokio::select! {
+                () = &mut tick => None,
+                next = queue.recv() => next,
+            },
+        };
+        let Some(next) = next else { break };
+        patience = patience.min(next.patience);
+        waiting.push(next);
     }
-    if !earliest.has_passed() {
-        earliest.passed().await;
+
+    while let Ok(more) = queue.try_recv() {
+        waiting.push(more);
     }
+    waiting
 }
 
 /// Calls `confirm` with the renewals of each window, also while earlier calls last. Between distant
@@ -366,12 +406,9 @@ async fn in_windows<F: Future<Output = ()>>(
 ) {
     let windows = stream::unfold(
         (queue, Deadline::after(Duration::ZERO)),
-        |(mut queue, earliest)| async move {
-            let mut waiting = vec![queue.recv().await?];
-            gather(&mut queue, &mut waiting, earliest).await;
-            while let Ok(more) = queue.try_recv() {
-                waiting.push(more);
-            }
+        |(mut queue, window)| async move {
+            let first = queue.recv().await?;
+            let waiting = gather(&mut queue, first, window).await;
             Some((waiting, (queue, Deadline::after(RENEWAL_WINDOW))))
         },
     );
@@ -470,7 +507,7 @@ mod tests {
             epoch,
             handled: 0,
             received,
-            is_punctual: false,
+            patience: Patience::Window,
             answer: oneshot::channel().0,
         };
         let mut table = leases.table();
@@ -504,6 +541,46 @@ mod tests {
         tokio::select! {
             () = confirming => unreachable!("the queue is open"),
             answer = renewing => assert_eq!(answer, Ok(Ok(Answer::Gone))),
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renewals_share_a_window_unless_one_follows_its_batch() {
+        let (leases, queue) = Leases::new();
+        leases.table().leadership = Some(Leadership::for_tests(1));
+        leases.table().admit(&directory(&["a", "b"]));
+        let confirming = in_windows(queue, |waiting| async move {
+            for renewal in waiting {
+                renewal.answer.send(Ok(Answer::Gone)).unwrap();
+            }
+        });
+
+        let wait_of = async |epoch| {
+            let began = Instant::now();
+            leases.renew(epoch, 0, true).await.unwrap();
+            began.elapsed()
+        };
+        let renewing = async {
+            wait_of(1).await;
+            for _ in 0..300 {
+                leases.note_batch(1);
+                assert_eq!(wait_of(1).await, Duration::ZERO);
+            }
+            assert_eq!(wait_of(1).await, RENEWAL_WINDOW, "a batch counts once");
+
+            leases.note_batch(1);
+            assert_eq!(wait_of(2).await, RENEWAL_WINDOW, "for its own session");
+
+            let late = async {
+                tokio::time::sleep(RENEWAL_WINDOW / 4).await;
+                wait_of(1).await
+            };
+            let waits = tokio::join!(wait_of(2), late);
+            assert_eq!(waits, (RENEWAL_WINDOW / 4, Duration::ZERO));
+        };
+        tokio::select! {
+            () = confirming => unreachable!("the queue is open"),
+            () = renewing => {}
         }
     }
 
@@ -638,7 +715,7 @@ mod tests {
             epoch: 1,
             handled: 0,
             received: Instant::now(),
-            is_punctual: false,
+            patience: Patience::Window,
             answer: oneshot::channel().0,
         };
         let refused = Some(Err(Failure::NotLeader { leader: None }));

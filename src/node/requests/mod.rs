@@ -115,6 +115,10 @@ impl Requests {
             DirectoryRequest::Batch(batch) => {
                 self.adopt_form_for_takeovers(&batch)?;
                 let names = NewNames::of_custom_gateway(&self.state.read(), &batch);
+                if names.is_some() {
+                    self.leases.note_batch(batch.epoch);
+                }
+
                 Ok(StartedRequest::Batch(
                     self.proposals.submit(Command::Batch(batch))?,
                     names,
