@@ -12,6 +12,8 @@ const (
 	// Time at one address in the first round: for the WebSocket, and for the attach.
 	dialTime   = time.Second
 	attachTime = 2 * time.Second
+	// After eagerRounds, the pause grows no further while the session may live: 0.4 s.
+	eagerRounds = 3
 	// refusedKeyPause is the pause after a round in which each address has refused the key.
 	refusedKeyPause = 3 * time.Second
 	// formerStreamTime outlasts the longest call. A former carrier usually closes sooner.
@@ -44,6 +46,9 @@ type attachRequest struct {
 	Session    string `json:"session,omitempty"`
 	URL        string `json:"url,omitempty"`
 	LeaseMs    int64  `json:"lease_ms"`
+	// A carrier takes these fields from version 2 on.
+	Socket     string `json:"socket,omitempty"`
+	ReattachMs int64  `json:"reattach_ms,omitempty"`
 }
 
 // findCarrier attaches on a new stream. The old one stays in use until then.
@@ -78,7 +83,7 @@ func (r *Registry) streamClosed(s *stream, code int, cause error) {
 			r.session.serveUntil = time.Time{}
 			r.logTrouble("revoked", "%s has ended the session for its key or its app: %v", s.name(), cause)
 		}
-		// The carrier ends the session unless another attach follows soon.
+		// The carrier may end the session unless another attach follows soon.
 		if s.hasWorked {
 			c.rounds = 0
 			select {
@@ -107,6 +112,8 @@ func (r *Registry) search() {
 	for isKeyRefused := false; isWanted(); {
 		if c.rounds > 0 && isKeyRefused {
 			r.rest(refusedKeyPause)
+		} else if c.rounds > eagerRounds && r.session.mayLive() {
+			r.rest(backoff(eagerRounds))
 		} else if c.rounds > 0 {
 			r.rest(backoff(c.rounds))
 		}
@@ -187,6 +194,10 @@ func (r *Registry) attach(one *endpoint) *Error {
 	body := attachRequest{
 		Gateway: r.settings.Name, Nonce: r.nonce, Attachment: c.attachment, Session: r.session.id,
 		URL: r.settings.URL, LeaseMs: millis(r.settings.Lease),
+	}
+	if s.hello.Version >= 2 {
+		body.Socket = s.socket.LocalAddr().String()
+		body.ReattachMs = millis(r.settings.Reattach)
 	}
 	sent, isAnswered := time.Now(), false
 	// The reader adopts the stream, because the next frame may belong to the new session.

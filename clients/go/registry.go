@@ -37,6 +37,9 @@ type RegistrySettings struct {
 	// Lease is the time after which a silent process leaves the directory: 3 s to 1 minute, and
 	// 10 s by default.
 	Lease time.Duration
+	// Reattach is the time from a closed session stream to the end of the session: by default
+	// 250 ms on a direct connection to a gateway, and the lease behind a proxy.
+	Reattach time.Duration
 	// CallsMax is the maximum number of open calls to all sockets: 10,000 by default.
 	CallsMax int
 	// OnDrain sends all clients away, when an operator drains this process. It has its own
@@ -126,6 +129,9 @@ func defaultName() string {
 func (s RegistrySettings) check() *Error {
 	if s.Lease < leaseMin || s.Lease > leaseMax {
 		return errorf(CodeBadRequest, "Lease: not within %v and %v", leaseMin, leaseMax)
+	}
+	if s.Reattach < 0 || s.Reattach > leaseMax {
+		return errorf(CodeBadRequest, "Reattach: not within 0 and %v", leaseMax)
 	}
 	if s.CallsMax < 0 {
 		return errorf(CodeBadRequest, "CallsMax: negative")

@@ -29,6 +29,8 @@ const (
 type sessionState struct {
 	id         string
 	serveUntil time.Time
+	// renewEvery is the interval of renewals, by which the lease outlasts serveUntil.
+	renewEvery time.Duration
 	// answered is the time of the latest response.
 	answered time.Time
 	revision uint64
@@ -121,6 +123,9 @@ func renewalOf(r response) (syncResponse, *Error) {
 }
 
 func (r *Registry) hasLease() bool { return time.Now().Before(r.session.serveUntil) }
+
+// mayLive reports whether the directory may still have the session.
+func (s *sessionState) mayLive() bool { return time.Now().Before(s.serveUntil.Add(s.renewEvery)) }
 
 // syncChanges sends the queued changes, unless a failed sync has its pause.
 func (r *Registry) syncChanges() {
@@ -243,6 +248,7 @@ func (r *Registry) renew(sent time.Time, answer syncResponse) {
 	s := &r.session
 	s.answered = time.Now()
 	s.serveUntil, s.revision = sent.Add(fromMillis(answer.ServeMs)), answer.Revision
+	s.renewEvery = fromMillis(answer.RenewEveryMs)
 	if answer.Draining && !s.draining && r.settings.OnDrain != nil {
 		r.spawn(r.settings.OnDrain)
 	}

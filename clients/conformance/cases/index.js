@@ -60,6 +60,7 @@ export const MINORITY = new Map([
 export const FAULTS = new Map([
   ['unreachable', mistakes.unreachableCluster],
   ['abandoned-socket', outages.abandonedSocket],
+  ['restarted-balancer', outages.restartedBalancer],
   ['empty-cluster', outages.emptyCluster],
   ['slow-carrier', carriers.slowCarrier],
   ['rolling-restart', carriers.rollingRestart],

@@ -3,8 +3,9 @@ import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { GatewayClient } from '../harness/gateway-client.js';
 import { APP } from '../harness/testbed.js';
-import { eventually } from '../harness/time.js';
+import { eventually, show } from '../harness/time.js';
 import { CLOSE, assertClosed } from './control.js';
+import { offlineReason } from './workers.js';
 
 /**
  * @import { Client, Identity } from '../harness/client.js'
@@ -17,6 +18,9 @@ const LATE_MS = 2500;
 
 /** Size that the request with a registration exceeds, and no other one on an idle stream. */
 const REGISTRATION_BYTES = 200;
+
+/** Time for which a balancer stays away after it has cost a hasty worker its session. */
+const RESTART_MS = 750;
 
 /** Restarts of an empty cluster. The numbers of its sessions may differ by chance. */
 const RESTARTS = 3;
@@ -84,6 +88,34 @@ async function arrive(trial, identity) {
   await client.opened();
   await client.command('leave', { topic: 'none' });
   return client;
+}
+
+/** @param {Trial} trial */
+export async function restartedBalancer(trial) {
+  const { service, pushes, testbed } = trial;
+  const hasty = await trial.connect('relayed');
+  const clients = await trial.connectToEachWorker('balanced');
+  const topic = trial.name('room');
+  for (const client of clients) await client.join(topic);
+
+  testbed.relay.cut();
+  const sent = clients.flatMap((sender) => [
+    pushes.send(sender, { topic }, clients),
+    pushes.send(service, { user: sender.user }, [sender]),
+  ]);
+  const reason = await offlineReason(trial, hasty);
+  assert.equal(reason, 'died', `the users of a worker with REATTACH_MS go offline as ${reason}, not as died`);
+  await sleep(RESTART_MS);
+  testbed.relay.mend();
+
+  for (const push of sent) await push.settle();
+  for (const client of clients) {
+    await pushes.deliver(client, { topic }, clients);
+    const history = await service.history(client.user);
+    assert(!history.some(({ type }) => type === 'user.offline'), `${client.name} was offline: ${show(history)}`);
+  }
+  await trial.audit();
+  await testbed.retire(['balanced']);
 }
 
 /** @param {Trial} trial */

@@ -111,7 +111,7 @@ export async function shutdown(trial) {
  * @param {Trial} trial
  * @param {Client} client
  */
-async function offlineReason({ service }, client) {
+export async function offlineReason({ service }, client) {
   await service.lists(client.user, []);
   const events = await service.history(client.user);
   const { reason } = events.find(({ type }) => type === 'connection.closed') ?? {};

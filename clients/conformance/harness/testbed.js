@@ -10,8 +10,9 @@ import { LEASE_MS, eventually } from './time.js';
 
 /**
  * @import { ServerSettings } from './server.js'
- * @typedef {'pool' | 'single' | 'relayed' | 'tenant' | 'misconfigured'} Role `pool` has two workers,
- *   and the others have one. `relayed` and `tenant` reach the cluster through the relay, and
+ * @typedef {'pool' | 'single' | 'balanced' | 'relayed' | 'tenant' | 'misconfigured'} Role `pool` and
+ *   `balanced` have two workers, and the others have one. `balanced`, `relayed` and `tenant` reach
+ *   the cluster through the relay, where the last two let their sessions end with their streams.
  *   `tenant` belongs to an app. `misconfigured` has a wrong key
  * @typedef {object} TestbedOptions
  * @property {boolean} stopsNodes whether a case may stop directory nodes
@@ -26,6 +27,9 @@ export const WRONG_KEY = `swk_${randomBytes(32).toString('base64url')}`;
 
 /** Last bytes of the addresses of the relays, and of the server before the first one. */
 const BYTES = { relay: 110, development: 111, servers: 120 };
+
+/** Variables of a server whose session ends with its stream, although the relay is a proxy. */
+const HASTY = { REATTACH_MS: '250' };
 
 /** Lines of each log in the report of a failure. */
 const LOG_LINES = { server: 30, cluster: 8 };
@@ -169,9 +173,10 @@ export class Testbed {
    */
   settings(role) {
     const relayed = { apis: [this.relay.url], key: this.#serverKey, workers: 1, leaseMs: this.#leaseMs };
-    if (role === 'relayed') return relayed;
+    if (role === 'balanced') return { ...relayed, workers: 2 };
+    if (role === 'relayed') return { ...relayed, variables: HASTY };
     // A key for all apps leaves the choice of the app to the library.
-    if (role === 'tenant') return { ...relayed, key: this.cluster.key, app: APP };
+    if (role === 'tenant') return { ...relayed, key: this.cluster.key, app: APP, variables: HASTY };
 
     const direct = { ...relayed, apis: this.cluster.gateways.map(({ api }) => api) };
     if (role === 'misconfigured') return { ...direct, key: WRONG_KEY };

@@ -66,6 +66,7 @@ func work(ctx context.Context) {
 			App:  os.Getenv("SWITCHBOARD_APP"),
 		},
 		Lease:     time.Duration(number(os.Getenv("LEASE_MS"))) * time.Millisecond,
+		Reattach:  time.Duration(number(os.Getenv("REATTACH_MS"))) * time.Millisecond,
 		OnDrain:   s.sendAway,
 		OnMessage: s.tellAll,
 	})

@@ -16,15 +16,21 @@ public final class Worker {
     private static final int CODE_RESTART = 1012;
 
     private final Set<Peer> peers = ConcurrentHashMap.newKeySet();
-    private final Registry registry = Registry.builder(System.getenv("SWITCHBOARD_APIS"))
-            .key(System.getenv("SWITCHBOARD_KEY"))
-            .app(System.getenv("SWITCHBOARD_APP"))
-            .lease(Duration.ofMillis(Long.parseLong(System.getenv("LEASE_MS"))))
+    private final Registry registry = settings()
             .onDrain(() -> peers.forEach(peer -> peer.leave(CODE_RESTART)))
             .onMessage(message -> peers.forEach(peer -> peer.tell(message)))
             .build();
 
     private Worker() { }
+
+    private static Registry.Builder settings() {
+        Registry.Builder settings = Registry.builder(System.getenv("SWITCHBOARD_APIS"))
+                .key(System.getenv("SWITCHBOARD_KEY"))
+                .app(System.getenv("SWITCHBOARD_APP"))
+                .lease(Duration.ofMillis(Long.parseLong(System.getenv("LEASE_MS"))));
+        String reattachMs = System.getenv("REATTACH_MS");
+        return reattachMs == null ? settings : settings.reattach(Duration.ofMillis(Long.parseLong(reattachMs)));
+    }
 
     public static void main(String[] arguments) throws IOException {
         new Worker().listen(URI.create("ws://" + System.getenv("LISTEN")));

@@ -10,7 +10,7 @@ const RANGE = ['since', 'last', 'limit'];
 const CONNECTIONS = ['connections', 'connectionId'];
 const DELIVERY = ['deliverUrl', 'deliverSecret', 'deliverBatches'];
 const CLUSTER = ['apis', 'key', 'app', 'ca'];
-const PROCESS = [...CLUSTER, 'gateway', 'url', 'leaseMs', 'callsMax'];
+const PROCESS = [...CLUSTER, 'gateway', 'url', 'leaseMs', 'reattachMs', 'callsMax'];
 const POLICY = ['policy', 'per', 'max'];
 const CALLBACKS = ['onDrain', 'onError', 'onRecovery'];
 

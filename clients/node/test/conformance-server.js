@@ -10,6 +10,7 @@ import { WebSocketServer } from 'ws';
  */
 
 const { SWITCHBOARD_APIS = '', SWITCHBOARD_KEY, SWITCHBOARD_APP, LISTEN, LEASE_MS, WORKERS = '1' } = process.env;
+const { REATTACH_MS } = process.env;
 
 // The primary creates a registry too, and never starts it.
 const registry = new Registry({
@@ -17,6 +18,7 @@ const registry = new Registry({
   key: SWITCHBOARD_KEY,
   app: SWITCHBOARD_APP || undefined,
   leaseMs: LEASE_MS ? Number(LEASE_MS) : undefined,
+  reattachMs: REATTACH_MS ? Number(REATTACH_MS) : undefined,
   onDrain: () => sockets.forEach((socket) => socket.close(1012)),
   onMessage: (message) => sockets.forEach((socket) => write(socket, 'message', message)),
 });

@@ -52,6 +52,7 @@ registry = Registry(
     key=os.environ.get("SWITCHBOARD_KEY"),
     app=os.environ.get("SWITCHBOARD_APP") or None,
     lease=int(os.environ.get("LEASE_MS", "10000")) / 1000,
+    reattach=int(os.environ["REATTACH_MS"]) / 1000 if "REATTACH_MS" in os.environ else None,
     on_message=tell_everybody,
 )
 

@@ -19,8 +19,9 @@ use switchboard_wire::request::DirectoryRequest;
 use tokio::time::sleep;
 
 use super::Peer;
-use super::attached::{AttachedStream, HEARTBEAT, HEARTBEAT_FRAME};
+use super::attached::{AttachedStream, HEARTBEAT, HEARTBEAT_FRAME, Options};
 use super::frames::{self, End, Socket};
+use super::path::Path;
 use super::pushes::PUSHES_MAX;
 use crate::extract::request;
 use crate::routes::session_bodies::default_lease_ms;
@@ -29,6 +30,12 @@ use crate::{Error, answer};
 
 /// Longest wait for the first frame.
 const ATTACH_WITHIN: Duration = Duration::from_secs(10);
+
+/// Version of the protocol. A carrier refuses the fields of later versions in an `attach`.
+const VERSION: u8 = 2;
+
+/// Time from the loss of a direct stream to the end of its session, unless the process names one.
+const REATTACH_WITHIN: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Deserialize)]
 struct AttachBody {
@@ -41,6 +48,22 @@ struct AttachBody {
     lease_ms: u32,
     #[serde(default)]
     arrays: bool,
+    socket: Option<String>,
+    reattach_ms: Option<u32>,
+}
+
+impl AttachBody {
+    fn options(&self, path: &Path) -> Options {
+        let chosen = self.reattach_ms.map(|ms| Duration::from_millis(ms.into()));
+        let usual = path
+            .is_direct(self.socket.as_deref())
+            .then_some(REATTACH_WITHIN);
+        let reattach_within = chosen.or(usual);
+        Options {
+            arrays: self.arrays,
+            reattach_within: reattach_within.filter(|within| within < LEASES.end()),
+        }
+    }
 }
 
 /// Greets the process, and answers its `attach`.
@@ -50,6 +73,7 @@ pub(super) async fn attach<'a>(
 ) -> Result<AttachedStream<'a>, End> {
     let hello = json!({
         "type": "hello",
+        "version": VERSION,
         "gateway": *peer.carrier.name,
         "heartbeat_ms": millis(HEARTBEAT),
         "frame_bytes_max": FRAME_BYTES_MAX,
@@ -107,6 +131,7 @@ async fn carry_out(
     peer: &Peer,
     body: AttachBody,
 ) -> Result<(AttachedStream<'_>, SyncAnswer), Error> {
+    let options = body.options(&peer.path);
     let AttachBody {
         gateway,
         nonce,
@@ -114,7 +139,7 @@ async fn carry_out(
         session,
         url,
         lease_ms,
-        arrays,
+        ..
     } = body;
     if number == 0 {
         return Err(Error::bad_request("attachment: 0; the first one is 1"));
@@ -180,7 +205,7 @@ async fn carry_out(
 
     let answer = sync::first_answer(&peer.api, place.stream.id.epoch).await?;
     Ok((
-        AttachedStream::new(peer, place, process, revision, arrays),
+        AttachedStream::new(peer, place, process, revision, options),
         answer,
     ))
 }

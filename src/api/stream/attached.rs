@@ -15,6 +15,7 @@ use serde::Deserialize;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AttachmentCommand, AttachmentId, Revision, Serial};
 use switchboard_push::carrier::{CarriedStream, StreamPlace, TICK};
+use switchboard_runtime::clock::millis;
 use switchboard_runtime::own_wakes;
 use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode, OpBody};
 use switchboard_wire::peer::Answer;
@@ -36,11 +37,8 @@ pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 
 pub(super) const HEARTBEAT_FRAME: &[u8] = br#"{"type":"heartbeat"}"#;
 
-/// Time from the loss of a stream to the end of its session, in which its process may attach again.
-const REATTACH_WITHIN: Duration = Duration::from_millis(250);
-
-/// Longest attempt to end such a session. It covers an election. A later end could meet a process
-/// that waits for the same majority to attach again.
+/// Longest attempt to end the session of a lost stream. It covers an election. A later end could
+/// meet a process that waits for the same majority to attach again.
 const END_WITHIN: Duration = Duration::from_millis(1500);
 
 /// Most open requests beside pushes. A process sends one after the other, but may give one up.
@@ -66,6 +64,16 @@ enum Standing {
     Ended,
 }
 
+/// Choices of a process for one stream.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Options {
+    /// Whether the process takes arrays of frames.
+    pub(super) arrays: bool,
+    /// Time from the loss of the stream to the end of its session, unless the process attaches
+    /// again. `None` leaves the end to the lease.
+    pub(super) reattach_within: Option<Duration>,
+}
+
 /// Stream whose session is attached.
 pub(super) struct AttachedStream<'a> {
     peer: &'a Peer,
@@ -74,8 +82,7 @@ pub(super) struct AttachedStream<'a> {
     process: (Arc<str>, Arc<str>),
     /// Revision of the attachment.
     revision: Revision,
-    /// Whether the process takes arrays of frames.
-    arrays: bool,
+    options: Options,
     requests: Semaphore,
     /// Whether the process has used the stream. A process that gives an `attach` up closes its
     /// stream, which then says nothing about its life.
@@ -88,7 +95,7 @@ impl<'a> AttachedStream<'a> {
         place: StreamPlace,
         process: (Arc<str>, Arc<str>),
         revision: Revision,
-        arrays: bool,
+        options: Options,
     ) -> Self {
         let requests = Semaphore::new(REQUESTS_MAX);
         Self {
@@ -96,7 +103,7 @@ impl<'a> AttachedStream<'a> {
             place,
             process,
             revision,
-            arrays,
+            options,
             requests,
             is_confirmed: false.into(),
         }
@@ -106,10 +113,12 @@ impl<'a> AttachedStream<'a> {
         &self.place.stream
     }
 
-    /// Serves the stream, and ends the session if its process is gone.
-    pub(super) async fn serve(self, socket: Socket) {
+    /// Serves the stream, and ends the session if its process is gone. The process may need
+    /// `permit` to attach again, so it is released with the socket.
+    pub(super) async fn serve(self, socket: Socket, permit: impl Send) {
         let (peer, id @ AttachmentId { epoch, number }) = (self.peer, self.stream().id);
-        tracing::info!(gateway = %self.process.0, epoch, attachment = number, "a session is attached to this gateway");
+        let reattach_ms = self.options.reattach_within.map(millis);
+        tracing::info!(gateway = %self.process.0, epoch, attachment = number, reattach_ms, "a session is attached to this gateway");
         let (mut sink, mut source) = socket.split();
         peer.api.metrics.session_streams.increment(1);
         let end = own_wakes::absorbing(pin!(self.run(&mut sink, &mut source))).await;
@@ -117,7 +126,7 @@ impl<'a> AttachedStream<'a> {
         tracing::info!(gateway = %self.process.0, epoch, attachment = number, ?end, "a session stream has ended");
         let (last, revision) = (self.stream().take_unwritten(), self.revision);
         let patience = match end {
-            End::Lost if self.is_confirmed.load(Ordering::Relaxed) => Some(REATTACH_WITHIN),
+            End::Lost if self.is_confirmed.load(Ordering::Relaxed) => self.options.reattach_within,
             End::Unauthorized => Some(Duration::ZERO),
             _ => None,
         };
@@ -131,6 +140,7 @@ impl<'a> AttachedStream<'a> {
             }
             frames::close(&mut socket, &end).await;
             drop(socket);
+            drop(permit);
         };
         tokio::join!(closing, end_session(peer, (id, revision), patience));
     }
@@ -277,7 +287,7 @@ impl<'a> AttachedStream<'a> {
         loop {
             self.stream().queued().await;
             let unwritten = self.stream().take_unwritten();
-            let written = match self.arrays {
+            let written = match self.options.arrays {
                 true => frames::write(sink, frames::in_arrays(unwritten)).await,
                 false => frames::write(sink, unwritten).await,
             };
@@ -344,15 +354,15 @@ fn standing(peer: &Peer, id: AttachmentId, revision: Revision) -> Standing {
 }
 
 /// Ends the session of a closed stream, unless its process attaches again within `patience`.
-/// Without a patience, or without a majority, the lease decides.
+/// The lease decides without a patience, without a majority, and if this gateway stops first.
 async fn end_session(
     peer: &Peer,
     (id, revision): (AttachmentId, Revision),
     patience: Option<Duration>,
 ) {
     let Some(patience) = patience else { return };
-    sleep(patience).await;
-    if standing(peer, id, revision) != Standing::Current {
+    let waited = peer.stop.run_until_cancelled(sleep(patience)).await;
+    if waited.is_none() || standing(peer, id, revision) != Standing::Current {
         return;
     }
     let lose = peer

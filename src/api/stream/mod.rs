@@ -3,6 +3,7 @@
 //!
 //! - `frames` reads and writes the messages of the socket
 //! - `attach` carries out the first request, and `attached` serves the stream from then on
+//! - `path` finds out whether a closed stream shows the end of its process
 //! - `pushes` carries out the pushes of the process, in order
 //!
 //! Senders reach the process through [`switchboard_push::carrier`].
@@ -10,6 +11,7 @@
 mod attach;
 mod attached;
 mod frames;
+mod path;
 mod pushes;
 
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use switchboard_wire::http::ErrorCode;
 use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 use tokio_util::sync::CancellationToken;
 
+use self::path::Path;
 use crate::extract::caller::Caller;
 use crate::extract::validity::Validity;
 use crate::route::{Route, Success};
@@ -47,6 +50,7 @@ struct Peer {
     api: Api,
     carrier: Arc<Carrier>,
     caller: Caller,
+    path: Path,
     /// End of the listener.
     stop: CancellationToken,
 }
@@ -77,27 +81,22 @@ async fn upgrade(
                    files allow; use another one";
             Error::new(ErrorCode::RateLimited, why).beyond("watches_max")
         })?;
-    let (stop, tasks) = (
-        ListenerInfo::stop_of(request.extensions()),
-        Arc::clone(&carrier.tasks),
-    );
-    let (upgraded, peer) = (
-        hyper::upgrade::on(&mut request),
-        Peer {
-            api,
-            carrier,
-            caller,
-            stop,
-        },
-    );
-    tasks.run(async move {
-        serve(upgraded, &peer).await;
-        drop(permit);
-    });
+
+    let tasks = Arc::clone(&carrier.tasks);
+    let peer = Peer {
+        path: Path::of(&request, carrier.api.clone()),
+        stop: ListenerInfo::stop_of(request.extensions()),
+        api,
+        carrier,
+        caller,
+    };
+    let upgraded = hyper::upgrade::on(&mut request);
+    tasks.run(async move { serve(upgraded, &peer, permit).await });
     Ok(accepted)
 }
 
-async fn serve(upgraded: OnUpgrade, peer: &Peer) {
+/// Serves a stream, which holds `permit` until its socket is closed.
+async fn serve(upgraded: OnUpgrade, peer: &Peer, permit: impl Send) {
     // The process may disconnect before the upgrade is complete.
     let Ok(upgraded) = upgraded.await else { return };
     let mut socket = frames::socket(upgraded).await;
@@ -110,7 +109,7 @@ async fn serve(upgraded: OnUpgrade, peer: &Peer) {
         )
         .await;
     match attached.unwrap_or(Err(frames::End::Unauthorized)) {
-        Ok(attached) => attached.serve(socket).await,
+        Ok(attached) => attached.serve(socket, permit).await,
         Err(end) => frames::close(&mut socket, &end).await,
     }
 }

@@ -64,6 +64,7 @@ impl PeerContext {
         let carrier = Arc::new(Carrier::new(
             settings.id.as_str().into(),
             peer_address,
+            settings.advertise_api.as_deref().map(Into::into),
             table.draining.follow(),
         ));
         let common = Arc::new(ConnectionContext::new(&settings, &lease, metrics));

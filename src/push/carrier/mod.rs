@@ -34,6 +34,8 @@ pub struct Carrier {
     pub name: Arc<str>,
     /// Peer address of the gateway.
     pub peer: Arc<str>,
+    /// Address of the gateway's API, if it is not that of the listener.
+    pub api: Option<Arc<str>>,
     /// Whether the gateway sends its streams away.
     pub is_draining: watch::Receiver<bool>,
     /// Tasks of the sockets.
@@ -51,12 +53,18 @@ pub struct StreamPlace {
 }
 
 impl Carrier {
-    /// Creates the carrier of a gateway with this name and peer address.
-    pub fn new(name: Arc<str>, peer: Arc<str>, is_draining: watch::Receiver<bool>) -> Self {
+    /// Creates the carrier of a gateway with this name and these addresses.
+    pub fn new(
+        name: Arc<str>,
+        peer: Arc<str>,
+        api: Option<Arc<str>>,
+        is_draining: watch::Receiver<bool>,
+    ) -> Self {
         let tasks = Arc::new(TaskSet::new("session streams"));
         Self {
             name,
             peer,
+            api,
             is_draining,
             tasks,
             streams: ReadMostly::default(),

@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use switchboard_test_kit::{installed, skip_unsupported};
+use switchboard_test_kit::{installed, released_program, skip_unsupported};
 use tokio::process::Command;
 
 use crate::harness::packages::{NODE_MODULES, Packages, project_file, run, run_program};
@@ -67,6 +67,17 @@ impl Library {
     async fn pass_the_suite(&self, group: &str) {
         if let Some(suite) = self.suite().await {
             pass_cases(&suite, &["--server", self.server], group).await;
+        }
+    }
+
+    /// Runs today's registry with the released program. The case `apps` has a server with settings
+    /// that this program lacks.
+    async fn attach_to_the_release(&self) {
+        let Some(program) = released_program(RELEASE) else {
+            return;
+        };
+        if let Some(suite) = self.suite().await {
+            pass_cases_with(&program, &suite, &["--server", self.server], "apps").await;
         }
     }
 
@@ -188,9 +199,14 @@ async fn succeed(command: &mut Command) {
 
 /// Runs cases of the suite. `servers` are its arguments for the servers under test.
 async fn pass_cases(suite: &Path, servers: &[&str], cases: &str) {
+    pass_cases_with(Path::new(PROGRAM), suite, servers, cases).await;
+}
+
+async fn pass_cases_with(program: &Path, suite: &Path, servers: &[&str], cases: &str) {
     let mut node = command("node");
     node.arg(suite.join("run.js"))
-        .args(["--program", PROGRAM])
+        .arg("--program")
+        .arg(program)
         .args(servers)
         .args(cases.split_whitespace());
     succeed(&mut node).await;
@@ -212,6 +228,11 @@ macro_rules! black_box_tests {
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn passes_the_black_box_suite_under_faults() {
             LIBRARY.pass_the_suite("faults").await;
+        }
+
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn attaches_to_a_released_gateway() {
+            LIBRARY.attach_to_the_release().await;
         }
 
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

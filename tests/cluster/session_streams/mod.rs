@@ -1,6 +1,7 @@
 //! Session streams: the protocol with a process of the test's own, and the four libraries.
 
 mod attachments;
+mod closed_streams;
 mod deliver_url;
 mod deliveries;
 mod libraries;

@@ -20,6 +20,8 @@ pub struct Stream {
     rest: VecDeque<Value>,
     /// Sizes in bytes of the arrays so far, if the process takes arrays.
     pub arrays: Option<Vec<usize>>,
+    /// Further fields of the `attach`.
+    pub options: Value,
     last_id: u64,
     /// Session of the response to `attach`.
     pub session: String,
@@ -56,6 +58,7 @@ impl Stream {
             unread: [].into(),
             rest: [].into(),
             arrays: None,
+            options: json!({}),
             last_id: 0,
             session: String::new(),
         };
@@ -106,7 +109,14 @@ impl Stream {
         if self.arrays.is_some() {
             body["arrays"] = json!(true);
         }
+        for (field, value) in self.options.as_object().unwrap() {
+            body[field] = value.clone();
+        }
         self.request("attach", body).await
+    }
+
+    pub fn local_address(&self) -> String {
+        self.socket.get_ref().local_addr().unwrap().to_string()
     }
 
     /// Sends a `sync` until it has results, and returns its response.

@@ -32,7 +32,7 @@ import { topicError } from './topics.js';
 /** Default maximum of open calls to all sockets. */
 const CALLS_MAX = 10_000;
 
-/** Default leases. A closed stream ends its session early, so there a long lease costs little. */
+/** Default leases. The close of a direct stream ends a session early, so its lease can be long. */
 const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
 
 /**
@@ -43,6 +43,8 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  * @property {number} [callsMax] maximum open calls to all sockets; default 10,000
  * @property {number} [leaseMs] time after which a silent process leaves the directory; default
  *   10,000, and 3,000 with a `deliverUrl`
+ * @property {number} [reattachMs] time from a closed session stream to the end of the session; by
+ *   default 250 on a direct connection to a gateway, and the lease behind a proxy
  * @property {string} [deliverUrl] URL at which this process passes POST requests to `deliver`, in
  *   place of the session stream
  * @property {string} [deliverSecret] secret with which the cluster signs these requests
@@ -103,7 +105,8 @@ export class Registry {
     const { apis, key, ca, gateway = defaultName(), url, deliverUrl, deliverSecret, deliverBatches } = settings;
     if (!deliverUrl && (deliverSecret !== undefined || deliverBatches))
       throw new TypeError('deliverSecret and deliverBatches need a deliverUrl');
-    const { leaseMs = deliverUrl ? LEASE_MS.deliverUrl : LEASE_MS.stream } = settings;
+    const { leaseMs = deliverUrl ? LEASE_MS.deliverUrl : LEASE_MS.stream, reattachMs } = settings;
+    if (deliverUrl && reattachMs !== undefined) throw new TypeError('reattachMs has no effect with a deliverUrl');
     const app = deliverUrl ? undefined : settings.app;
     const log = (this.#log = new Log(settings.onError, settings.onRecovery));
     const calls = new OpenCalls(settings.callsMax ?? CALLS_MAX, log.error);
@@ -113,7 +116,7 @@ export class Registry {
     const cluster = (this.#cluster = new Cluster({ apis, key, app, ca, attemptMs: leaseMs / 2, deadlineMs: leaseMs }));
     const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
     if (!deliverUrl) {
-      this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity });
+      this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity, reattachMs });
       return;
     }
     if (settings.app) log.error(new Error('`app` is ignored: a session with a `deliverUrl` is in the default app'));

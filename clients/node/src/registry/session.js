@@ -276,6 +276,11 @@ export class Session {
     this.#resumeAll();
   }
 
+  /** Whether the lease may still run. It outlasts the time of serving by one renewal. */
+  get mayLive() {
+    return this.#serveUntil > 0 && performance.now() < this.#serveUntil + this.#renewEveryMs;
+  }
+
   /** Stops serving exclusive connections until the next response. */
   lapse() {
     this.#serveUntil = 0;

@@ -27,6 +27,9 @@ const OPEN_MS = 1000;
 /** Time for an `attach` in the first round, and at the end for the open pushes and the `end`. */
 const REQUEST_MS = 2000;
 
+/** Rounds after which the pause grows no further while the session may live: 0.4 s. */
+const EAGER_ROUNDS = 3;
+
 /** Close codes of a carrier with which the session is over. */
 const SESSION_OVER = [4401, 4410];
 
@@ -39,12 +42,14 @@ const WORTH_A_LINE = [1008, 1009, 4401];
  * @property {string | Buffer | undefined} ca
  * @property {Dispatcher} dispatcher
  * @property {{ lease_ms: number }} identity fields that open a session
+ * @property {number | undefined} reattachMs
  */
 
 export class StreamLink {
   #session;
   #log;
   #identity;
+  #reattachMs;
   #options;
   #endpoints;
   #pushes;
@@ -73,10 +78,11 @@ export class StreamLink {
    * @param {Log} log
    * @param {StreamParts} parts
    */
-  constructor(session, log, { cluster, ca, dispatcher, identity }) {
+  constructor(session, log, { cluster, ca, dispatcher, identity, reattachMs }) {
     this.#session = session;
     this.#log = log;
     this.#identity = identity;
+    this.#reattachMs = reattachMs;
     this.#options = { headers: cluster.headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
     this.#endpoints = cluster.inTurn();
     this.#next = Math.floor(Math.random() * this.#endpoints.length);
@@ -128,7 +134,8 @@ export class StreamLink {
     this.#isSeeking = true;
     if (!this.#current) this.#session.expectResults();
     while (this.#needsCarrier) {
-      if (this.#rounds++ > 0) await this.#pause(backoff(this.#rounds - 1));
+      const failed = this.#rounds++;
+      if (failed > 0) await this.#pause(backoff(this.#session.mayLive ? Math.min(failed, EAGER_ROUNDS) : failed));
       await this.#tryAll();
     }
     this.#isSeeking = false;
@@ -176,13 +183,26 @@ export class StreamLink {
     try {
       await stream.opened;
       if (!this.#needsCarrier) return stream.close();
-      const body = { ...this.#identity, attachment: ++this.#attachment, session: this.#session.id, arrays: true };
+      const body = this.#nextAttachment(stream, endpoint);
       const sentAt = performance.now();
       await ask(stream, 'attach', body, this.#stretched(REQUEST_MS), (answer) => this.#adopt(stream, answer, sentAt));
     } catch (error) {
       stream.close();
       throw error;
     }
+  }
+
+  /**
+   * Body of the next `attach`. A carrier refuses the fields of later versions.
+   * @param {Stream} stream
+   * @param {Endpoint} endpoint
+   */
+  #nextAttachment(stream, endpoint) {
+    const body = { ...this.#identity, attachment: ++this.#attachment, session: this.#session.id, arrays: true };
+    if ((stream.hello.version ?? 1) < 2) return body;
+
+    const socket = stream.localAddress ?? new URL(endpoint.urlOf('/')).host;
+    return { ...body, socket, reattach_ms: this.#reattachMs };
   }
 
   /**
@@ -216,7 +236,7 @@ export class StreamLink {
     const line = `${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`;
     if (WORTH_A_LINE.includes(code)) this.#log.fault(`close ${code}`, new Error(line));
     this.#session.expectResults();
-    // The carrier ends the session unless the next attachment follows at once.
+    // The carrier may end the session unless the next attachment follows at once.
     this.#endPause();
     this.#seek();
   }

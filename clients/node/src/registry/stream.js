@@ -34,8 +34,8 @@ const AS_TEXT = { binary: false };
 export const ENVELOPE_BYTES = 64;
 
 /**
- * @typedef {{ gateway: string, heartbeat_ms: number, frame_bytes_max: number, pushes_max: number,
- *   push_bytes_max: number }} Hello
+ * @typedef {{ version?: number, gateway: string, heartbeat_ms: number, frame_bytes_max: number,
+ *   pushes_max: number, push_bytes_max: number }} Hello
  * @typedef {(status: number, body: any) => void} OnResponse
  */
 
@@ -109,6 +109,13 @@ export class Stream {
       .on('message', (data, isBinary) => this.#receive(/** @type {Buffer} */ (data), isBinary))
       .on('error', (error) => this.#fail(unavailable(describe(error))))
       .on('close', (code, reason) => this.#end(code, `${reason}`));
+  }
+
+  /** Own end of the socket, as `host:port`. Not every runtime names it. */
+  get localAddress() {
+    const { localAddress: host, localPort: port } = this.#tcp ?? {};
+    if (!host || !port) return undefined;
+    return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`;
   }
 
   get isSilent() {

@@ -28,7 +28,7 @@ from ._waiting import in_time, running_loop
 from ._webhooks import Headers, WebhookVerifier
 
 STREAM_LEASE, HTTP_LEASE = 10.0, 3.0
-"""Default lease in seconds. A closed stream shows a death at once, so its lease can be longer."""
+"""Default lease in seconds. A direct stream shows a death at once, so its lease can be longer."""
 
 CLOSE_WAIT = 1.0
 """Longest wait for the `close` of a refused client, in seconds."""
@@ -52,6 +52,7 @@ class Registry:
         app: str | None = None,
         ca: str | None = None,
         lease: float | None = None,
+        reattach: float | None = None,
         url: str | None = None,
         calls_max: int = CALLS_MAX,
         on_message: MessageHandler | None = None,
@@ -61,10 +62,13 @@ class Registry:
     ) -> None:
         """`apis` are URLs of some gateways. `gateway` is the name of this process, unique in the
         cluster; default: host, process ID and a random part. A silent process leaves the directory
-        after `lease` seconds, 3 to 60. `url` is for clients: other servers get it as that of an
-        `owner`. `calls_max` limits the open calls to all sockets. `on_message`, a function or a
-        coroutine function, gets the pushes to the session. `encoder` replaces values that JSON
-        lacks: in the data of pushes and calls, in replies, and in `meta`.
+        after `lease` seconds, 3 to 60. A closed stream ends the session after `reattach` seconds;
+        default: 0.25 on a direct connection to a gateway, and the lease behind a proxy.
+
+        `url` is for clients: other servers get it as that of an `owner`. `calls_max` limits the
+        open calls to all sockets. `on_message`, a function or a coroutine function, gets the pushes
+        to the session. `encoder` replaces values that JSON lacks: in the data of pushes and calls,
+        in replies, and in `meta`.
 
         With a `deliver_url` the registry opens no stream, and the server passes POST requests at
         that URL to `deliver`. The cluster signs them with `deliver_secret`, and with
@@ -74,6 +78,8 @@ class Registry:
         self._has_stream = deliver_url is None
         if self._has_stream and (deliver_secret is not None or deliver_batches):
             raise ValueError("deliver_secret and deliver_batches need a deliver_url")
+        if not self._has_stream and reattach is not None:
+            raise ValueError("reattach has no effect with a deliver_url")
         lease = (STREAM_LEASE if self._has_stream else HTTP_LEASE) if lease is None else lease
         apis = apis if isinstance(apis, str) else list(apis)
         # Half a lease leaves time for a second request.
@@ -82,6 +88,7 @@ class Registry:
         self._caller = self._pusher if self._has_stream else link
         opening = {"gateway": gateway, "url": url, "lease_ms": milliseconds(lease), "deliver_url": deliver_url}
         opening |= {"deliver_secret": deliver_secret, "deliver_batches": deliver_batches or None}
+        opening["reattach_ms"] = milliseconds(reattach)
         self._settings = Settings(link, present(opening), calls_max, on_message)
         self._encoder = encoder
         self._verifier = None if deliver_secret is None else WebhookVerifier(deliver_secret)

@@ -248,6 +248,10 @@ class Session:
         if "error" in answer:
             raise error_of(answer, changes=True)
 
+    def may_live(self) -> bool:
+        """Whether the lease may still run. It outlasts the time of serving by one renewal."""
+        return self._serve_until > 0 and time.monotonic() < self._serve_until + self._renew_every
+
     def fence(self) -> None:
         """Stops serving exclusive users, because the session is over."""
         self._serve_until = 0

@@ -40,6 +40,8 @@ class Stream:
     def __init__(self, endpoint: Endpoint, listener: Listener) -> None:
         self.endpoint = endpoint
         self.limits = Limits(0, 0, 0, 0)
+        self.version = 1
+        """Version of the protocol that the carrier speaks."""
         self.end: SwitchboardError | None = None
         """Reason why the stream is closed."""
         self.is_silent = False
@@ -55,6 +57,10 @@ class Stream:
         self._newest = self._acknowledged = 0
         self._is_ack_due = False
         self._silence_timer: asyncio.TimerHandle | None = None
+
+    @property
+    def local_address(self) -> str | None:
+        return self._socket.local_address
 
     async def open(self, tls: ssl.SSLContext, seconds: float) -> None:
         """Waits for the `hello`. Raises the reason why there is none."""
@@ -99,6 +105,7 @@ class Stream:
         match frame.get("type"):
             case "hello" if not self._opened.done():
                 self.limits = Limits(*(int(frame[name]) for name in Limits._fields))
+                self.version = int(frame.get("version", 1))
                 self._opened.set_result(None)
                 self._watch_silence()
             case "response":

@@ -33,6 +33,12 @@ ENDING = 2.0
 PAUSE_FIRST, PAUSE_MAX = 0.1, 2.0
 """First and longest pause after all addresses have failed, in seconds."""
 
+EAGER_PAUSE_MAX = 0.4
+"""Longest pause while the session may live, in seconds."""
+
+SOCKET_VERSION = 2
+"""First version in which an `attach` can have `socket` and `reattach_ms`."""
+
 GONE, SUPERSEDED = 410, 412
 """Statuses of a `sync` after which its stream renews nothing."""
 
@@ -172,7 +178,8 @@ class StreamLink:
             if rounds and not position:
                 self._report(failures)
                 self._lost_carrier.clear()
-                longest = min(PAUSE_FIRST * 2 ** min(rounds - 1, 16), PAUSE_MAX)
+                limit = EAGER_PAUSE_MAX if self._session.may_live() else PAUSE_MAX
+                longest = min(PAUSE_FIRST * 2 ** min(rounds - 1, 16), limit)
                 await pause(longest * random.uniform(0.5, 1), unless=self._lost_carrier)
             if not position:
                 failures.clear()
@@ -214,8 +221,16 @@ class StreamLink:
                 stream.close("the attempt is over")
         return None
 
+    def _next_attachment(self, stream: Stream) -> Json:
+        body = {**self._identity, "attachment": next(self._attachments), "session": self._session.id}
+        if stream.version >= SOCKET_VERSION:
+            body["socket"] = stream.local_address
+        else:
+            body.pop("reattach_ms", None)
+        return present(body)
+
     async def _attach(self, stream: Stream, seconds: float) -> None:
-        request = present({**self._identity, "attachment": next(self._attachments), "session": self._session.id})
+        request = self._next_attachment(stream)
         sent, refusals = time.monotonic(), list[SwitchboardError]()
 
         def settle(response: Response) -> bool:

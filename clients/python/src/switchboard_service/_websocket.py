@@ -79,6 +79,15 @@ class WebSocket(asyncio.Protocol):
         except Exception as error:
             self._end(SwitchboardError("unavailable", f"{type(error).__name__}: {error}"))
 
+    @property
+    def local_address(self) -> str | None:
+        """Own end of the open socket, as `host:port`."""
+        name = self._transport.get_extra_info("sockname") if self._transport else None
+        if not name:
+            return None
+        host, port = name[:2]
+        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+
     def send(self, message: bytes, is_binary: bool = False, can_wait: bool = False) -> None:
         """Queues a message. The messages of one turn of the loop share a system call."""
         if self.is_closed or self._protocol.state is not State.OPEN:

@@ -113,7 +113,7 @@ impl Faults {
     }
 }
 
-/// Resets the stream of a server, which then has 250 ms to attach again.
+/// Resets the stream of a server, which has a direct path, and so 250 ms to attach again.
 fn reset_stream(cluster: &Cluster, checks: &mut Checks, at: usize, now: Duration) {
     let Some(carrier) = cluster.carrier_of(at) else {
         return;

@@ -153,6 +153,8 @@ impl ServeLimits {
 pub struct ListenerInfo {
     /// Address of the listener; `None` for a stream of [`serve_stream`].
     pub address: Option<SocketAddr>,
+    /// Other end of the connection: a client, or a proxy.
+    pub peer: SocketAddr,
     /// Cancelled when the listener shuts down, so that long answers end, too.
     pub stop: CancellationToken,
 }
@@ -301,6 +303,7 @@ async fn connection(
 ) {
     let listener = Arc::new(ListenerInfo {
         address: to,
+        peer: from,
         stop: stop.clone(),
     });
     let Some(from) = client_address(&mut socket, from, &limits, &stop).await else {

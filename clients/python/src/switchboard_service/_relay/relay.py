@@ -75,6 +75,7 @@ class Relay(Outbox):
             app=settings.app,
             ca=settings.ca,
             lease=settings.lease,
+            reattach=settings.reattach,
             gateway=settings.gateway,
         )
         self._runtime = self.registry._start()

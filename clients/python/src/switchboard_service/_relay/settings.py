@@ -19,6 +19,7 @@ class RelaySettings:
     app: str | None = None
     ca: str | None = field(default=None, repr=False)
     lease: float | None = None
+    reattach: float | None = None
     gateway: str | None = None
     on_error: Callable[[SwitchboardError], object] | None = None
 

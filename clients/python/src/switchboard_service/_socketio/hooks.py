@@ -34,6 +34,7 @@ class Options(TypedDict, total=False):
     app: str | None
     ca: str | None
     lease: float | None
+    reattach: float | None
     gateway: str | None
     channel: str
     write_only: bool
@@ -61,7 +62,8 @@ class Hooks:
         check(options, Options)
         channel = options.get("channel", CHANNEL)
         self._framework.__init__(channel, options.get("write_only", False), options.get("logger"), options.get("json"))
-        cluster: Any = {name: options.get(name) for name in ("key", "app", "ca", "lease", "gateway", "on_error")}
+        names = ("key", "app", "ca", "lease", "reattach", "gateway", "on_error")
+        cluster: Any = {name: options.get(name) for name in names}
         settings = RelaySettings(_base_of(channel), apis, **cluster)
         self._setup = Setup(settings, Routes(settings, options.get("targeted", ())), mode, options.get("on_missed"))
         self._publisher = Publisher(self._setup, self.write_only)

@@ -47,6 +47,7 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         app: str | None = None,
         ca: str | None = None,
         lease: float | None = None,
+        reattach: float | None = None,
         gateway: str | None = None,
         expiry: float = 60,
         group_expiry: float = 86400,
@@ -60,7 +61,7 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         self.group_expiry = group_expiry
         self.channel_capacity = self.compile_capacities(channel_capacity or {})
         self._settings = RelaySettings(
-            base=BASE, apis=apis, key=key, app=app, ca=ca, lease=lease, gateway=gateway, on_error=on_error
+            BASE, apis, key=key, app=app, ca=ca, lease=lease, reattach=reattach, gateway=gateway, on_error=on_error
         )
         self._sends = itertools.count()
         self._thread = LoopThread(partial(Exchange, self._settings, Limits(expiry, group_expiry, self.get_capacity)))

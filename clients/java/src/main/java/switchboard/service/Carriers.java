@@ -19,6 +19,9 @@ final class Carriers implements Stream.Listener {
 
     private static final long PAUSE_MS_FIRST = 100;
 
+    /** Rounds after which the pause grows no further while the session may live: 0.4 s. */
+    private static final int EAGER_ROUNDS = 3;
+
     /** Pause after a round in which every address has refused the key. */
     private static final long KEY_PAUSE_MS = 3000;
 
@@ -26,7 +29,10 @@ final class Carriers implements Stream.Listener {
 
     /** Session that the streams carry. */
     interface Owner {
-        ObjectNode attachment();
+        ObjectNode attachment(Stream stream);
+
+        /** Whether the directory may still have the session. */
+        boolean mayLive();
 
         /** A stream has become the current one. {@code sentAt} is the time of its request. */
         void attached(JsonNode response, long sentAt);
@@ -88,7 +94,8 @@ final class Carriers implements Stream.Listener {
         }
         boolean isKeyRefused =
                 failures.size() == size && failures.values().stream().allMatch(one -> KEY_REFUSALS.contains(one.code));
-        pause.start(isKeyRefused ? KEY_PAUSE_MS : Attempts.backoff(PAUSE_MS_FIRST, attempts / size - 1), this::attempt);
+        int rounds = owner.mayLive() ? Math.min(attempts / size, EAGER_ROUNDS) : attempts / size;
+        pause.start(isKeyRefused ? KEY_PAUSE_MS : Attempts.backoff(PAUSE_MS_FIRST, rounds - 1), this::attempt);
     }
 
     /**
@@ -155,7 +162,7 @@ final class Carriers implements Stream.Listener {
     public void greeted(Stream stream) {
         isAttaching = true;
         long sentAt = Threads.now();
-        stream.request("attach", owner.attachment(), (status, body) -> {
+        stream.request("attach", owner.attachment(stream), (status, body) -> {
             if (status == 200) {
                 adopt(stream);
                 owner.attached(body, sentAt);

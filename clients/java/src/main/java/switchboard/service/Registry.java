@@ -29,6 +29,7 @@ public final class Registry implements Sender, AutoCloseable {
 
         String url;
         long leaseMs = 10_000;
+        Long reattachMs;
         int callsMax = 10_000;
         Runnable onDrain = () -> { };
         Consumer<Message> onMessage;
@@ -58,6 +59,15 @@ public final class Registry implements Sender, AutoCloseable {
         /** Time after which a silent process leaves the directory: 3 to 60 s, by default 10 s. */
         public Builder lease(Duration value) {
             leaseMs = Names.millis("lease", value, 3000, 60_000);
+            return this;
+        }
+
+        /**
+         * Time from a closed session stream to the end of the session: by default 250 ms if an
+         * address in {@code apis} is that of the gateway itself, and otherwise the lease.
+         */
+        public Builder reattach(Duration value) {
+            reattachMs = Names.millis("reattach", value, 0, 60_000);
             return this;
         }
 

@@ -36,6 +36,7 @@ final class Session implements Carriers.Owner {
     private final Cluster cluster;
     private final ObjectNode identity;
     private final long leaseMs;
+    private final Long reattachMs;
     private final Runnable onDrain;
     private final Changes changes = new Changes(this::wake);
     private final Carriers carriers;
@@ -62,6 +63,7 @@ final class Session implements Carriers.Owner {
     Session(Registry.Builder settings, Cluster cluster) {
         this.cluster = cluster;
         leaseMs = settings.leaseMs;
+        reattachMs = settings.reattachMs;
         onDrain = settings.onDrain;
         identity = Json.object().put("gateway", settings.nameOrDefault()).put("nonce", UUID.randomUUID().toString())
                 .put("lease_ms", leaseMs);
@@ -106,9 +108,22 @@ final class Session implements Carriers.Owner {
     }
 
     @Override
-    public ObjectNode attachment() {
+    public ObjectNode attachment(Stream stream) {
         ObjectNode body = identity.deepCopy().put("attachment", ++attachments);
-        return sockets.session() == null ? body : body.put("session", sockets.session());
+        if (sockets.session() != null) {
+            body.put("session", sockets.session());
+        }
+
+        // A carrier refuses the fields of later versions. The JDK hides the own end of a WebSocket.
+        if (stream.version() >= 2) {
+            body.put("socket", stream.endpoint.stream().getAuthority()).put("reattach_ms", reattachMs);
+        }
+        return body;
+    }
+
+    @Override
+    public boolean mayLive() {
+        return sockets.session() != null && Threads.now() < renewedAt + leaseMs;
     }
 
     @Override

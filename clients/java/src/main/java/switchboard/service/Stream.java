@@ -62,6 +62,7 @@ final class Stream {
     private final Map<Long, CompletableFuture<ObjectNode>> unanswered = new HashMap<>();
     private FrameWriter writer;
     private Limits limits;
+    private int version;
     private long requestId;
     private long read;
     private long acknowledged;
@@ -104,6 +105,11 @@ final class Stream {
 
     Limits limits() {
         return limits;
+    }
+
+    /** Version of the protocol that the carrier speaks. */
+    int version() {
+        return version;
     }
 
     boolean isSilent() {
@@ -169,6 +175,7 @@ final class Stream {
 
     private void greet(JsonNode hello) {
         if (limits == null) {
+            version = hello.path("version").asInt(1);
             limits = new Limits(hello.path("heartbeat_ms").asLong(), hello.path("frame_bytes_max").asInt(),
                     hello.path("pushes_max").asInt(), hello.path("push_bytes_max").asInt());
             watchSilence();
