@@ -108,6 +108,17 @@ pub(super) struct Refusals(Mutex<BTreeMap<String, Instant>>);
 
 impl Refusals {
     fn log(&self, from: SocketAddr, error: &io::Error) {
+        // A probe of the port leaves without a hello, and so does a caller whose time is over.
+        if matches!(
+            error.kind(),
+            io::ErrorKind::UnexpectedEof
+                | io::ErrorKind::ConnectionReset
+                | io::ErrorKind::BrokenPipe
+                | io::ErrorKind::TimedOut
+        ) {
+            return tracing::debug!(%from, %error, "a caller has left before its greeting");
+        }
+
         let mut logged = self
             .0
             .lock()

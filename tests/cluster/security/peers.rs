@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::traffic::Traffic;
 use super::{random_text, replace};
-use crate::harness::{Cluster, Load, Process, eventually};
+use crate::harness::{Cluster, Load, Process, eventually, in_time};
 use crate::waiting::{ObservedProcess, gateway, reason};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -135,6 +135,23 @@ async fn processes_of_a_secured_cluster_send_nothing_in_plain_text() {
             recorded.len()
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_caller_that_leaves_before_its_hello_is_not_logged_as_refused() {
+    let cluster = Cluster::start(1, 0).await;
+    for bytes in ["", "SW", "hello"] {
+        let mut caller = TcpStream::connect(cluster.peer(1)).await.unwrap();
+        caller.write_all(bytes.as_bytes()).await.unwrap();
+        caller.shutdown().await.unwrap();
+        let _ = in_time("the node closes", caller.read_to_end(&mut Vec::new())).await;
+    }
+
+    let log = eventually("the node logs the last caller", async || {
+        Some(cluster.node(1).log()).filter(|log| log.contains("speaks another protocol"))
+    })
+    .await;
+    assert_eq!(log.matches("a peer stream was refused").count(), 1, "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
