@@ -181,6 +181,10 @@ java_file() {
   <groupId>example</groupId><artifactId>outside</artifactId><version>1</version>
   <properties><maven.compiler.release>17</maven.compiler.release></properties>
   $(block Java 2)
+  <!-- Debian's Jackson, because the build is offline. A property would not reach a dependency. -->
+  <dependencyManagement><dependencies><dependency>
+    <groupId>com.fasterxml.jackson.core</groupId><artifactId>jackson-databind</artifactId><version>2.x</version>
+  </dependency></dependencies></dependencyManagement>
   <build><plugins>
     <plugin><artifactId>maven-resources-plugin</artifactId><version>3.3.0</version></plugin>
     <plugin><artifactId>maven-compiler-plugin</artifactId><version>3.10.1</version></plugin>
@@ -202,8 +206,7 @@ public class Main {
 PROGRAM
     enter_clone
     cp --recursive --symbolic-link /usr/share/maven-repo "$repository"
-    mvn --offline --batch-mode --strict-checksums -Daether.offline.protocols=file "-Dmaven.repo.local=$repository" \
-        -Djackson.version=2.x compile
+    mvn --offline --batch-mode --strict-checksums -Daether.offline.protocols=file "-Dmaven.repo.local=$repository" compile
     jar=$(find "$repository" -name "switchboard-service-$VERSION.jar")
     classes=$(printf ':%s' "$jar" /usr/share/java/jackson-{core,databind,annotations}.jar)
     says_offline java -cp "target/classes$classes" Main
