@@ -15,7 +15,9 @@ use switchboard_directory::{
 use switchboard_push::carrier::Carrier;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{CallRequest, CallResult, PushRequest, PushResult, PushTally, SearchResult};
+use switchboard_push::{
+    CallRequest, CallResult, OnResults, PushRequest, PushResult, PushTally, SearchResult, Sequence,
+};
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
@@ -83,6 +85,13 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Delivers pushes in order, and returns a result for each.
     fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>>;
+
+    /// Carries out the pushes of a sequence, until it is idle.
+    fn push_sequence<'a>(
+        &'a self,
+        sequence: &'a Sequence,
+        on_results: &'a OnResults<'a>,
+    ) -> BoxFuture<'a, ()>;
 
     /// Calls one client, and waits for its answer. Dropping the future gives the call up.
     fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult>;

@@ -728,6 +728,14 @@ impl Backend for TestBackend {
         ))
     }
 
+    fn push_sequence<'a>(
+        &'a self,
+        _: &'a switchboard_push::Sequence,
+        _: &'a switchboard_push::OnResults<'a>,
+    ) -> BoxFuture<'a, ()> {
+        unreachable!("this back end has neither streams nor clients")
+    }
+
     fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {
         Box::pin(async move {
             let told = self.told.lock().unwrap().passed_on;

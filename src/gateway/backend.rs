@@ -12,7 +12,8 @@ use switchboard_push::carrier::Carrier;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_push::{
-    CallRequest, CallResult, PushRequest, PushResult, PushTally, Router, SearchResult,
+    CallRequest, CallResult, OnResults, PushRequest, PushResult, PushTally, Router, SearchResult,
+    Sequence,
 };
 use switchboard_runtime::clock::millis;
 use switchboard_wire::delivery::Batch;
@@ -140,6 +141,17 @@ impl Backend for GatewayBackend {
 
     fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
         Box::pin(self.pushes().push(&self.router, requests))
+    }
+
+    fn push_sequence<'a>(
+        &'a self,
+        sequence: &'a Sequence,
+        on_results: &'a OnResults<'a>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(
+            self.pushes()
+                .push_sequence(&self.router, sequence, on_results),
+        )
     }
 
     fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult> {

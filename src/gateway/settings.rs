@@ -366,7 +366,7 @@ impl Default for PeerLimits {
     fn default() -> Self {
         Self {
             streams_max: 4096,
-            deliveries_max: Limit::new("open_deliveries", 1024).get(),
+            deliveries_max: Limit::new("open_deliveries", 32_768).get(),
             questions_max: 12_000,
             reach: Duration::from_millis(500),
             paced_max: 16,

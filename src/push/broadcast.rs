@@ -10,7 +10,7 @@
 //! gets one for each topic, which leaves out the subscribers of the earlier ones.
 //!
 //! *Order.* Messages of one request reach each gateway in order. Retries are in order too, after
-//! all first attempts.
+//! all first attempts. A broadcast that others follow makes its linearizable read beforehand.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +48,14 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &[PushRequest],
         terms: Terms<'_>,
     ) -> Batch<PushResult> {
-        let before = self.resolve_gateways(requests).await;
+        let mut is_confirmed = terms.is_confirmed();
+        let mut before = self.resolve_gateways(requests).await;
+        let is_followed = terms.run.is_some() || requests.len() > 1;
+        if is_followed && !is_confirmed && before.iter().any(|at| at.value.is_empty()) {
+            is_confirmed = self.confirm_miss(terms).await;
+            before = self.resolve_gateways(requests).await;
+        }
+
         let mut known: Vec<Progress> = requests.iter().map(|_| Progress::default()).collect();
         self.broadcast_to(
             requests,
@@ -57,7 +64,9 @@ impl<V: View, L: Local> Router<V, L> {
             terms,
         )
         .await;
-        if known.iter().all(Progress::is_settled) {
+        let is_final =
+            |known: &Progress| known.is_settled() || (is_confirmed && known.0.is_empty());
+        if known.iter().all(is_final) {
             let answers = requests.iter().zip(known).zip(before);
             return answers
                 .map(|((request, known), at)| known.conclude(request, at.revision, Ok(())))
@@ -94,30 +103,26 @@ impl<V: View, L: Local> Router<V, L> {
     /// Whether a broadcast might leave out a topic of its list, or one to everybody a custom
     /// gateway without connections. The first subscriber of a topic and the first connection of a
     /// user are confirmed at once, so only a linearizable read allows that.
-    pub(super) fn skips_a_receiver(&self, requests: &[PushRequest]) -> bool {
-        let mut listed = requests
-            .iter()
-            .flat_map(|request| request.target.listed_topics());
-        if listed.any(|topic| {
-            self.view
-                .subscribed(topic)
-                .is_none_or(|at| at.value.is_empty())
-        }) {
-            return true;
+    pub(super) fn skips_a_receiver(&self, request: &PushRequest) -> bool {
+        if request.target != Target::All {
+            let is_unknown_or_empty = |topic: &Arc<str>| {
+                let subscribed = self.view.subscribed(topic);
+                subscribed.is_none_or(|at| at.value.is_empty())
+            };
+            return request
+                .target
+                .listed_topics()
+                .iter()
+                .any(is_unknown_or_empty);
         }
-        requests
+
+        let is_skipped =
+            |session: &Session| session.addresses.peer.is_none() && session.serves(app_of(request));
+        self.view
+            .sessions()
+            .value
             .iter()
-            .filter(|request| request.target == Target::All)
-            .any(|request| {
-                let is_skipped = |session: &Session| {
-                    session.addresses.peer.is_none() && session.serves(app_of(request))
-                };
-                self.view
-                    .sessions()
-                    .value
-                    .iter()
-                    .any(|(_, session, count)| *count == 0 && is_skipped(session))
-            })
+            .any(|(_, session, count)| *count == 0 && is_skipped(session))
     }
 
     /// Gateways that may have recipients, for each request.
@@ -215,9 +220,16 @@ impl<V: View, L: Local> Router<V, L> {
         known: &mut [Progress],
         terms: Terms<'_>,
     ) {
-        let (mut batches, mut sent) = (Batch::new(), Vec::new());
+        let is_in_order = terms.may_reach(None);
+        let mut batches = Batch::new();
+        let mut sent = Vec::new();
         for (position, (request, gateways)) in requests.iter().zip(to).enumerate() {
             for gateway in gateways {
+                if !is_in_order {
+                    let failure = DeliveryFailure::NotSent.into();
+                    known[position].0.push((gateway, failure));
+                    continue;
+                }
                 let batch = GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session);
                 let first = batch.deliveries.len();
                 gateway.add_deliveries(request, &mut batch.deliveries);

@@ -1,27 +1,55 @@
-//! Bodies of the requests to custom gateways, and of their answers. They are the same at a
-//! `deliver_url` and on a session stream. Names are those of the gateway's app.
+//! Bodies of the requests to custom gateways, and of their answers. A `deliver_url` and a session
+//! stream get the same fields. Names are those of the gateway's app.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
-use switchboard_runtime::random;
 use switchboard_wire::call::{Call, CallAnswer, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::delivery::{
     BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryResult, Message, Payload,
     Publisher, Receipt, Recipients,
 };
+use switchboard_wire::legacy::EmptyPush;
 use switchboard_wire::peer::{Ack, MissedPushes, ReplyError, TargetStatus};
 use switchboard_wire::tagged::is_default;
 
 /// Timeout that the libraries assume for a push that names none, in ms.
 const USUAL_TIMEOUT_MS: u32 = 2000;
 
+/// Kind of a delivery on a session stream. That of a push is the field with its receivers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Kind {
+    Connections,
+    Topic,
+    Topics,
+    All,
+    Session,
+    Call,
+    Missed,
+    Release,
+}
+
+/// Delivery other than a push, with its kind.
+#[derive(Serialize)]
+pub(crate) struct WithKind<T> {
+    pub(crate) kind: Kind,
+    #[serde(flatten)]
+    pub(crate) fields: T,
+}
+
 /// Push to connections, to topics, to all clients, or to the process.
 #[derive(Default, Serialize)]
 pub(crate) struct PushBody<'a> {
+    #[serde(skip_serializing_if = "is_default")]
+    kind: Option<Kind>,
+    /// Whether the message may come again.
+    #[serde(skip_serializing_if = "is_default")]
+    keyed: bool,
     id: &'a str,
     #[serde(skip_serializing_if = "is_default")]
     connections: Vec<String>,
@@ -50,7 +78,7 @@ pub(crate) struct PushBody<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<&'a RawValue>,
     #[serde(skip_serializing_if = "is_default")]
-    pub(crate) data_b64: Option<&'a str>,
+    data_b64: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "is_default")]
     granted: Option<Revision>,
     /// Present if the sender waits for the acknowledgements of clients.
@@ -62,9 +90,18 @@ pub(crate) struct PushBody<'a> {
 }
 
 impl<'a> PushBody<'a> {
-    /// Creates the body of a delivery to this session.
+    /// Creates the body of a delivery to the `deliver_url` of this session.
+    pub(crate) fn for_url(epoch: Epoch, delivery: &'a Delivery) -> Self {
+        Self {
+            data_b64: delivery.message.data.base64(),
+            ..Self::new(epoch, delivery)
+        }
+    }
+
+    /// Creates the body of a delivery to this session, without a binary payload.
     pub(crate) fn new(epoch: Epoch, delivery: &'a Delivery) -> Self {
-        let (message, content) = (&*delivery.message, Self::content(&delivery.message));
+        let message = &*delivery.message;
+        let content = Self::content(message);
         let Recipients::Broadcast(filter) = &delivery.to else {
             return Self {
                 connections: ids(delivery.connections()),
@@ -108,6 +145,26 @@ impl<'a> PushBody<'a> {
         }
     }
 
+    /// Adds the facts that a receiver of 0.4.0 derives from other fields.
+    pub(crate) fn with_kind(self, message: &Message) -> Self {
+        let kind = if self.session.is_some() {
+            Kind::Session
+        } else if self.topic.is_some() {
+            Kind::Topic
+        } else if !self.topics.is_empty() {
+            Kind::Topics
+        } else if self.all {
+            Kind::All
+        } else {
+            Kind::Connections
+        };
+        Self {
+            kind: Some(kind),
+            keyed: message.is_keyed,
+            ..self
+        }
+    }
+
     fn content(
         message @ Message {
             id,
@@ -120,9 +177,9 @@ impl<'a> PushBody<'a> {
     ) -> Self {
         // The data was read from JSON, so this can't fail. If it did, no data is better than wrong
         // data.
-        let (data, data_b64) = match data {
-            Payload::Json(json) => (serde_json::from_slice(json).ok(), None),
-            Payload::Base64(base64) => (None, str::from_utf8(base64).ok()),
+        let data = match data {
+            Payload::Json(json) => serde_json::from_slice(json).ok(),
+            Payload::Base64(_) | Payload::Binary(_) => None,
         };
         let ack = Some(*ack).filter(|ack| *ack == Ack::Client);
         let timeout_ms = ack.map(|_| answer_ms(*timeout_ms));
@@ -133,7 +190,6 @@ impl<'a> PushBody<'a> {
             from,
             volatile,
             data,
-            data_b64,
             ack,
             timeout_ms,
             ..Self::default()
@@ -280,22 +336,9 @@ fn reply_of(result: &ConnectionResult<'_>) -> Option<ClientReply> {
     }
 }
 
-/// Notice of missed pushes. It is a push to no connections, which every custom gateway accepts.
-pub(crate) fn notice(missed: &MissedPushes) -> serde_json::Value {
-    serde_json::json!({ "id": format!("m-{}", random::nonce()), "connections": [], "data": null, "missed": missed })
-}
-
-/// Call. To a gateway that knows only pushes, it is a push to no connections.
+/// Call to a connection.
 #[derive(Serialize)]
 pub(crate) struct CallBody<'a> {
-    id: &'a str,
-    connections: [(); 0],
-    data: (),
-    call: CallFields<'a>,
-}
-
-#[derive(Serialize)]
-struct CallFields<'a> {
     id: &'a str,
     connection: String,
     granted: Revision,
@@ -305,29 +348,25 @@ struct CallFields<'a> {
 }
 
 impl<'a> CallBody<'a> {
-    pub(crate) fn new(
-        Call {
-            to,
-            message,
-            granted,
-            ..
-        }: &'a Call,
-    ) -> Self {
-        let (Payload::Json(data) | Payload::Base64(data)) = &message.data;
-        let call = CallFields {
-            id: &message.id,
-            connection: to.to_string(),
-            granted: *granted,
-            event: message.event.as_deref(),
-            data: serde_json::from_slice(data).ok(),
-            timeout_ms: message.timeout_ms,
+    pub(crate) fn new(call: &'a Call) -> Self {
+        let message = &call.message;
+        let data = match &message.data {
+            Payload::Json(json) => serde_json::from_slice(json).ok(),
+            Payload::Base64(_) | Payload::Binary(_) => None,
         };
         Self {
             id: &message.id,
-            connections: [],
-            data: (),
-            call,
+            connection: call.to.to_string(),
+            granted: call.granted,
+            event: message.event.as_deref(),
+            data,
+            timeout_ms: message.timeout_ms,
         }
+    }
+
+    /// Form for a receiver that has asked for no kinds.
+    pub(crate) fn without_kind(self) -> EmptyPush<'a, Self> {
+        EmptyPush::of_call(self.id, self)
     }
 }
 

@@ -88,7 +88,9 @@ impl Posts<'_> {
                     if is_lost && one[0].is_broadcast() {
                         return Err(self.fail(one, Failure::Unreachable));
                     }
-                    let answer = self.post(one, &PushBody::new(self.to.0, &one[0])).await?;
+                    let answer = self
+                        .post(one, &PushBody::for_url(self.to.0, &one[0]))
+                        .await?;
                     self.read(result_of(&one[0], &answer))
                 });
             for (position, result) in wave.iter().zip(join_all(posts).await) {
@@ -124,7 +126,7 @@ impl Posts<'_> {
     ) -> Result<Batch<DeliveryResult>, DeliveryFailure> {
         let batch = deliveries
             .iter()
-            .map(|delivery| PushBody::new(self.to.0, delivery))
+            .map(|delivery| PushBody::for_url(self.to.0, delivery))
             .collect();
         let answer = self.post(deliveries, &BatchBody { batch }).await?;
         let BatchBody::<&RawValue> { batch } = self.read(serde_json::from_slice(&answer))?;
@@ -175,7 +177,7 @@ impl Posts<'_> {
     }
 
     /// Has the gateway told of messages that it may have missed.
-    fn fail(&self, deliveries: &[Delivery], failure: Failure) -> DeliveryFailure {
+    pub(super) fn fail(&self, deliveries: &[Delivery], failure: Failure) -> DeliveryFailure {
         for delivery in deliveries {
             self.notices.add(
                 (self.to.0, Way::Url(self.to.1.into())),

@@ -22,6 +22,7 @@ pub fn digest(message: &Message) -> u64 {
             serde_json::from_slice(text).unwrap_or_else(|_| JsonDigest::of_bytes("unread", text))
         }
         Payload::Base64(text) => JsonDigest::of_bytes("base64", text),
+        binary @ Payload::Binary(_) => JsonDigest::of_bytes("base64", binary.text().as_bytes()),
     };
     let JsonDigest(digest) = match &message.event {
         None => JsonDigest::of_pair("message", data, 0),

@@ -6,7 +6,9 @@
 //! - [`Router`] takes the pushes of a request as a unit, and sends one frame to each gateway
 //! - `named` resolves users and connections, and retries once
 //! - `broadcast` sends broadcasts, for which each gateway knows its own connections
-//! - `processes` sends pushes to the processes behind topics; a [`Departure`] keeps their order
+//! - `processes` sends pushes to the processes behind topics
+//! - `order` keeps the order of a [`Sequence`] of pushes, and `runs` carries it out
+//! - `ways` chooses the way to each gateway
 //! - `call` asks one connection, at most once, and waits for its answer
 //! - `recovery` sees to clients and custom gateways that have missed a message
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
@@ -25,18 +27,20 @@ mod call_links;
 pub mod carrier;
 mod custom_bodies;
 mod deliver_url;
-mod departure;
+mod entered_bytes;
 pub mod hops;
 pub mod key;
 mod links;
 pub mod listeners;
 pub mod message_backup;
 mod named;
+mod order;
 mod processes;
 mod reattachments;
 mod recovery;
 mod request;
 mod router;
+mod runs;
 mod session_streams;
 pub mod shares;
 pub mod store;
@@ -47,16 +51,19 @@ mod tally;
 mod tests;
 pub mod trace;
 pub mod view;
+mod ways;
 
 pub use call::{CallFailure, CallReport, CallRequest, CallResult};
 pub use call_links::CallLinks;
 pub use deliver_url::TAKES_BATCHES;
-pub use departure::Departure;
+pub use entered_bytes::EnteredBytes;
 pub use links::{GatewayPeer, Links, QueryLinks};
+pub use order::Sequence;
 pub use recovery::gateway_search::SearchResult;
 pub use request::{
     NotStored, Processes, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush,
     Target,
 };
 pub use router::{Local, Router};
+pub use runs::{OnResults, RunResults};
 pub use tally::PushTally;

@@ -2,25 +2,28 @@
 //! has one link for messages, and one for each user of queries.
 
 use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
+use siphasher::sip::SipHasher13;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AttachmentId, Epoch, GatewayAddresses, Session};
 use switchboard_peer::links::{PersistentLink, RequestLink, Routes, TaggedAnswer};
 use switchboard_runtime::net::has_host_name;
 use switchboard_runtime::net::tls::PeerName;
-use switchboard_runtime::random::Hashing;
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
+use switchboard_runtime::random::{self, Hashing};
+use switchboard_wire::delivery::{
+    Batch, Delivery, DeliveryBatch, DeliveryFailure, DeliveryResult, Recipients,
+};
 use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Hello, Purpose};
 use switchboard_wire::tagged;
 use switchboard_wire::versions::SESSION_STREAMS;
 use tokio::time::Instant;
 
-use crate::departure::Departure;
 use crate::trace::{Trace, log_traced};
 
 /// Connections that one frame names, so that their receipts fit into the answer. A batch with more
@@ -66,6 +69,8 @@ pub struct GatewayLinks<A: TaggedAnswer> {
     hello: Arc<Hello>,
     routes: Routes,
     slots: Arc<ArcSwap<Slots<A>>>,
+    /// Random part of the ids of the routes.
+    nonce: u64,
 }
 
 /// Slots of all gateways.
@@ -76,6 +81,25 @@ type Slots<A> = HashMap<GatewayPeer, Arc<Slot<A>>, Hashing>;
 pub struct GatewayPeer {
     id: Arc<str>,
     address: Arc<str>,
+}
+
+/// Clients of a gateway, or the process behind one of its streams.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Destination<'a> {
+    pub(crate) gateway: &'a GatewayPeer,
+    pub(crate) stream: Option<AttachmentId>,
+    /// Whether that process must close its former streams first.
+    pub(crate) is_cutover: bool,
+}
+
+impl<'a> Destination<'a> {
+    pub(crate) fn gateway(gateway: &'a GatewayPeer) -> Self {
+        Self {
+            gateway,
+            stream: None,
+            is_cutover: false,
+        }
+    }
 }
 
 impl GatewayPeer {
@@ -119,6 +143,7 @@ impl<A: TaggedAnswer> Clone for GatewayLinks<A> {
             hello: Arc::clone(&self.hello),
             routes: self.routes.clone(),
             slots: Arc::clone(&self.slots),
+            nonce: self.nonce,
         }
     }
 }
@@ -146,35 +171,43 @@ impl Links {
         Self::with(Hello::new(cluster, name, Purpose::Link), routes)
     }
 
-    /// Sends messages to a gateway, or to one of its streams, and returns one result for each.
-    pub async fn deliver(
+    /// Whether a gateway keeps the order of a sender's frames. `None` if it can't be reached.
+    pub(crate) async fn keeps_order(
         &self,
-        to: (&GatewayPeer, Option<AttachmentId>),
+        to: &GatewayPeer,
+        trace: Option<&Arc<Trace>>,
+    ) -> Option<bool> {
+        let link = self.open(to, trace.map(Arc::as_ref)).await?;
+        Some(LinkRequest::keeps_order(link.version()))
+    }
+
+    /// Sends messages, and returns one result for each. Calls `entered` when all are in the link.
+    pub(crate) async fn deliver(
+        &self,
+        to: Destination<'_>,
         mut deliveries: &[Delivery],
         trace: Option<&Arc<Trace>>,
-        departure: Option<&Departure>,
+        entered: impl FnOnce(),
     ) -> Batch<DeliveryResult> {
-        let mut results = Batch::with_capacity(deliveries.len());
-        let (count, is_lost) = (deliveries.len(), |result: &DeliveryResult| {
-            matches!(
-                result.failure,
-                Some(DeliveryFailure::NotSent | DeliveryFailure::NoAnswer)
-            )
-        });
+        let count = deliveries.len();
+        let mut results = Batch::with_capacity(count);
+        let mut entered = Some(entered);
+        let is_lost = |result: &DeliveryResult| {
+            use DeliveryFailure::{NoAnswer, NotSent, StreamLost};
+            matches!(result.failure, Some(NotSent | StreamLost | NoAnswer))
+        };
+
         // No part may overtake one that is lost or late.
         while !deliveries.is_empty() && !results.last().is_some_and(is_lost) {
             let (part, rest) = deliveries.split_at(fitting(deliveries));
             let end = results.len() + part.len();
-            self.deliver_part(
-                to,
-                part,
-                (trace, departure.filter(|_| rest.is_empty())),
-                &mut results,
-            )
-            .await;
+            let entered = entered.take_if(|_| rest.is_empty());
+            self.deliver_part(to, part, trace, entered, &mut results)
+                .await;
             results.resize(end, DeliveryFailure::NotSent.into());
             deliveries = rest;
         }
+
         results.resize(count, DeliveryFailure::NotSent.into());
         results
     }
@@ -183,43 +216,75 @@ impl Links {
     /// link, and a frame that gets no room there before its timeout is not sent.
     async fn deliver_part(
         &self,
-        (to, stream): (&GatewayPeer, Option<AttachmentId>),
+        to: Destination<'_>,
         deliveries: &[Delivery],
-        (trace, departure): (Option<&Arc<Trace>>, Option<&Departure>),
+        trace: Option<&Arc<Trace>>,
+        entered: Option<impl FnOnce()>,
         results: &mut Batch<DeliveryResult>,
     ) {
-        let timeout_ms = deliveries
-            .iter()
-            .map(|delivery| delivery.message.timeout_ms)
-            .max()
-            .unwrap_or_default();
-        let timeout = Duration::from_millis(timeout_ms.into());
+        let timeout = timeout_of(deliveries);
         let room_by = Deadline::after(timeout);
-        let Ok(Some(link)) = room_by.limit(self.open(to, trace.map(Arc::as_ref))).await else {
+        let opening = self.open(to.gateway, trace.map(Arc::as_ref));
+        let Ok(Some(link)) = room_by.limit(opening).await else {
             return;
         };
-        let (version, mut frames) = (link.version(), Batch::new());
-        if (stream.is_some() && version < SESSION_STREAMS)
+        let version = link.version();
+        if (to.stream.is_some() && version < SESSION_STREAMS)
             || !LinkRequest::fits(version, deliveries)
         {
             return;
         }
+
+        let mut frames = Batch::new();
         for part in LinkRequest::split(version, deliveries) {
-            let frame = |id| LinkRequest::new(version, id, part, trace).for_stream(stream);
+            let address = |batch: &mut DeliveryBatch| self.address(batch, to);
+            let frame = |id| LinkRequest::new(version, id, part, trace).with(address);
             let Ok(sent) = room_by.limit(link.send(frame)).await else {
                 break;
             };
             frames.push((part, sent));
         }
-        departure.into_iter().for_each(Departure::enter);
+        if let Some(entered) = entered.filter(|_| !frames.is_empty()) {
+            entered();
+        }
+
         let answer_by = Deadline::after(timeout + ANSWER_GRACE);
         for (part, sent) in frames {
             let end = results.len() + part.len();
-            if let Ok(answer) = link.answer(sent, answer_by.left()).await {
-                results.extend(answer.into_results(part));
+            match link.answer(sent, answer_by.left()).await {
+                Ok(answer) => results.extend(answer.into_results(part)),
+                Err(_) if to.stream.is_some() && !link.is_open() => {
+                    results.extend(part.iter().map(lost_with_carrier));
+                }
+                Err(_) => {}
             }
             results.resize(end, DeliveryFailure::NoAnswer.into());
         }
+    }
+
+    fn address(&self, batch: &mut DeliveryBatch, to: Destination<'_>) {
+        batch.stream = to.stream;
+        batch.is_cutover = to.is_cutover;
+        if batch.sender().is_some() {
+            let mut hasher = SipHasher13::new_with_keys(self.nonce, 0);
+            to.gateway.hash(&mut hasher);
+            batch.route = hasher.finish();
+        }
+    }
+}
+
+/// Longest timeout of these messages.
+pub(crate) fn timeout_of(deliveries: &[Delivery]) -> Duration {
+    let all = deliveries.iter().map(|one| one.message.timeout_ms);
+    Duration::from_millis(all.max().unwrap_or_default().into())
+}
+
+/// Result of a delivery to a stream whose carrier is out of reach. The process may have written it
+/// seconds ago, and does not remember all writes of a large broadcast for so long.
+fn lost_with_carrier(delivery: &Delivery) -> DeliveryResult {
+    match &delivery.to {
+        Recipients::Broadcast(filter) if !filter.is_for_process => DeliveryFailure::NoAnswer.into(),
+        _ => DeliveryFailure::StreamLost.into(),
     }
 }
 
@@ -308,6 +373,7 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
             hello: Arc::new(hello),
             routes,
             slots: Arc::default(),
+            nonce: random::number(),
         }
     }
 
@@ -412,7 +478,7 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
 #[cfg(test)]
 mod tests {
     use switchboard_runtime::net::framed::encode;
-    use switchboard_wire::delivery::{Message, Payload, Recipients};
+    use switchboard_wire::delivery::{Message, Payload};
     use switchboard_wire::versions::TAGGED_FRAMES;
 
     use super::*;

@@ -6,7 +6,8 @@
 //!
 //! *Order.* All pushes for one connection see the same resolution, and are retried in order, after
 //! all first attempts have answered. So a later push can't overtake an earlier one that needs a new
-//! resolution: all pushes to a receiver take part in its retry.
+//! resolution: all pushes to a receiver take part in its retry. Between the runs of a sequence,
+//! the package's `order` decides.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use smallvec::smallvec;
 use switchboard_directory::ConnectionId;
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, Receipt, Recipients};
 use switchboard_wire::legacy::CONNECTIONS_MAX;
-use switchboard_wire::peer::{Ack, TargetStatus, Who};
+use switchboard_wire::peer::{TargetStatus, Who};
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{GatewayBatch, Local, Router, Terms};
@@ -35,7 +36,11 @@ type Resolution = Result<Endpoints, FreshnessError>;
 pub(super) struct Attempt<'r> {
     request: &'r PushRequest,
     resolution: Resolution,
+    /// Whether a linearizable read came before the resolution.
+    is_confirmed: bool,
     pub(super) receipts: Batch<Receipt>,
+    /// Receipts of the first attempt that this one is to replace.
+    failed: Vec<Receipt>,
     /// Receipts whose gateway has not answered.
     unanswered: usize,
     /// Result that no receipt changes.
@@ -49,59 +54,14 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &[PushRequest],
         terms: Terms<'_>,
     ) -> Batch<PushResult> {
-        let waits_for_clients = requests
-            .iter()
-            .any(|request| request.message.ack == Ack::Client);
-        match requests.len() > 1 && waits_for_clients && !is_list(requests) {
-            true => Box::pin(self.push_to_each(requests, terms)).await,
-            false => self.push_together(requests, terms).await,
+        let mut attempts = self.first_attempts(requests, terms).await;
+        if terms.run.is_some()
+            && attempts.iter().any(Attempt::needs_confirmation)
+            && Box::pin(self.confirm_miss(terms)).await
+        {
+            attempts = Box::pin(self.first_attempts(requests, terms)).await;
         }
-    }
 
-    /// Makes the pushes to each receiver a unit of their own, so that a silent client delays the
-    /// retry of no other one.
-    async fn push_to_each(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
-        let units = self
-            .by_receiver(requests, 0..requests.len())
-            .await
-            .into_iter()
-            .map(async |positions| {
-                let unit: Vec<_> = positions
-                    .iter()
-                    .map(|position| requests[*position].clone())
-                    .collect();
-                positions
-                    .into_iter()
-                    .zip(self.push_together(&unit, terms).await)
-            });
-        let results: BTreeMap<_, _> = join_all(units).await.into_iter().flatten().collect();
-        results.into_values().collect()
-    }
-
-    async fn push_together(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
-        let targets = || requests.iter().map(|request| &request.target);
-        let mut attempts: Batch<_> =
-            match self.view.endpoints(&mut targets().filter_map(Target::who)) {
-                Some(all) => requests
-                    .iter()
-                    .zip(all)
-                    .map(|(request, found)| Attempt::new(request, Ok(found)))
-                    .collect(),
-                None => match Box::pin(
-                    terms
-                        .deadline
-                        .limit(self.look_up(targets().collect(), false)),
-                )
-                .await
-                {
-                    Ok(all) => requests
-                        .iter()
-                        .zip(all)
-                        .map(|(request, found)| Attempt::new(request, found))
-                        .collect(),
-                    Err(_) => return smallvec![Err(FreshnessError::Timeout.into()); requests.len()],
-                },
-            };
         self.attempt(&mut attempts, terms).await;
         if attempts.iter().any(Attempt::needs_retry) {
             Box::pin(self.retry(requests, &mut attempts, terms)).await;
@@ -114,6 +74,30 @@ impl<V: View, L: Local> Router<V, L> {
             Box::pin(self.reach_all_detached(requests, unsettled, &mut results, terms)).await;
         }
         results
+    }
+
+    /// Finds the connections of each push.
+    async fn first_attempts<'r>(
+        &self,
+        requests: &'r [PushRequest],
+        terms: Terms<'_>,
+    ) -> Batch<Attempt<'r>> {
+        let is_confirmed = terms.is_confirmed();
+        let attempt = |(request, resolution)| Attempt {
+            is_confirmed,
+            ..Attempt::new(request, resolution)
+        };
+
+        let targets = || requests.iter().map(|request| &request.target);
+        if let Some(all) = self.view.endpoints(&mut targets().filter_map(Target::who)) {
+            let all = all.into_iter().map(Ok);
+            return requests.iter().zip(all).map(attempt).collect();
+        }
+
+        let lookup = self.look_up(targets().collect(), is_confirmed);
+        let all = Box::pin(terms.deadline.limit(lookup)).await;
+        let all = all.unwrap_or_else(|_| vec![Err(FreshnessError::Timeout); requests.len()]);
+        requests.iter().zip(all).map(attempt).collect()
     }
 
     /// Resolves targets of which some are not in memory, each once. Connections come first, so that
@@ -186,6 +170,7 @@ impl<V: View, L: Local> Router<V, L> {
     /// Sends each message to those of its targets that have no receipt, and adds their receipts.
     pub(super) async fn attempt(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
         let mut batches = Batch::new();
+        let mut overtaken = Vec::new();
         for (position, attempt) in attempts.iter().enumerate() {
             let Ok(AtRevision { value, revision }) = &attempt.resolution else {
                 continue;
@@ -197,12 +182,20 @@ impl<V: View, L: Local> Router<V, L> {
                     .all(|receipt| receipt.id != found.id)
             };
             for found in attempt.request.select(value).filter(is_open) {
+                if !terms.may_reach(Some(found.id)) {
+                    overtaken.push((position, found.clone()));
+                    continue;
+                }
                 let batch = GatewayBatch::of(&mut batches, found.id.epoch, &found.session);
                 add(&mut batch.deliveries, attempt.request, found, *revision);
                 batch.positions.push(position);
             }
         }
         self.send_all(&mut batches, terms).await;
+
+        for (position, found) in overtaken {
+            Box::pin(self.give_up(&mut attempts[position], &found, terms)).await;
+        }
         for GatewayBatch {
             session,
             deliveries,
@@ -236,6 +229,24 @@ impl<V: View, L: Local> Router<V, L> {
                 }
             }
         }
+    }
+
+    /// Fails a push at a connection that a later push may have reached. A connection that has
+    /// failed before keeps that result, and any other one is told.
+    async fn give_up(&self, attempt: &mut Attempt<'_>, found: &Endpoint, terms: Terms<'_>) {
+        if let Some(first) = attempt.failed.iter().find(|first| first.id == found.id) {
+            attempt.receipts.push(first.clone());
+            return;
+        }
+
+        attempt.receipts.push(Receipt {
+            gateway: Arc::clone(&found.session.gateway),
+            ..Receipt::new(found.id, TargetStatus::Unreachable)
+        });
+        let mut missed = Batch::new();
+        add(&mut missed, attempt.request, found, 0);
+        let trace = terms.trace.map(Arc::as_ref);
+        self.notices.add_overtaken(found, &missed[0], trace).await;
     }
 
     /// Reads linearizably, and sends the messages again to targets that did not get them.
@@ -435,7 +446,9 @@ impl<'r> Attempt<'r> {
         Self {
             request,
             resolution,
+            is_confirmed: false,
             receipts: Batch::new(),
+            failed: Vec::new(),
             unanswered: 0,
             refusal: None,
         }
@@ -445,21 +458,25 @@ impl<'r> Attempt<'r> {
         self.resolution.is_ok() && self.refusal.is_none()
     }
 
+    /// Whether the push finds no connection, in a view that may lack one.
+    fn needs_confirmation(&self) -> bool {
+        let finds_nobody = |found: &Endpoints| self.request.select(&found.value).next().is_none();
+        !self.is_confirmed && self.resolution.as_ref().is_ok_and(finds_nobody)
+    }
+
     fn needs_retry(&self) -> bool {
-        self.is_open() && (self.receipts.is_empty() || self.receipts.iter().any(wants_retry))
+        let is_miss = self.receipts.is_empty() && !self.is_confirmed;
+        self.is_open() && (is_miss || self.receipts.iter().any(wants_retry))
     }
 
     /// Second attempt. A target that was not reached at first, and does not exist any more, was
     /// none.
     fn next(&self, resolution: Resolution) -> Self {
-        let receipts = self
-            .receipts
-            .iter()
-            .filter(|receipt| !wants_retry(receipt))
-            .cloned()
-            .collect();
+        let (failed, receipts): (Vec<_>, Vec<_>) =
+            self.receipts.iter().cloned().partition(wants_retry);
         Self {
-            receipts,
+            receipts: receipts.into(),
+            failed,
             unanswered: self.unanswered,
             ..Self::new(self.request, resolution)
         }

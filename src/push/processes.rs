@@ -1,8 +1,6 @@
 //! Pushes to the processes behind topics, by which the servers of a framework talk to each other.
 //!
-//! The view is fresh enough for every topic of such a push, so each process gets one attempt. The
-//! next batch of the sender follows as soon as this one has entered its links, and the results can
-//! take their time.
+//! The view is fresh enough for every topic of such a push, so each process gets one attempt.
 //!
 //! The payload of a split push is a list with one element for each topic. A process gets the list
 //! of the elements of its topics, so many small messages cost one delivery for each process.
@@ -15,14 +13,10 @@ use switchboard_directory::{Epoch, Revision, Session};
 use switchboard_wire::delivery::{
     Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryResult, Message, Payload, Recipients,
 };
-use tokio::time::sleep;
 
 use crate::request::{Processes, PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{GatewayBatch, Local, Router, Terms};
 use crate::view::{Need, TopicSessions, View};
-
-/// Time for earlier batches to reach a process through its former carrier.
-const HANDOVER: Duration = Duration::from_millis(50);
 
 /// Time after a long outage in which the processes catch up with their joins.
 const CATCH_UP: Duration = Duration::from_secs(5);
@@ -54,15 +48,7 @@ impl<V: View, L: Local> Router<V, L> {
         terms: Terms<'_>,
         is_stale: bool,
     ) -> Batch<PushResult> {
-        let (mut revision, mut batches, mut all) = self.resolve_processes(requests, is_stale).await;
-        if self.view.reachability().has_attached_within(HANDOVER) {
-            Box::pin(sleep(HANDOVER)).await;
-            (revision, batches, all) = self.resolve_processes(requests, is_stale).await;
-        }
-        terms
-            .departure
-            .into_iter()
-            .for_each(|departure| departure.expect(batches.len()));
+        let (revision, mut batches, all) = self.resolve_processes(requests, is_stale).await;
         self.send_all(&mut batches, terms).await;
 
         let conclude = |Receivers {

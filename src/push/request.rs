@@ -9,7 +9,6 @@ use switchboard_wire::peer::{Ack, Who};
 use switchboard_wire::stored::{Position, StoreError};
 use switchboard_wire::trace::Trace;
 
-use crate::departure::Departure;
 use crate::view::{Endpoint, FreshnessError};
 
 /// Request for a push.
@@ -35,8 +34,6 @@ pub struct PushRequest {
     pub trace: Option<Arc<Trace>>,
     /// Use of the store.
     pub storage: Storage,
-    /// Progress of the batch that begins with this push.
-    pub departure: Option<Arc<Departure>>,
 }
 
 /// Use of the store by a push.
@@ -72,7 +69,6 @@ impl PushRequest {
             is_cached: false,
             trace: None,
             storage: Storage::default(),
-            departure: None,
         }
     }
 

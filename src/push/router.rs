@@ -9,23 +9,20 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use smallvec::smallvec;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Epoch, Session};
+use switchboard_directory::{ConnectionId, Epoch, Session};
 use switchboard_runtime::net::http::Client;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::call::{Call, CallOutcome, Obstacle};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
+use switchboard_wire::delivery::{Batch, Delivery, DeliveryResult};
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::trace::Trace;
 
 use crate::call_links::CallLinks;
 use crate::carrier::Carrier;
-use crate::deliver_url::Posts;
-use crate::departure::Departure;
-use crate::hops;
-use crate::links::{GatewayPeer, Links};
+use crate::links::Links;
+use crate::order::{Place, Run};
 use crate::reattachments::Reattachments;
 use crate::recovery::backlog::MissedNotices;
 use crate::recovery::gateway_search::GatewaySearch;
@@ -34,7 +31,7 @@ use crate::store::{MessageStore, PAUSE_MAX};
 use crate::view::{VIEW_AGE_MAX, View};
 
 /// Longest wait for a young view, once for each outage. After it, pushes go to the known targets.
-const FRESH_WITHIN: Duration = Duration::from_millis(250);
+pub(super) const FRESH_WITHIN: Duration = Duration::from_millis(250);
 
 /// Time for resolving the targets, twice in the worst case, beside the timeout of the messages.
 /// After both, the result is unknown.
@@ -47,10 +44,12 @@ pub trait Local: Send + Sync + 'static {
     /// session.
     fn epoch(&self) -> Option<Epoch>;
 
-    /// Delivers messages in order, with one result for each.
+    /// Delivers messages in order, with one result for each. Calls `entered` as soon as no later
+    /// message can overtake them.
     fn deliver(
         &self,
         deliveries: &[Delivery],
+        entered: impl FnOnce() + Send,
     ) -> impl Future<Output = Batch<DeliveryResult>> + Send;
 
     /// Writes a call to a client, and waits for its answer.
@@ -79,7 +78,7 @@ pub struct Router<V, L> {
     pub(super) local: Arc<L>,
     pub(super) links: Links,
     /// Client for pushes to custom gateways.
-    http: Client,
+    pub(super) http: Client,
     pub(super) notices: MissedNotices,
     pub(super) reattachments: Reattachments,
     pub(super) call_links: CallLinks,
@@ -102,6 +101,8 @@ pub(super) struct GatewayBatch {
     pub(super) positions: Batch<usize>,
     /// One result for each delivery, once they are sent.
     pub(super) results: Batch<DeliveryResult>,
+    /// Place in the line of a sequence, until the deliveries are sent.
+    pub(super) place: Option<Place>,
 }
 
 impl GatewayBatch {
@@ -114,15 +115,15 @@ impl GatewayBatch {
         let place = all
             .binary_search_by_key(&epoch, |batch| batch.epoch)
             .unwrap_or_else(|place| {
-                let (deliveries, positions, results) = Default::default();
                 all.insert(
                     place,
                     Self {
                         epoch,
                         session: Arc::clone(session),
-                        deliveries,
-                        positions,
-                        results,
+                        deliveries: Batch::new(),
+                        positions: Batch::new(),
+                        results: Batch::new(),
+                        place: None,
                     },
                 );
                 place
@@ -137,7 +138,31 @@ pub(super) struct Terms<'a> {
     pub(super) trace: Option<&'a Arc<Trace>>,
     /// End of all waits that the timeouts of the messages do not limit.
     pub(super) deadline: Deadline,
-    pub(super) departure: Option<&'a Departure>,
+    /// Run of a sequence that the pushes form.
+    pub(super) run: Option<&'a Run<'a>>,
+}
+
+impl<'a> Terms<'a> {
+    /// Terms of at least one push that begins now.
+    pub(super) fn of(requests: &'a [PushRequest], run: Option<&'a Run<'a>>) -> Self {
+        let timeouts = requests.iter().map(|request| request.message.timeout_ms);
+        let timeout = Duration::from_millis(timeouts.max().unwrap_or_default().into());
+        Self {
+            trace: requests[0].trace.as_ref(),
+            deadline: Deadline::after(timeout + RESOLVE_WITHIN),
+            run,
+        }
+    }
+
+    /// Whether the order allows an attempt at a connection, or with `None` a broadcast.
+    pub(super) fn may_reach(self, receiver: Option<ConnectionId>) -> bool {
+        self.run.is_none_or(|run| run.may_reach(receiver))
+    }
+
+    /// Whether a linearizable read has confirmed the view since the pushes began.
+    pub(super) fn is_confirmed(self) -> bool {
+        self.run.is_some_and(Run::is_confirmed)
+    }
 }
 
 impl<V: View, L: Local> Router<V, L> {
@@ -198,20 +223,15 @@ impl<V: View, L: Local> Router<V, L> {
     /// Pushes messages, with one result for each request. Messages for the same connection arrive
     /// there in this order. Returns when every target has answered, or its message has timed out.
     pub async fn push(&self, requests: &[PushRequest]) -> Batch<PushResult> {
-        let Some(timeout_ms) = requests
-            .iter()
-            .map(|request| request.message.timeout_ms)
-            .max()
-        else {
+        if requests.is_empty() {
             return Batch::new();
-        };
-        let deadline = Deadline::after(Duration::from_millis(timeout_ms.into()) + RESOLVE_WITHIN);
-        let terms = Terms {
-            trace: requests[0].trace.as_ref(),
-            deadline,
-            departure: requests[0].departure.as_deref(),
-        };
-        let is_stale = !self.freshen(requests).await;
+        }
+        if !self.is_one_run(requests) {
+            return Box::pin(self.push_in_runs(requests)).await;
+        }
+
+        let terms = Terms::of(requests, None);
+        let is_stale = !self.freshen(requests.iter()).await;
         if !requests
             .iter()
             .any(|request| request.needs_store(&*self.view))
@@ -219,71 +239,72 @@ impl<V: View, L: Local> Router<V, L> {
             return self.route(requests, terms, is_stale).await;
         }
         let terms = Terms {
-            deadline: deadline.extended(PAUSE_MAX),
+            deadline: terms.deadline.extended(PAUSE_MAX),
             ..terms
         };
         in_time(terms, requests.len(), self.store_and_route(requests, terms)).await
     }
 
+    /// Finds the receivers of one run, and sends it to them.
     pub(super) async fn route(
         &self,
         requests: &[PushRequest],
         terms: Terms<'_>,
         is_stale: bool,
     ) -> Batch<PushResult> {
-        let mut results = match requests.iter().any(|request| request.target.is_many()) {
-            true => {
-                in_time(
-                    terms,
-                    requests.len(),
-                    self.route_in_runs(requests, terms, is_stale),
-                )
-                .await
+        let count = requests.len();
+        let mut results = match requests.first().map(|request| &request.target) {
+            None => Batch::new(),
+            Some(target) if target.is_for_processes() => {
+                let pushes = self.push_to_processes(requests, terms, is_stale);
+                in_time(terms, count, pushes).await
             }
-            false => self.push_to_named(requests, terms).await,
+            Some(target) if target.is_many() => {
+                in_time(terms, count, self.broadcast(requests, terms)).await
+            }
+            Some(_) => self.push_to_named(requests, terms).await,
         };
+
         for (request, report) in requests.iter().zip(&mut results) {
             if let Ok(report) = report {
-                (report.ack, report.is_stale) = (request.message.ack, is_stale || report.is_stale);
+                report.ack = request.message.ack;
+                report.is_stale |= is_stale;
             }
-        }
-        results
-    }
-
-    /// Routes a batch with broadcasts. A broadcast may reach any connection, so it waits for the
-    /// pushes before it, and those after it wait for the broadcast.
-    async fn route_in_runs(
-        &self,
-        requests: &[PushRequest],
-        terms: Terms<'_>,
-        is_stale: bool,
-    ) -> Batch<PushResult> {
-        let mut results = Batch::with_capacity(requests.len());
-        let kind =
-            |request: &PushRequest| (request.target.is_many(), request.target.is_for_processes());
-        for run in requests.chunk_by(|one, next| kind(one) == kind(next)) {
-            results.extend(match kind(&run[0]) {
-                (_, true) => self.push_to_processes(run, terms, is_stale).await,
-                (true, _) => self.broadcast(run, terms).await,
-                (false, _) => Box::pin(self.push_to_named(run, terms)).await,
-            });
         }
         results
     }
 
     /// Waits until the view shows every client that is confirmed by now. Returns `false` if no
     /// majority answers.
-    pub(super) async fn freshen(&self, requests: &[PushRequest]) -> bool {
+    pub(super) async fn freshen<'r>(
+        &self,
+        requests: impl ExactSizeIterator<Item = &'r PushRequest> + Clone,
+    ) -> bool {
         let takes_any_view =
             |request: &PushRequest| request.is_cached && !request.target.is_for_processes();
-        if requests.iter().all(takes_any_view)
-            || self.freshen_view(self.skips_a_receiver(requests)).await
-        {
+        if requests.clone().all(takes_any_view) {
             return true;
         }
+
+        let is_in_doubt = requests.clone().any(|one| self.skips_a_receiver(one));
+        if self.freshen_view(is_in_doubt).await {
+            return true;
+        }
+
         let labels = [("process", Arc::clone(&self.process))];
         metrics::counter!("switchboard_push_stale_total", &labels).increment(requests.len() as u64);
         false
+    }
+
+    /// Reads linearizably before the first attempt, because a push has found nobody, and later
+    /// pushes would overtake its second attempt. Returns `false` if no majority answers.
+    pub(super) async fn confirm_miss(&self, terms: Terms<'_>) -> bool {
+        self.count_reresolve("miss");
+        let read = async { self.view.refresh(FRESH_WITHIN).await.is_ok() };
+        match terms.run {
+            Some(run) => run.confirm(read).await,
+            None => read.await,
+        }
     }
 
     /// Reads linearizably if the view is old or in doubt. Returns `false` if no majority answers.
@@ -299,91 +320,6 @@ impl<V: View, L: Local> Router<V, L> {
             ("reason", reason.into()),
         ];
         metrics::counter!("switchboard_push_reresolve_total", &labels).increment(1);
-    }
-
-    /// Sends each gateway its part, and waits for all results. No gateway waits for another one.
-    pub(super) async fn send_all(&self, batches: &mut [GatewayBatch], terms: Terms<'_>) {
-        terms.departure.into_iter().for_each(Departure::leave);
-        match batches {
-            [batch] => self.send(batch, terms).await,
-            _ => drop(
-                Box::pin(join_all(
-                    batches.iter_mut().map(|batch| self.send(batch, terms)),
-                ))
-                .await,
-            ),
-        }
-    }
-
-    /// Sends a gateway its part by whichever way it has.
-    pub(super) async fn send(
-        &self,
-        batch: &mut GatewayBatch,
-        terms @ Terms {
-            trace, deadline, ..
-        }: Terms<'_>,
-    ) {
-        let GatewayBatch {
-            epoch,
-            session,
-            deliveries,
-            results,
-            ..
-        } = batch;
-        let all = |failure: DeliveryFailure| smallvec![failure.into(); deliveries.len()];
-        let unanswered = |_| all(DeliveryFailure::NoAnswer);
-        if self.local.epoch() == Some(*epoch) {
-            let timeout_ms = deliveries
-                .iter()
-                .map(|delivery| delivery.message.timeout_ms)
-                .max()
-                .unwrap_or_default();
-            // The sockets keep the timeouts, so only a late attempt needs a further timer.
-            *results = match deadline.left() > Duration::from_millis(timeout_ms.into()) {
-                true => self.local.deliver(deliveries).await,
-                false => Box::pin(deadline.limit(self.local.deliver(deliveries)))
-                    .await
-                    .unwrap_or_else(unanswered),
-            };
-            hops::handled(trace, None, deliveries, results);
-        } else if let Some(to) = GatewayPeer::of(session) {
-            hops::sending(trace, deliveries, &session.gateway, "link");
-            *results = deadline
-                .limit(self.links.deliver((&to, None), deliveries, trace, None))
-                .await
-                .unwrap_or_else(unanswered);
-        } else if session.attachment.is_some() {
-            hops::sending(trace, deliveries, &session.gateway, "stream");
-            *results = Box::pin(self.send_to_stream((*epoch, session), deliveries, terms)).await;
-        } else if let Some(url) = &session.addresses.deliver_url {
-            hops::sending(trace, deliveries, &session.gateway, "deliver_url");
-            let (http, notices, trace) = (&self.http, &self.notices, trace.map(Arc::as_ref));
-            let posts = Posts {
-                http,
-                notices,
-                to: (*epoch, url),
-                trace,
-            };
-            *results = deadline
-                .limit(Box::pin(posts.deliver(deliveries)))
-                .await
-                .unwrap_or_else(unanswered);
-        } else {
-            *results = all(DeliveryFailure::NotSent);
-        }
-        for (delivery, result) in deliveries.iter().zip(results) {
-            let is_whole = match delivery.is_broadcast() {
-                true => result.totals.is_some(),
-                false => result.receipts.len() == delivery.connections().len(),
-            };
-            if !is_whole {
-                *result = result.failure.unwrap_or(DeliveryFailure::NoAnswer).into();
-            }
-            result
-                .receipts
-                .iter_mut()
-                .for_each(|receipt| receipt.gateway = Arc::clone(&session.gateway));
-        }
     }
 }
 

@@ -1,25 +1,35 @@
 //! Delivery to sessions on a stream, through their carriers.
 //!
-//! Messages that no carrier takes wait for the next attachment, in their order. Every message
-//! without an answer of the process leaves a notice, so a carrier has nothing to hand over.
+//! Messages that meet no stream wait for the next one. So do keyed messages that were on a stream
+//! when it broke, because a process writes those only once. Every message without an answer of the
+//! process leaves a notice, so a carrier has nothing to hand over.
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::Poll;
+use std::time::Duration;
 
 use smallvec::smallvec;
-use switchboard_directory::{AttachmentId, Epoch, Session};
+use switchboard_deadline::Deadline;
+use switchboard_directory::{AttachmentId, ConnectionId, Epoch, Session};
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
-use switchboard_wire::trace::Trace;
+use tokio::time::{Instant, sleep};
 
 use crate::deliver_url::Failure;
-use crate::departure::Departure;
-use crate::links::GatewayPeer;
-use crate::reattachments::Reattachment;
+use crate::links::{Destination, GatewayPeer};
+use crate::order::Place;
+use crate::reattachments::Loss;
 use crate::recovery::backlog::Way;
 use crate::router::{Local, Router, Terms};
 use crate::view::View;
+use crate::ways::{all_fail, probe};
+
+/// Receiver of a probe. No session has this epoch, so every process answers `gone`.
+const NOBODY: ConnectionId = ConnectionId {
+    epoch: 0,
+    serial: 0,
+};
+
+/// Pause between two probes of a lost attachment.
+const PROBE_EVERY: Duration = Duration::from_millis(100);
 
 fn id_of(epoch: Epoch, session: &Session) -> AttachmentId {
     AttachmentId {
@@ -31,121 +41,272 @@ fn id_of(epoch: Epoch, session: &Session) -> AttachmentId {
     }
 }
 
+/// Whether a failure shows that the stream is gone, or the link to its carrier.
+fn is_loss(failure: Option<DeliveryFailure>) -> bool {
+    matches!(
+        failure,
+        Some(DeliveryFailure::NotSent | DeliveryFailure::StreamLost)
+    )
+}
+
+/// Indexes of the deliveries that another stream may take: those after the last one that met a
+/// stream, as far as they are harmless a second time and their timeout lasts.
+fn repeatable(deliveries: &[Delivery], results: &[DeliveryResult], began: Instant) -> Vec<usize> {
+    let last_taken = results.iter().rposition(|result| !is_loss(result.failure));
+    let may_repeat = |index: &usize| {
+        let message = &deliveries[*index].message;
+        let timeout = Duration::from_millis(message.timeout_ms.into());
+        results[*index].failure == Some(DeliveryFailure::NotSent)
+            || (message.is_keyed && !Deadline::since(began, timeout).has_passed())
+    };
+    let first = last_taken.map_or(0, |index| index + 1);
+    (first..results.len()).filter(may_repeat).collect()
+}
+
 impl<V: View, L: Local> Router<V, L> {
     /// Sends messages to a session with an attachment, and returns one result for each.
     pub(super) async fn send_to_stream(
         &self,
-        (epoch, session): (Epoch, &Session),
+        epoch: Epoch,
         deliveries: &[Delivery],
-        Terms {
-            trace,
-            deadline,
-            departure,
-        }: Terms<'_>,
+        place: Option<&Place>,
+        terms: Terms<'_>,
     ) -> Batch<DeliveryResult> {
-        let sending = async {
-            if let Some(wait) = self.reattachments.ongoing(epoch) {
-                return Box::pin(self.send_in_turn(wait, epoch, deliveries, trace)).await;
-            }
-            let results = self
-                .send_to_carrier((epoch, session), deliveries, trace, departure)
-                .await;
-            if results
-                .iter()
-                .any(|result| result.failure != Some(DeliveryFailure::NotSent))
-            {
-                return results;
-            }
-            let wait = self.reattachments.after(id_of(epoch, session));
-            Box::pin(self.send_in_turn(wait, epoch, deliveries, trace)).await
-        };
-        let unanswered = |_| smallvec![DeliveryFailure::NoAnswer.into(); deliveries.len()];
-        let mut results: Batch<_> = deadline.limit(sending).await.unwrap_or_else(unanswered);
+        let sending = self.send_until_taken(epoch, deliveries, place, terms);
+        let results = terms.deadline.limit(sending).await;
+        let mut results =
+            results.unwrap_or_else(|_| all_fail(deliveries, DeliveryFailure::NoAnswer));
+
+        let trace = terms.trace.map(Arc::as_ref);
         for (delivery, result) in deliveries.iter().zip(&mut results) {
-            let Some(failure) = &mut result.failure else {
-                continue;
+            let (failure, cause) = match result.failure {
+                None => continue,
+                Some(DeliveryFailure::NotSent | DeliveryFailure::Busy) => {
+                    (DeliveryFailure::NotSent, Failure::Unreachable)
+                }
+                Some(_) => (DeliveryFailure::NoAnswer, Failure::Broken),
             };
-            if *failure == DeliveryFailure::Busy {
-                *failure = DeliveryFailure::NotSent;
-            }
-            let cause = if *failure == DeliveryFailure::NotSent {
-                Failure::Unreachable
-            } else {
-                Failure::Broken
-            };
-            self.notices.add(
-                (epoch, Way::Stream),
-                delivery,
-                trace.map(Arc::as_ref),
-                cause,
-            );
+            result.failure = Some(failure);
+            self.notices
+                .add((epoch, Way::Stream), delivery, trace, cause);
         }
         results
     }
 
-    /// Sends messages after those that have waited longer, to the next attachment if one comes.
-    async fn send_in_turn(
+    async fn send_until_taken(
         &self,
-        wait: Arc<Reattachment>,
         epoch: Epoch,
         deliveries: &[Delivery],
-        trace: Option<&Arc<Trace>>,
+        place: Option<&Place>,
+        terms: Terms<'_>,
     ) -> Batch<DeliveryResult> {
-        let turn = wait.turn.lock().await;
-        let Some(session) = self.linked_session(epoch, &wait).await else {
-            return smallvec![DeliveryFailure::NotSent.into(); deliveries.len()];
+        let began = Instant::now();
+        let Some(session) = self.wait_for_turn(epoch, place, terms).await else {
+            return all_fail(deliveries, DeliveryFailure::NotSent);
         };
-        // With an open link, the first poll puts the messages on their way.
-        let mut sending = pin!(self.send_to_carrier((epoch, &session), deliveries, trace, None));
-        let first = poll_fn(|context| Poll::Ready(sending.as_mut().poll(context))).await;
-        drop(turn);
-        drop(wait);
-        match first {
-            Poll::Ready(results) => results,
-            Poll::Pending => sending.await,
+
+        let mut results = self
+            .send_once(epoch, &session, deliveries, place, terms)
+            .await;
+        if results.last().is_some_and(|last| is_loss(last.failure)) {
+            let lost = id_of(epoch, &session);
+            let again = self.send_again(lost, deliveries, &mut results, began, place, terms);
+            Box::pin(again).await;
+        }
+        results
+    }
+
+    /// Sends the messages that have met a lost stream to the next one, and replaces their results.
+    async fn send_again(
+        &self,
+        mut lost: AttachmentId,
+        deliveries: &[Delivery],
+        results: &mut [DeliveryResult],
+        began: Instant,
+        place: Option<&Place>,
+        terms: Terms<'_>,
+    ) {
+        let epoch = lost.epoch;
+        loop {
+            let indexes = repeatable(deliveries, results, began);
+            if indexes.is_empty() || !self.may_return(lost) {
+                return;
+            }
+            if let Some(place) = place
+                && place.is_overtaken().await
+            {
+                return;
+            }
+            let Some(session) = self.wait_for_turn(epoch, place, terms).await else {
+                return;
+            };
+
+            let again: Vec<_> = indexes.iter().map(|at| deliveries[*at].clone()).collect();
+            let later = self.send_once(epoch, &session, &again, place, terms).await;
+            for (index, result) in indexes.into_iter().zip(later) {
+                // The process may have the message from an earlier attempt.
+                let is_in_doubt = results[index].failure == Some(DeliveryFailure::StreamLost);
+                results[index] = match result.failure {
+                    Some(DeliveryFailure::Busy) if is_in_doubt => DeliveryFailure::NoAnswer.into(),
+                    Some(DeliveryFailure::NotSent) if is_in_doubt => continue,
+                    _ => result,
+                };
+            }
+            lost = id_of(epoch, &session);
         }
     }
 
-    /// The session after a wait, if it lives and its carrier can be reached.
-    async fn linked_session(&self, epoch: Epoch, wait: &Reattachment) -> Option<Arc<Session>> {
-        let session = loop {
-            let at = self.view.session(epoch);
-            let session = at.value?;
-            if id_of(epoch, &session).number > wait.lost || wait.deadline.has_passed() {
-                break session;
-            }
-            // The loop looks at the new revision.
-            let _ = self.view.reach(at.revision + 1, wait.deadline.left()).await;
+    /// Whether the session has a later attachment than the lost one, or still has time for one.
+    fn may_return(&self, lost: AttachmentId) -> bool {
+        self.view.session(lost.epoch).value.is_some_and(|session| {
+            id_of(lost.epoch, &session) != lost || self.reattachments.awaited(lost).is_some()
+        })
+    }
+
+    /// Waits until a part may enter a stream. Returns the session with the attachment of that
+    /// stream, or `None` if the session is over.
+    async fn wait_for_turn(
+        &self,
+        epoch: Epoch,
+        place: Option<&Place>,
+        terms: Terms<'_>,
+    ) -> Option<Arc<Session>> {
+        let Some(place) = place else {
+            return self.attached_session(epoch, terms).await;
         };
-        if self
-            .local
-            .carrier()
-            .and_then(|carrier| carrier.stream(id_of(epoch, &session)))
-            .is_none()
-        {
-            self.links
-                .open(&GatewayPeer::carrier_of(&session)?, None)
-                .await?;
+        let ask = |session: Arc<Session>| async move {
+            self.probe(epoch, &session, terms).await.is_none()
+        };
+
+        loop {
+            place.wait().await;
+            let session = self.attached_session(epoch, terms).await?;
+            place.attach(&session, ask).await;
+            place.make_room(|| ask(Arc::clone(&session))).await;
+
+            if place.is_first() {
+                return Some(session);
+            }
+            place.rejoin();
         }
-        Some(session)
+    }
+
+    /// The session, after a wait for its next stream if it has just lost one.
+    async fn attached_session(&self, epoch: Epoch, terms: Terms<'_>) -> Option<Arc<Session>> {
+        loop {
+            let session = self.view.session(epoch).value?;
+            let Some(loss) = self.reattachments.awaited(id_of(epoch, &session)) else {
+                return Some(session);
+            };
+            // The next round sees that the time is over.
+            let search = self.search_stream(epoch, &session, &loss, terms);
+            let _ = Box::pin(loss.deadline.limit(search)).await;
+        }
+    }
+
+    /// Waits until the session has another attachment, or the lost one can be reached again.
+    async fn search_stream(&self, epoch: Epoch, session: &Session, loss: &Loss, terms: Terms<'_>) {
+        let lost = id_of(epoch, session);
+        let _searching = loss.search.lock().await;
+        if self.reattachments.awaited(lost).is_none() {
+            return;
+        }
+
+        let replaced = async {
+            loop {
+                let at = self.view.session(epoch);
+                if at.value.is_none_or(|now| id_of(epoch, &now) != lost) {
+                    return;
+                }
+                let next = self.view.reach(at.revision + 1, loss.deadline.left());
+                if next.await.is_err() {
+                    return;
+                }
+            }
+        };
+        let returned = async {
+            while is_loss(self.probe(epoch, session, terms).await) {
+                sleep(PROBE_EVERY).await;
+            }
+            self.reattachments.note_return(lost);
+        };
+        tokio::select! {
+            biased;
+            () = replaced => {}
+            () = returned => {}
+        }
+    }
+
+    /// Asks the process for an answer that follows the earlier deliveries on this attachment.
+    /// Returns the reason if none comes.
+    async fn probe(
+        &self,
+        epoch: Epoch,
+        session: &Session,
+        terms: Terms<'_>,
+    ) -> Option<DeliveryFailure> {
+        let probe = probe(smallvec![NOBODY], terms);
+        let untraced = Terms {
+            trace: None,
+            ..terms
+        };
+        let results = self.send_to_carrier(epoch, session, &probe, None, untraced);
+        results.await[0].failure
+    }
+
+    /// Makes one attempt. After the loss of the stream, the part is back in its line.
+    async fn send_once(
+        &self,
+        epoch: Epoch,
+        session: &Session,
+        deliveries: &[Delivery],
+        place: Option<&Place>,
+        terms: Terms<'_>,
+    ) -> Batch<DeliveryResult> {
+        let open = place.map(|place| place.enter(deliveries.len()));
+        let results = self
+            .send_to_carrier(epoch, session, deliveries, place, terms)
+            .await;
+
+        let last_answer = results.iter().rposition(|result| result.failure.is_none());
+        if let Some((open, index)) = open.as_ref().zip(last_answer) {
+            open.note_answer(index);
+        }
+        if results.last().is_some_and(|last| is_loss(last.failure)) {
+            self.reattachments.note_loss(id_of(epoch, session));
+            place.into_iter().for_each(Place::rejoin);
+        }
+        results
     }
 
     async fn send_to_carrier(
         &self,
-        (epoch, session): (Epoch, &Session),
+        epoch: Epoch,
+        session: &Session,
         deliveries: &[Delivery],
-        trace: Option<&Arc<Trace>>,
-        departure: Option<&Departure>,
+        place: Option<&Place>,
+        terms: Terms<'_>,
     ) -> Batch<DeliveryResult> {
         let id = id_of(epoch, session);
+        let is_cutover = place.is_some_and(Place::needs_cutover);
+        let entered = || place.into_iter().for_each(Place::leave);
+
         if let Some(stream) = self.local.carrier().and_then(|carrier| carrier.stream(id)) {
-            let entered = stream.enter(deliveries, trace.map(Arc::as_ref));
-            departure.into_iter().for_each(Departure::enter);
-            return entered.results(deliveries).await;
+            let open = stream.enter(deliveries, terms.trace.map(Arc::as_ref), is_cutover);
+            entered();
+            return open.results(deliveries).await;
         }
-        let carrier = GatewayPeer::carrier_of(session).expect("the session has an attachment");
+
+        let Some(carrier) = GatewayPeer::carrier_of(session) else {
+            return all_fail(deliveries, DeliveryFailure::NotSent);
+        };
+        let to = Destination {
+            gateway: &carrier,
+            stream: Some(id),
+            is_cutover,
+        };
         self.links
-            .deliver((&carrier, Some(id)), deliveries, trace, departure)
+            .deliver(to, deliveries, terms.trace, entered)
             .await
     }
 }

@@ -21,6 +21,9 @@ use crate::view::{LINEARIZE_MAX, View};
 /// Bytes that one request may append. A list of users stores its message once for each of them.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
+/// Result of a push in the store; `None` if it is not to be stored.
+pub(super) type Appended = Result<Option<Link>, PushRefused>;
+
 impl PushRequest {
     /// Whether the request asks for the store, or a rule stores it.
     pub fn needs_store(&self, view: &dyn View) -> bool {
@@ -54,17 +57,13 @@ impl<V: View, L: Local> Router<V, L> {
         );
         for (request, link) in requests.iter().zip(links) {
             stored.push(link.map(|link| {
-                let request = link.into_iter().fold(request.clone(), linked);
-                let id = (*request.message.id).into();
+                let mut request = request.clone();
+                let stored = link.map(|link| linked(&mut request, link));
                 routed.push(request);
-                link.map(|link| StoredPush {
-                    id,
-                    position: link.position,
-                    is_routed: true,
-                })
+                stored
             }));
         }
-        let is_stale = !self.freshen(&routed).await;
+        let is_stale = !self.freshen(routed.iter()).await;
         let mut pushed = self.route(&routed, terms, is_stale).await.into_iter();
         let conclude = |stored: Result<Option<StoredPush>, PushRefused>| {
             let (stored, pushed) = (
@@ -79,8 +78,8 @@ impl<V: View, L: Local> Router<V, L> {
         stored.into_iter().map(conclude).collect()
     }
 
-    /// Appends messages in order. The result of a request that is not to be stored is `None`.
-    async fn append(&self, requests: &[PushRequest]) -> Vec<Result<Option<Link>, PushRefused>> {
+    /// Appends messages in order, with one result for each request.
+    pub(super) async fn append(&self, requests: &[PushRequest]) -> Vec<Appended> {
         // The rule may be newer than the view.
         let lacks_rule = |request: &PushRequest| {
             request.storage.wish == Some(true) && self.stream_of(request).is_none()
@@ -198,7 +197,7 @@ fn body_of(
     let (id, event, data) = (
         (*message.id).into(),
         message.event.clone(),
-        message.data.clone(),
+        message.data.as_text(),
     );
     StoredMessage {
         id,
@@ -231,23 +230,23 @@ fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
     })
 }
 
-/// Request for the message under its id in the store.
-fn linked(request: PushRequest, link: Link) -> PushRequest {
-    let message = Message {
-        id: link.message_id(&request.message.id).into(),
-        link: Some(link),
-        ..Message::clone(&request.message)
-    };
+/// Gives a request the id of its message in the store, and returns its place there.
+pub(super) fn linked(request: &mut PushRequest, link: Link) -> StoredPush {
+    let message = Arc::make_mut(&mut request.message);
+    message.id = link.message_id(&message.id).into();
+    message.link = Some(link);
+
     // A broadcast waits for detached clients in any case. They must not count as online.
-    PushRequest {
-        may_wait: request.may_wait && !request.target.is_many(),
-        message: Arc::new(message),
-        ..request
+    request.may_wait &= !request.target.is_many();
+    StoredPush {
+        id: (*message.id).into(),
+        position: link.position,
+        is_routed: true,
     }
 }
 
 /// Result of a stored push. No failure of the routing undoes the append, so none is an error.
-fn report(stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
+pub(super) fn report(stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
     let (report, is_routed) = match pushed {
         Ok(report) => (report, true),
         Err(PushRefused::Offline {

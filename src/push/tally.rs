@@ -17,8 +17,10 @@ use switchboard_wire::http::{OutageCause, PushCounts, PushOutage, PushStats};
 use switchboard_wire::peer::{Ack, TargetStatus};
 
 use crate::hops;
+use crate::order::Sequence;
 use crate::request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{Local, Router};
+use crate::runs::{OnResults, RunResults};
 use crate::view::View;
 use failures::Failures;
 use outages::Outages;
@@ -47,18 +49,31 @@ impl PushTally {
         requests: &[PushRequest],
     ) -> Batch<PushResult> {
         let results = router.push(requests).await;
-        hops::finished(requests, &results);
-        let now_ms = clock::wall_ms();
-        for (request, pushed) in requests.iter().zip(&results) {
-            self.count(
-                &*router.view,
-                &request.target,
-                request.message.ack,
-                pushed,
-                now_ms,
-            );
-        }
+        self.note(&*router.view, requests, &results);
         results
+    }
+
+    /// As [`Router::push_sequence`], and counts and logs the results.
+    pub async fn push_sequence<V: View, L: Local>(
+        &self,
+        router: &Router<V, L>,
+        sequence: &Sequence,
+        on_results: &OnResults<'_>,
+    ) {
+        let counted = |run: RunResults<'_>| {
+            self.note(&*router.view, run.requests, &run.results);
+            on_results(run);
+        };
+        router.push_sequence(sequence, &counted).await;
+    }
+
+    fn note(&self, view: &dyn View, requests: &[PushRequest], results: &[PushResult]) {
+        hops::finished(requests, results);
+
+        let now_ms = clock::wall_ms();
+        for (request, pushed) in requests.iter().zip(results) {
+            self.count(view, &request.target, request.message.ack, pushed, now_ms);
+        }
     }
 
     /// Results of this process, whose name is `process`.

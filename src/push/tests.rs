@@ -7,6 +7,7 @@ mod lists;
 mod moves;
 mod no_store;
 mod reachability;
+mod sequences;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -271,6 +272,8 @@ struct Sockets {
     open: Mutex<BTreeSet<u64>>,
     sent: Mutex<Vec<(u64, Arc<str>)>>,
     fenced: Mutex<bool>,
+    /// Connection whose results take a second.
+    late: Mutex<Option<u64>>,
     /// Revision that the sender of the latest broadcast knew.
     resolved: Mutex<Revision>,
     /// Clients that are detached or have moved. `kept` has the messages that wait for them.
@@ -348,12 +351,24 @@ impl Local for Sockets {
         *self.epoch.lock().unwrap()
     }
 
-    async fn deliver(&self, deliveries: &[Delivery]) -> delivery::Batch<DeliveryResult> {
+    async fn deliver(
+        &self,
+        deliveries: &[Delivery],
+        entered: impl FnOnce() + Send,
+    ) -> delivery::Batch<DeliveryResult> {
         self.frames.lock().unwrap().push(deliveries.len());
-        deliveries
-            .iter()
-            .map(|delivery| self.take(delivery))
-            .collect()
+        let results = deliveries.iter().map(|one| self.take(one)).collect();
+        entered();
+
+        let is_for =
+            |one: &Delivery, serial| one.connections().iter().any(|id| id.serial == serial);
+        let late = *self.late.lock().unwrap();
+        if late.is_some_and(|serial| deliveries.iter().any(|one| is_for(one, serial))) {
+            switchboard_deadline::Deadline::after(Duration::from_secs(1))
+                .passed()
+                .await;
+        }
+        results
     }
 }
 
@@ -393,7 +408,7 @@ impl Bench {
     async fn reach_detached(&self, request: &PushRequest, result: PushResult) -> PushResult {
         let terms = router::Terms {
             trace: None,
-            departure: None,
+            run: None,
             deadline: switchboard_deadline::Deadline::after(Duration::MAX),
         };
         self.router.reach_detached(request, result, terms).await

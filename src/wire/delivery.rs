@@ -3,8 +3,11 @@
 //! These types travel [tagged](crate::tagged). A new field needs a default that means what senders
 //! without the field mean, and no new version of the protocol.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
@@ -63,6 +66,25 @@ pub struct Message {
     /// Kind of sender of an event of the Pusher protocol. Releases up to 0.4.0 name none.
     #[serde(skip_serializing_if = "is_default")]
     pub pusher_origin: Option<PusherOrigin>,
+    /// Place among the messages of a sender that relies on their order.
+    #[serde(skip_serializing_if = "is_default")]
+    pub order: Option<Order>,
+}
+
+/// Place of a message among those of its sender.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Order {
+    /// Random id of the sender.
+    pub sender: u64,
+    /// Number that grows with the messages. Those that travel together share one.
+    pub number: u64,
+}
+
+impl Order {
+    /// Whether the same sender has sent `other` later.
+    pub fn precedes(self, other: Self) -> bool {
+        self.sender == other.sender && self.number < other.number
+    }
 }
 
 /// Kind of sender of an event of the Pusher protocol.
@@ -75,6 +97,17 @@ pub enum PusherOrigin {
 }
 
 impl Message {
+    /// The same message with a payload [as text](Payload::as_text).
+    pub fn as_text(self: &Arc<Self>) -> Arc<Self> {
+        if !matches!(self.data, Payload::Binary(_)) {
+            return Arc::clone(self);
+        }
+        Arc::new(Self {
+            data: self.data.as_text(),
+            ..Self::clone(self)
+        })
+    }
+
     /// Client that has published the message; `None` for a message of a service.
     pub fn publisher(&self) -> Option<Publisher<'_>> {
         Some(Publisher {
@@ -98,6 +131,8 @@ pub enum Payload {
     Json(Bytes),
     /// Binary data as base64 text, passed on unchanged.
     Base64(Bytes),
+    /// Binary data as it is. Since version 15, and never in a store: see [`Self::as_text`].
+    Binary(Bytes),
 }
 
 impl Default for Payload {
@@ -107,10 +142,51 @@ impl Default for Payload {
 }
 
 impl Payload {
-    /// Length of the text, in bytes.
+    /// Length of the text, in bytes. Binary data counts as its base64.
     pub fn bytes(&self) -> usize {
-        let (Self::Json(text) | Self::Base64(text)) = self;
-        text.len()
+        match self {
+            Self::Json(text) | Self::Base64(text) => text.len(),
+            Self::Binary(binary) => Self::base64_bytes(binary),
+        }
+    }
+
+    /// Length of binary data in base64.
+    pub fn base64_bytes(binary: &[u8]) -> usize {
+        binary.len().div_ceil(3) * 4
+    }
+
+    /// JSON, or binary data in base64.
+    pub fn text(&self) -> Cow<'_, str> {
+        match self {
+            // The strict check is several times faster than the lossy one.
+            Self::Json(text) | Self::Base64(text) => {
+                str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Into::into)
+            }
+            Self::Binary(binary) => STANDARD.encode(binary).into(),
+        }
+    }
+
+    /// Binary data in base64; `None` for JSON.
+    pub fn base64(&self) -> Option<Cow<'_, str>> {
+        (!matches!(self, Self::Json(_))).then(|| self.text())
+    }
+
+    /// Binary data as it is; `None` for JSON, and for invalid base64.
+    pub fn binary(&self) -> Option<Bytes> {
+        match self {
+            Self::Json(_) => None,
+            Self::Base64(text) => STANDARD.decode(text).ok().map(Into::into),
+            Self::Binary(binary) => Some(binary.clone()),
+        }
+    }
+
+    /// The same payload in a form that stores and earlier releases know.
+    #[must_use]
+    pub fn as_text(&self) -> Self {
+        match self {
+            Self::Binary(binary) => Self::Base64(STANDARD.encode(binary).into()),
+            text => text.clone(),
+        }
     }
 
     /// Copy in memory of its own. A payload may be a part of a much larger request.
@@ -119,12 +195,13 @@ impl Payload {
         match self {
             Self::Json(text) => Self::Json(Bytes::copy_from_slice(text)),
             Self::Base64(text) => Self::Base64(Bytes::copy_from_slice(text)),
+            Self::Binary(binary) => Self::Binary(Bytes::copy_from_slice(binary)),
         }
     }
 }
 
 /// Frame with all that one request has for a gateway. Each connection gets its messages in this
-/// order. Different frames have no order.
+/// order. Different frames have an order only if their messages have the same sender.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DeliveryBatch {
@@ -138,6 +215,20 @@ pub struct DeliveryBatch {
     /// Session stream that has the recipients. Without one they are the gateway's own clients.
     #[serde(skip_serializing_if = "is_default")]
     pub stream: Option<AttachmentId>,
+    /// With `stream`: whether the process must close its former streams first.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_cutover: bool,
+    /// With a sender: id that this link shares with the links before and after it. Such a frame is
+    /// dropped if a later one of them has brought one already.
+    #[serde(skip_serializing_if = "is_default")]
+    pub route: u64,
+}
+
+impl DeliveryBatch {
+    /// Sender of the messages, if it relies on the order of its frames.
+    pub fn sender(&self) -> Option<u64> {
+        Some(self.deliveries.first()?.message.order?.sender)
+    }
 }
 
 /// Message with its recipients at one gateway.
@@ -256,6 +347,9 @@ pub enum DeliveryFailure {
     Busy,
     /// The gateway can't be reached. Nothing was written.
     NotSent,
+    /// A session stream, or the link to its carrier, has broken. The process may have the message.
+    /// Senders of 0.4.0 read this as `NoAnswer`.
+    StreamLost,
     /// The gateway may have written the message.
     #[serde(other)]
     NoAnswer,

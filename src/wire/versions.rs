@@ -64,3 +64,9 @@ pub const TOPIC_REQUESTS: u8 = 14;
 
 /// First version in which a caller can forbid a move or a removal to give the embedded store up.
 pub const KEPT_STORES: u8 = 15;
+
+/// First version in which a gateway keeps the order of the tagged frames of one sender.
+pub const ORDERED_SENDERS: u8 = 15;
+
+/// First version in which a binary payload travels without base64.
+pub const BINARY_PAYLOADS: u8 = 15;

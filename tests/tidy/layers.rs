@@ -342,6 +342,7 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
             "error",
             "extract",
             "middleware",
+            "pusher",
             "route",
             "routes",
             "rule",
@@ -470,7 +471,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 28] = [
+const PUSH_ARROWS: [(&str, &[&str]); 31] = [
     ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
@@ -479,15 +480,16 @@ const PUSH_ARROWS: [(&str, &[&str]); 28] = [
     ("stored", &["view"]),
     ("message_backup", &[]),
     ("trace", &[]),
-    ("departure", &[]),
-    ("links", &["departure", "trace"]),
+    ("entered_bytes", &[]),
+    ("links", &["trace"]),
     ("call_links", &["links"]),
-    ("request", &["departure", "view"]),
+    ("request", &["view"]),
+    ("order", &["entered_bytes", "request"]),
     ("hops", &["request", "trace"]),
     ("custom_bodies", &[]),
     ("reattachments", &[]),
     ("shares", &[]),
-    ("carrier", &["custom_bodies", "shares", "trace"]),
+    ("carrier", &["custom_bodies", "shares", "trace", "view"]),
     ("deliver_url", &["custom_bodies", "links", "trace", "view"]),
     ("gateway_search", &["links", "request", "view"]),
     (
@@ -496,10 +498,9 @@ const PUSH_ARROWS: [(&str, &[&str]); 28] = [
             "call_links",
             "carrier",
             "deliver_url",
-            "departure",
             "gateway_search",
-            "hops",
             "links",
+            "order",
             "reattachments",
             "request",
             "store",
@@ -507,14 +508,19 @@ const PUSH_ARROWS: [(&str, &[&str]); 28] = [
         ],
     ),
     (
+        "ways",
+        &["deliver_url", "hops", "links", "order", "router", "view"],
+    ),
+    (
         "session_streams",
         &[
             "deliver_url",
-            "departure",
             "links",
+            "order",
             "reattachments",
             "router",
             "view",
+            "ways",
         ],
     ),
     ("broadcast", &["request", "router", "view"]),
@@ -537,7 +543,11 @@ const PUSH_ARROWS: [(&str, &[&str]); 28] = [
             "view",
         ],
     ),
-    ("tally", &["hops", "request", "router", "view"]),
+    ("runs", &["order", "request", "router", "storing", "view"]),
+    (
+        "tally",
+        &["hops", "order", "request", "router", "runs", "view"],
+    ),
 ];
 
 /// Parts of `raft/` that each part may import, in the same order.

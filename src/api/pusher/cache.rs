@@ -41,7 +41,7 @@ pub(crate) async fn remember(backend: &dyn Backend, pushes: &[PushRequest]) {
             last.insert(
                 topic,
                 CachedEvent {
-                    message: Arc::clone(message),
+                    message: message.as_text(),
                     at_ms: clock::wall_ms(),
                 },
             );

@@ -10,7 +10,7 @@ use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Attachment, AttachmentCommand, AttachmentId, Epoch, Revision};
 use switchboard_peer::lease::LEASES;
-use switchboard_push::carrier::{Frame, StreamPlace};
+use switchboard_push::carrier::{Frame, StreamPlace, StreamTerms};
 use switchboard_push::view::{LINEARIZE_MAX, View};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody, SyncAnswer};
@@ -37,6 +37,10 @@ const VERSION: u8 = 2;
 /// Time from the loss of a direct stream to the end of its session, unless the process names one.
 const REATTACH_WITHIN: Duration = Duration::from_millis(250);
 
+/// Time for which the pushes of a process wait after the end of its session. An outage ends the
+/// sessions of other processes, too, and these pause for up to 2 s between their attempts.
+const OTHERS_RETURN_WITHIN: Duration = Duration::from_secs(3);
+
 #[derive(Debug, Deserialize)]
 struct AttachBody {
     gateway: String,
@@ -48,6 +52,8 @@ struct AttachBody {
     lease_ms: u32,
     #[serde(default)]
     arrays: bool,
+    #[serde(default)]
+    kinds: bool,
     socket: Option<String>,
     reattach_ms: Option<u32>,
 }
@@ -62,6 +68,7 @@ impl AttachBody {
         Options {
             arrays: self.arrays,
             reattach_within: reattach_within.filter(|within| within < LEASES.end()),
+            hold: None,
         }
     }
 }
@@ -131,7 +138,7 @@ async fn carry_out(
     peer: &Peer,
     body: AttachBody,
 ) -> Result<(AttachedStream<'_>, SyncAnswer), Error> {
-    let options = body.options(&peer.path);
+    let mut options = body.options(&peer.path);
     let AttachBody {
         gateway,
         nonce,
@@ -139,6 +146,7 @@ async fn carry_out(
         session,
         url,
         lease_ms,
+        kinds,
         ..
     } = body;
     if number == 0 {
@@ -159,7 +167,11 @@ async fn carry_out(
         request::name("gateway", &gateway)?,
         request::name("nonce", &nonce)?,
     );
-    let lease = Duration::from_millis(lease_ms.into()).min(*LEASES.end());
+    let terms = StreamTerms {
+        app: attachment.app.clone(),
+        lease: Duration::from_millis(lease_ms.into()).min(*LEASES.end()),
+        has_kinds: kinds,
+    };
     let former = session
         .map(|id| request::session("session", &id))
         .transpose()?;
@@ -168,9 +180,11 @@ async fn carry_out(
     if let Some(epoch) = former
         && may_be_former(peer.api.backend.view(), epoch).await
     {
-        attached = propose(peer, epoch, &process, (&attachment, lease)).await?;
+        attached = propose(peer, epoch, &process, &attachment, &terms).await?;
     }
     if attached.is_none() {
+        options.hold = former.and(Some(OTHERS_RETURN_WITHIN));
+
         // A late copy has a lower number, and so replaces no session.
         let open = OpenSessionBody {
             gateway,
@@ -183,7 +197,7 @@ async fn carry_out(
         let opened =
             sessions::open_after(&peer.api, former, open, number.saturating_add(1)).await?;
         let epoch = opened.map_err(sessions::not_opened)?;
-        attached = propose(peer, epoch, &process, (&attachment, lease)).await?;
+        attached = propose(peer, epoch, &process, &attachment, &terms).await?;
     }
     let over = || {
         Error::new(
@@ -226,7 +240,8 @@ async fn propose(
     peer: &Peer,
     epoch: Epoch,
     (gateway, nonce): &(Arc<str>, Arc<str>),
-    (attachment, lease): (&Arc<Attachment>, Duration),
+    attachment: &Arc<Attachment>,
+    terms: &StreamTerms,
 ) -> Result<Option<(StreamPlace, Revision)>, Error> {
     let fenced = |why: &str| Error::new(ErrorCode::Fenced, why).applied(Applied::No);
     // The stream has its place before any sender knows of it.
@@ -236,7 +251,7 @@ async fn propose(
     };
     let place = peer
         .carrier
-        .add(id, attachment.app.clone(), lease)
+        .add(id, terms.clone())
         .ok_or_else(|| fenced("attachment: the number is in use"))?;
     let (gateway, nonce, attachment) = (
         Arc::clone(gateway),

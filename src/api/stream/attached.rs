@@ -64,7 +64,7 @@ enum Standing {
     Ended,
 }
 
-/// Choices of a process for one stream.
+/// Terms of one stream.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Options {
     /// Whether the process takes arrays of frames.
@@ -72,6 +72,8 @@ pub(super) struct Options {
     /// Time from the loss of the stream to the end of its session, unless the process attaches
     /// again. `None` leaves the end to the lease.
     pub(super) reattach_within: Option<Duration>,
+    /// Time for which the pushes of the process wait at first.
+    pub(super) hold: Option<Duration>,
 }
 
 /// Stream whose session is attached.
@@ -160,6 +162,10 @@ impl<'a> AttachedStream<'a> {
             self.write(sink).boxed(),
             self.beat(&pushes).boxed(),
             self.tick().map(|never| match never {}).boxed(),
+            pushes
+                .admit(self.options.hold)
+                .map(|never| match never {})
+                .boxed(),
             pushes.run().map(|never| match never {}).boxed(),
             stop.cancelled().map(|()| End::Stopping).boxed(),
         ]);
@@ -314,9 +320,11 @@ impl<'a> AttachedStream<'a> {
         loop {
             let is_draining = *draining.borrow_and_update();
             if is_draining && !was_draining {
-                self.stream().tell(br#"{"type":"move"}"#.into());
+                self.stream().ask_to_move();
             }
             was_draining = is_draining;
+            self.peer.carrier.spread(self.peer.api.backend.view());
+
             if standing(self.peer, self.stream().id, self.revision) != Standing::Current
                 && pushes.is_idle()
                 && self.requests.available_permits() == REQUESTS_MAX

@@ -1,49 +1,41 @@
 //! Pushes of the process behind a session stream, in the order of their frames.
 //!
-//! Pushes that wait form a batch, whose order the router keeps. The next batch starts when this one
-//! has its results, or [`HOLD_MAX`] after it has left for its gateways. Links and outboxes keep the
-//! order from there, so a slow receiver holds up nobody, and is not overtaken either. Pushes to the
-//! processes behind topics hold the next batch only until they have entered their links.
+//! They enter a [`Sequence`], which keeps that order without a wait for any result.
 
-use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::StatusCode;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_deadline::Deadline;
+use slab::Slab;
 use switchboard_directory::Role;
 use switchboard_push::carrier::CarriedStream;
 use switchboard_push::shares::QueueShare;
-use switchboard_push::{Departure, PushRequest, Target};
+use switchboard_push::{PushRequest, RunResults, Sequence, Target};
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::Ack;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
 use super::Peer;
 use super::frames::{self, Head, Incoming};
 use crate::Error;
 use crate::extract::request;
 use crate::middleware::access;
+use crate::pusher::cache;
+use crate::routes::push::answers::outcome_label;
 use crate::routes::push::batch::check_target;
-use crate::routes::push::body::{PushBody, PushId, StreamPush, Text};
-use crate::routes::push::{answers, no_such_connection, send, targets};
+use crate::routes::push::body::{PushBody, PushId, StreamPush};
+use crate::routes::push::{answers, no_such_connection, targets};
 
-/// Most open pushes of one stream.
-pub(super) const PUSHES_MAX: usize = 1024;
+/// Most open pushes of one stream. A receiver that takes nothing keeps its pushes open until their
+/// timeout, so this leaves room for others beside 5,000 such pushes a second.
+pub(super) const PUSHES_MAX: usize = 16_384;
 
 /// Most memory that they take, in bytes.
 const BYTES_MAX: usize = 64 << 20;
-
-/// Longest time for which a batch that has left holds the next one back. It covers a retry.
-const HOLD_MAX: Duration = Duration::from_millis(50);
 
 /// Open push, as its response needs it.
 #[derive(Debug, Clone, Copy)]
@@ -52,6 +44,7 @@ struct Ticket {
     id: u64,
     /// Memory that it takes.
     bytes: usize,
+    arrived: Instant,
 }
 
 type Numbered = (Ticket, PushRequest);
@@ -63,45 +56,21 @@ pub(super) struct Pushes<'a> {
     /// Name and nonce of the process.
     process: &'a (Arc<str>, Arc<str>),
     state: Lock<State>,
+    sequence: Sequence,
+    /// Wakes [`Self::admit`].
     added: Notify,
+    /// Wakes [`Self::run`].
+    admitted: Notify,
 }
 
 #[derive(Debug)]
 struct State {
-    waiting: VecDeque<Numbered>,
+    /// Pushes whose targets are not checked yet, each with the key of its ticket.
+    unchecked: Vec<(usize, PushRequest)>,
     /// Pushes without a response, and the memory that they take.
-    open: usize,
+    open: Slab<Ticket>,
     bytes: usize,
     share: QueueShare,
-}
-
-/// Hold of the newest batch on the pushes after it.
-#[derive(Debug)]
-enum Hold {
-    None,
-    UntilDeparture(Arc<Departure>),
-    Until(Deadline, Arc<Departure>),
-}
-
-impl Hold {
-    /// Waits for the next state. The time passes only while it `matters`.
-    async fn next(&self, matters: bool) -> Self {
-        match self {
-            Self::UntilDeparture(departure) => {
-                departure
-                    .left()
-                    .map(|()| Self::Until(Deadline::after(HOLD_MAX), Arc::clone(departure)))
-                    .await
-            }
-            Self::Until(deadline, departure) if matters => {
-                deadline
-                    .limit(departure.entered())
-                    .map(|_| Self::None)
-                    .await
-            }
-            Self::Until(..) | Self::None => pending().await,
-        }
-    }
 }
 
 impl<'a> Pushes<'a> {
@@ -112,8 +81,8 @@ impl<'a> Pushes<'a> {
     ) -> Self {
         let share = QueueShare::new(&peer.api.open_pushes, peer.caller.tenant.app());
         let state = State {
-            waiting: VecDeque::new(),
-            open: 0,
+            unchecked: Vec::new(),
+            open: Slab::new(),
             bytes: 0,
             share,
         };
@@ -122,12 +91,14 @@ impl<'a> Pushes<'a> {
             stream,
             process,
             state: Lock::new(state),
+            sequence: Sequence::default(),
             added: Notify::new(),
+            admitted: Notify::new(),
         }
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.state.lock().open == 0
+        self.state.lock().open.is_empty()
     }
 
     /// Queues the push of a frame, or answers it with its error.
@@ -148,16 +119,14 @@ impl<'a> Pushes<'a> {
 
         // A part of the frame would keep the whole read buffer of the socket.
         let source = Bytes::copy_from_slice(head.body_text().unwrap_or("{}").as_bytes());
-        let mut push: StreamPush<'_> =
+        let push: StreamPush<'_> =
             frames::parse_body(str::from_utf8(&source).expect("it is a copy of a text"))?;
         let beside_payload = source.len() - push.data.map_or(0, |data| data.get().len());
-        if let Some(payload) = &frame.payload {
-            push.data_b64 = Some(Text(STANDARD.encode(payload).into()));
-        }
 
         let address = self.address_of(&push, push.elements(&source)?)?;
         let body = PushBody {
             rate_per_s: push.rate_per_s,
+            binary: frame.payload.as_deref(),
             ..push.into_body()
         };
         body.check_size(&api.limits)?;
@@ -166,6 +135,7 @@ impl<'a> Pushes<'a> {
             Ticket {
                 id,
                 bytes: request.bytes() + beside_payload,
+                arrived: Instant::now(),
             },
             request,
         ))
@@ -240,118 +210,111 @@ impl<'a> Pushes<'a> {
         }
     }
 
-    fn queue(&self, push: Numbered) -> Result<(), Error> {
+    fn queue(&self, (ticket, request): Numbered) -> Result<(), Error> {
         let state = &mut *self.state.lock();
         let no_room = |why| {
             Error::new(ErrorCode::RateLimited, why)
                 .applied(Applied::No)
                 .beyond("open_pushes")
         };
-        if state.open >= PUSHES_MAX || state.bytes > BYTES_MAX {
+        if state.open.len() >= PUSHES_MAX || state.bytes > BYTES_MAX {
             let why = format!(
                 "this stream has {PUSHES_MAX} open pushes, or {BYTES_MAX} bytes of them; wait for responses"
             );
             return Err(no_room(why));
         }
-        if !state.share.try_cover(state.bytes + push.0.bytes) {
+        if !state.share.try_cover(state.bytes + ticket.bytes) {
             return Err(no_room(String::from(
                 "the open pushes of this app fill its share; wait for responses",
             )));
         }
 
-        state.open += 1;
-        state.bytes += push.0.bytes;
-        state.waiting.push_back(push);
+        state.bytes += ticket.bytes;
+        state.unchecked.push((state.open.insert(ticket), request));
         self.added.notify_one();
         Ok(())
     }
 
-    /// Carries out the pushes that are added.
-    pub(super) async fn run(&self) -> Infallible {
-        let (mut running, mut newest, mut hold) = (FuturesUnordered::new(), 0_u64, Hold::None);
-        loop {
-            if matches!(hold, Hold::None)
-                && let Some(batch) = self.take_batch()
-            {
-                let departure = Arc::new(Departure::default());
-                (newest, hold) = (newest + 1, Hold::UntilDeparture(Arc::clone(&departure)));
-                running.push(self.carry_out(batch, departure).map(move |()| newest));
-            }
-            // A timer is needed only if a push waits behind the batch.
-            let is_holding = !matches!(hold, Hold::None) && !self.state.lock().waiting.is_empty();
-            tokio::select! {
-                biased;
-                Some(number) = running.next() => if number == newest {
-                    hold = Hold::None;
-                },
-                next = hold.next(is_holding) => hold = next,
-                () = self.added.notified(), if !is_holding => {}
-            }
-        }
-    }
-
-    /// Takes the next pushes that the router sends as one unit, without a wait between them.
-    fn take_batch(&self) -> Option<Vec<Numbered>> {
-        let waiting = &mut self.state.lock().waiting;
-        let kind = |(_, push): &Numbered| {
-            (
-                push.target.is_many(),
-                push.target.is_for_processes(),
-                push.message.ack == Ack::Client,
-            )
-        };
-        let first = kind(waiting.front()?);
-        let count = waiting
-            .iter()
-            .take_while(|push| kind(push) == first)
-            .count();
-        Some(waiting.drain(..count).collect())
-    }
-
-    async fn carry_out(&self, batch: Vec<Numbered>, departure: Arc<Departure>) {
+    /// Checks the targets of the pushes that are added, and passes them on to the sequence. With a
+    /// `hold`, that begins only after this time.
+    pub(super) async fn admit(&self, hold: Option<Duration>) -> Infallible {
         let Peer { api, caller, .. } = self.peer;
-        let mut tickets = Vec::with_capacity(batch.len());
-        let mut requests = Vec::with_capacity(batch.len());
-        for (ticket, request) in batch {
-            match check_target(api, caller, &request.target).await {
-                Ok(()) => {
-                    tickets.push(ticket);
-                    requests.push(request);
-                }
-                Err(refused) => self.conclude(ticket, &request, Err(refused)),
-            }
-        }
-        if let Some(first) = requests.first_mut() {
-            first.departure = Some(departure);
+        if let Some(hold) = hold {
+            sleep(hold).await;
         }
 
-        let results = send(api, "stream", &requests).await;
-        for ((ticket, request), result) in tickets.into_iter().zip(&requests).zip(results) {
-            let response = result.map(|report| answers::single_body((request, &report)));
-            self.conclude(ticket, request, response.map_err(Error::from));
+        loop {
+            self.added.notified().await;
+            let unchecked = std::mem::take(&mut self.state.lock().unchecked);
+
+            let mut keys = Vec::with_capacity(unchecked.len());
+            let mut requests = Vec::with_capacity(unchecked.len());
+            for (key, request) in unchecked {
+                match check_target(api, caller, &request.target).await {
+                    Ok(()) => {
+                        keys.push(key);
+                        requests.push(request);
+                    }
+                    Err(refused) => self.respond(key, &request, Err(refused)),
+                }
+            }
+
+            cache::remember(&*api.backend, &requests).await;
+            for (key, request) in keys.into_iter().zip(requests) {
+                if self.sequence.add(key, request) {
+                    self.admitted.notify_one();
+                }
+            }
         }
     }
 
-    fn conclude(
+    /// Carries out the pushes of the sequence.
+    pub(super) async fn run(&self) -> Infallible {
+        let backend = &self.peer.api.backend;
+        let conclude = |run: RunResults<'_>| self.conclude(run);
+        loop {
+            self.admitted.notified().await;
+            backend.push_sequence(&self.sequence, &conclude).await;
+        }
+    }
+
+    fn conclude(&self, run: RunResults<'_>) {
+        let took = self.state.lock().open[run.tags[0]].arrived.elapsed();
+        let outcomes = run.results.iter().map(outcome_label);
+        self.peer.api.metrics.pushes("stream", took, outcomes);
+
+        for ((key, request), result) in run.tags.iter().zip(run.requests).zip(run.results) {
+            let response = result.map(|report| answers::single_body((request, &report)));
+            self.respond(*key, request, response.map_err(Error::from));
+        }
+    }
+
+    fn respond(
         &self,
-        Ticket { id, bytes }: Ticket,
+        key: usize,
         request: &PushRequest,
         response: Result<(StatusCode, Vec<u8>), Error>,
     ) {
-        let mut state = self.state.lock();
-        let left = state.bytes - bytes;
-        state.open -= 1;
-        state.bytes = left;
-        state.share.try_cover(left);
-        drop(state);
-
+        let Ticket { id, .. } = self.state.lock().close(key);
         let frame = match response {
             Ok((status, body)) => frames::response_of(id, status, &body),
             Err(error) => frames::response(&self.peer.api, id, Err(error)),
         };
-        match request.target.is_for_processes() && request.message.ack == Ack::None {
-            true => self.stream.tell_unhurried(frame),
-            false => self.stream.tell(frame),
+
+        if request.target.is_for_processes() && request.message.ack == Ack::None {
+            self.stream.tell_unhurried(frame);
+        } else {
+            self.stream.tell(frame);
         }
+    }
+}
+
+impl State {
+    /// Removes the ticket of a push, and frees its memory.
+    fn close(&mut self, key: usize) -> Ticket {
+        let ticket = self.open.remove(key);
+        self.bytes -= ticket.bytes;
+        self.share.try_cover(self.bytes);
+        ticket
     }
 }

@@ -6,6 +6,7 @@ pub(super) mod calls;
 pub(super) mod fanout;
 
 use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -13,8 +14,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, scope};
 use switchboard_push::carrier::Carrier;
 use switchboard_push::view::View;
-use switchboard_push::{self as push, Local};
-use switchboard_runtime::own_wakes;
+use switchboard_push::{self as push, EnteredBytes, Local};
 use switchboard_runtime::random::Hashing;
 use switchboard_wire::call::{Call, CallOutcome};
 use switchboard_wire::client::PushTail;
@@ -24,7 +24,6 @@ use switchboard_wire::delivery::{
 };
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::{Ack, TargetStatus};
-use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::connection::handle::{ConnectionContext, Handle};
@@ -38,19 +37,14 @@ use crate::settings::PeerLimits;
 use crate::table::ConnectionTable;
 use fanout::{Audience, ListedTopics, PendingBroadcast, RateLimitedBroadcasts, YieldCounter};
 
-/// Bytes that enter outboxes before the sockets may write. A batch can be larger than an outbox,
-/// and a client that reads must not be taken for a slow one.
-const BATCH_BYTES_MAX: usize = 64 << 10;
-
-/// Bytes counted per message beside its data, because outboxes limit the number of messages, too.
-const MESSAGE_OVERHEAD: usize = 512;
-
 /// Delivery of messages to the sockets of this gateway.
 #[derive(Debug)]
 pub(super) struct Deliveries {
     pub(super) sockets: Arc<Sockets>,
     lease: Arc<Lease>,
     replica: Arc<Replica>,
+    /// Latest revision at which the replica has stood still for a whole wait.
+    stuck_at: AtomicU64,
     paced: RateLimitedBroadcasts,
     pub(super) carrier: Arc<Carrier>,
 }
@@ -112,33 +106,6 @@ struct EarlyMessages {
     resolved: Revision,
 }
 
-/// Bytes that have entered outboxes since the sockets could last write.
-#[derive(Debug, Default)]
-pub(super) struct EnteredBytes(usize);
-
-impl EnteredBytes {
-    pub(super) fn of(delivery: &Delivery) -> usize {
-        delivery.message.data.bytes() + MESSAGE_OVERHEAD
-    }
-
-    pub(super) fn add(&mut self, delivery: &Delivery) {
-        self.0 += Self::of(delivery);
-    }
-
-    pub(super) fn is_due(&self) -> bool {
-        self.0 >= BATCH_BYTES_MAX
-    }
-
-    /// Lets the sockets write, if it is time.
-    pub(super) async fn yield_if_due(&mut self) {
-        if self.is_due() {
-            self.0 = 0;
-            own_wakes::must_yield();
-            yield_now().await;
-        }
-    }
-}
-
 impl Deliveries {
     pub(super) fn new(
         table: Arc<ConnectionTable>,
@@ -158,6 +125,7 @@ impl Deliveries {
             sockets,
             lease,
             replica,
+            stuck_at: AtomicU64::new(Revision::MAX),
             paced,
             carrier,
         }
@@ -280,11 +248,21 @@ impl Deliveries {
             .max()
             .unwrap_or_default();
         let within = Duration::from_millis(timeout_ms.into()).min(self.sockets.limits.reach);
-        let _ = self.replica.reach(resolved, within).await;
+
+        // The frames of a sequence wait in turn, so each would add the whole time to the next.
+        let is_in_turn = messages
+            .iter()
+            .any(|(entry, ..)| entry.message.order.is_some());
+        let is_stuck = self.replica.revision() == self.stuck_at.load(Ordering::Relaxed);
+        if !(is_in_turn && is_stuck) && self.replica.reach(resolved, within).await.is_err() {
+            self.stuck_at
+                .store(self.replica.revision(), Ordering::Relaxed);
+        }
+
         let mut bytes = EnteredBytes::default();
         for (entry, target, position) in messages {
             bytes.yield_if_due().await;
-            bytes.0 += entry.tail.bytes() + MESSAGE_OVERHEAD;
+            bytes.add_message(entry.tail.bytes());
             self.sockets
                 .enter_named(&entry, (target, position), (0, 0), &mut None);
         }
@@ -438,8 +416,13 @@ impl Local for Deliveries {
         Some(self.sockets.table.answer_detached(ask))
     }
 
-    async fn deliver(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+    async fn deliver(
+        &self,
+        deliveries: &[Delivery],
+        entered: impl FnOnce() + Send,
+    ) -> Batch<DeliveryResult> {
         let pending = self.enter(deliveries).await;
+        entered();
         self.results(deliveries, pending).await
     }
 }

@@ -1,59 +1,31 @@
 //! Link on which another process sends deliveries.
 //!
 //! Each frame is carried out beside the others, so no push waits for a long fan-out, or for the
-//! replica of another push. Only frames of one [`Lane`] wait for each other. Frames for a session
-//! stream enter it at once, and its credit bounds them, so a stalled process never fills the link.
+//! replica of another push. Only the frames of one of the [`Lanes`] wait for each other. Frames for
+//! a session stream enter it at once, and its credit bounds them, so a stalled process never fills
+//! the link.
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::io;
 use std::pin::pin;
-use std::sync::Arc;
 
 use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_push::carrier::EnteredDeliveries;
-use switchboard_push::{Local, hops};
+use switchboard_push::{EnteredBytes, Local, hops};
 use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_runtime::own_wakes;
-use switchboard_runtime::random::Hashing;
 use switchboard_wire::delivery::{Delivery, DeliveryBatch};
 use switchboard_wire::frames::{LinkAnswer, LinkRequest};
 use tokio::sync::mpsc;
 
+use super::lanes::Lanes;
+use super::routes::RouteClaim;
 use super::{WRITE_QUEUE, WRITE_STALL};
-use crate::delivery::{Deliveries, EnteredBytes, PendingBatch};
+use crate::delivery::{Deliveries, PendingBatch};
 
-/// Frames that enter the outboxes in the order of their arrival.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum Lane {
-    /// Broadcasts to one topic, or to all. Those that wait enter together, and share their writes.
-    Topic(Option<Arc<str>>),
-    /// All frames of a sender that relies on their order.
-    Whole,
-}
-
-impl Lane {
-    fn of(version: u8, batch: &DeliveryBatch) -> Option<Self> {
-        if LinkRequest::are_ordered(version) {
-            return Some(Self::Whole);
-        }
-        let topic = &batch
-            .deliveries
-            .first()
-            .filter(|_| batch.stream.is_none())?
-            .message
-            .topic;
-        let is_for_it =
-            |delivery: &Delivery| delivery.is_broadcast() && delivery.message.topic == *topic;
-        batch
-            .deliveries
-            .iter()
-            .all(is_for_it)
-            .then(|| Self::Topic(topic.clone()))
-    }
-}
+/// Bytes for which a frame counts as one more among the open ones.
+const BYTES_PER_PLACE: usize = 8 << 10;
 
 /// Progress of a frame.
 #[derive(Debug)]
@@ -63,21 +35,46 @@ enum Progress {
     InStream(EnteredDeliveries),
 }
 
-impl Progress {
-    fn begin(deliveries: &Deliveries, batch: &DeliveryBatch) -> Self {
-        let Some(id) = batch.stream else {
-            return Self::Read;
-        };
-        let entered = deliveries
-            .carrier
-            .stream(id)
-            .map(|to| to.enter(&batch.deliveries, batch.trace.as_deref()));
-        Self::InStream(entered.unwrap_or_default())
-    }
+/// Frames of a link, from their arrival until they have entered.
+struct Arrivals<'a> {
+    deliveries: &'a Deliveries,
+    version: u8,
+    lanes: Lanes,
+    claim: RouteClaim<'a>,
+    /// Places of the frames without an answer.
+    open: usize,
+    bytes: EnteredBytes,
 }
 
-/// Bytes for which a frame counts as one more among the open ones.
-const BYTES_PER_PLACE: usize = 256 << 10;
+impl Arrivals<'_> {
+    /// Takes a frame, and returns it unless it waits in a lane.
+    async fn take(
+        &mut self,
+        request: io::Result<LinkRequest>,
+    ) -> io::Result<Option<(DeliveryBatch, Progress)>> {
+        let batch = DeliveryBatch::from(request?);
+        if batch.sender().is_some() && !self.claim.hold(batch.route).await {
+            return Err(io::Error::other("a later link has replaced this one"));
+        }
+
+        self.open += places(&batch);
+        for delivery in &batch.deliveries {
+            self.bytes.add(delivery);
+        }
+
+        let Some(id) = batch.stream else {
+            let unordered = self.lanes.add(self.version, batch);
+            return Ok(unordered.map(|batch| (batch, Progress::Read)));
+        };
+        let stream = self.deliveries.carrier.stream(id);
+        let trace = batch.trace.as_deref();
+        let entered = stream.map(|to| to.enter(&batch.deliveries, trace, batch.is_cutover));
+        Ok(Some((
+            batch,
+            Progress::InStream(entered.unwrap_or_default()),
+        )))
+    }
+}
 
 /// Serves the link of the process `from`. With `open_max` open frames the link is not read. Frames
 /// that were read are carried out even if the link ends, so that no broadcast stops halfway.
@@ -85,57 +82,70 @@ pub(crate) async fn serve(
     (mut reader, writer): (FrameReader<ReadHalf>, WriteHalf),
     (from, version): (&str, u8),
     deliveries: &Deliveries,
+    claim: RouteClaim<'_>,
     open_max: usize,
 ) -> io::Result<()> {
     let finish = |batch, progress| finish(deliveries, (from, version), batch, progress);
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
+    let mut arrivals = Arrivals {
+        deliveries,
+        version,
+        lanes: Lanes::default(),
+        claim,
+        open: 0,
+        bytes: EnteredBytes::default(),
+    };
+
     let read = async move {
-        // Frames that wait, for each lane that has frames on their way into the outboxes.
-        let mut lanes = HashMap::<Lane, Vec<DeliveryBatch>, Hashing>::default();
-        let (mut entering, mut finishing) = (FuturesUnordered::new(), FuturesUnordered::new());
-        let (mut open, mut due, mut bytes) = (0, Vec::new(), EnteredBytes::default());
+        let mut entering = FuturesUnordered::new();
+        let mut finishing = FuturesUnordered::new();
         // Without `answers` the link has ended, and the writer closes it.
-        let (mut answers, mut ended) = (Some(answers), Ok(()));
-        while answers.is_some() || open > 0 {
-            let has_room = answers.is_some() && open < open_max;
+        let mut answers = Some(answers);
+        let mut ended = Ok(());
+        while answers.is_some() || arrivals.open > 0 {
+            let has_room = answers.is_some() && arrivals.open < open_max;
+            let read = async {
+                arrivals.bytes.yield_if_due().await;
+                reader.next::<LinkRequest>().await
+            };
             tokio::select! {
                 biased;
                 Some((places, answer)) = finishing.next() => {
-                    open -= places;
+                    arrivals.open -= places;
                     if let Some(to) = &answers && to.send(answer).await.is_err() {
                         answers = None;
                     }
                 }
                 Some((lane, entered)) = entering.next() => {
-                    finishing.extend(Vec::into_iter(entered).map(|(batch, pending)| finish(batch, Progress::InOutboxes(pending))));
-                    due.push(lane);
+                    let entered: Vec<(DeliveryBatch, PendingBatch)> = entered;
+                    arrivals.lanes.finish(lane, entered.iter().map(|(batch, _)| batch));
+                    for (batch, pending) in entered {
+                        finishing.push(finish(batch, Progress::InOutboxes(pending)));
+                    }
                 }
-                first = async { bytes.yield_if_due().await; reader.next::<LinkRequest>().await }, if has_room => {
+                first = read, if has_room => {
                     let mut next = first.transpose().or_else(|| answers.take().and(None));
-                    while let Some(read) = next {
-                        let Ok(batch) = read.map(DeliveryBatch::from).map_err(|error| ended = Err(error)) else {
-                            answers = None;
-                            break;
-                        };
-                        batch.deliveries.iter().for_each(|delivery| bytes.add(delivery));
-                        open += places(&batch);
-                        match Lane::of(version, &batch).map(|lane| lanes.entry(lane)) {
-                            None => {
-                                let progress = Progress::begin(deliveries, &batch);
-                                finishing.push(finish(batch, progress));
+                    while let Some(request) = next {
+                        match arrivals.take(request).await {
+                            Ok(Some((batch, progress))) => finishing.push(finish(batch, progress)),
+                            Ok(None) => {}
+                            Err(error) => {
+                                ended = Err(error);
+                                answers = None;
+                                break;
                             }
-                            Some(Entry::Occupied(mut lane)) => lane.get_mut().push(batch),
-                            Some(Entry::Vacant(lane)) => due.push(lane.insert_entry(vec![batch]).key().clone()),
                         }
-                        next = if open < open_max && !bytes.is_due() { reader.buffered().transpose() } else { None };
+                        let may_go_on = arrivals.open < open_max && !arrivals.bytes.is_due();
+                        next = if may_go_on { reader.buffered().transpose() } else { None };
                     }
                 }
             }
-            for lane in due.drain(..) {
-                if let Some(batches) = lanes.remove(&lane).filter(|batches| !batches.is_empty()) {
-                    lanes.insert(lane.clone(), Vec::new());
-                    entering.push(async move { (lane, enter_in_order(deliveries, batches).await) });
-                }
+
+            while let Some((lane, batches)) = arrivals.lanes.take_due() {
+                entering.push(async move { (lane, enter_in_order(deliveries, batches).await) });
+            }
+            if !arrivals.lanes.has_senders() {
+                arrivals.claim.release();
             }
         }
         ended
@@ -153,7 +163,7 @@ async fn finish(
     progress: Progress,
 ) -> (usize, Encoded<LinkAnswer>) {
     let results = match progress {
-        Progress::Read => deliveries.deliver(&batch.deliveries).await,
+        Progress::Read => deliveries.deliver(&batch.deliveries, || ()).await,
         Progress::InOutboxes(pending) => deliveries.results(&batch.deliveries, pending).await,
         Progress::InStream(entered) => entered.results(&batch.deliveries).await,
     };

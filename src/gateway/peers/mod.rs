@@ -2,8 +2,10 @@
 //! one.
 
 pub(super) mod context;
+mod lanes;
 pub(super) mod link;
 pub(super) mod queries;
+pub(super) mod routes;
 pub(super) mod service_topics;
 
 use std::io;
@@ -18,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::delivery::Deliveries;
 use context::PeerContext;
+use routes::Routes;
 
 /// Answers that wait to be written. Further ones wait in their futures.
 const WRITE_QUEUE: usize = 256;
@@ -39,6 +42,7 @@ pub(super) async fn listen(
 ) {
     let streams_max = context.settings.peers.streams_max;
     let strangers = CallerLimit::new(STRANGERS_MAX, STRANGERS_PER_ADDRESS_MAX);
+    let routes = Arc::new(Routes::default());
     let mut streams = JoinSet::new();
     loop {
         tokio::select! {
@@ -54,8 +58,9 @@ pub(super) async fn listen(
                     continue;
                 };
                 let (me, context, deliveries) = (Arc::clone(&me), Arc::clone(&context), Arc::clone(&deliveries));
+                let routes = Arc::clone(&routes);
                 streams.spawn(async move {
-                    if let Err(error) = serve((stream, permit), &me, &context, &deliveries).await {
+                    if let Err(error) = serve((stream, permit), &me, &context, &deliveries, &routes).await {
                         tracing::debug!(%from, %error, "a peer stream ended");
                     }
                 });
@@ -70,9 +75,12 @@ async fn serve(
     me: &Identity,
     context: &PeerContext,
     deliveries: &Deliveries,
+    routes: &Routes,
 ) -> io::Result<()> {
     let limits = &context.settings.peers;
     let refused = |why: &str| Err(io::Error::new(io::ErrorKind::InvalidInput, why));
+    // A sender opens its next link only after it has given this one up.
+    let claim = routes.claim();
     let greeted = greet(stream, me, None)
         .await
         .inspect_err(|error| context.common.metrics.peer_refused(error))?;
@@ -92,6 +100,7 @@ async fn serve(
                     (reader, writer),
                     (&hello.from, version),
                     deliveries,
+                    claim,
                     limits.deliveries_max,
                 )
                 .await

@@ -1,83 +1,91 @@
 //! Messages of one client on their way to other clients, for all protocols.
 //!
-//! One batch is under way at a time, which keeps the order, and all messages that arrive meanwhile
-//! form the next one. Batches run in tasks of their own: the task of a socket stands still while
-//! its client does not read, and must not hold a link then.
+//! They form a [`Sequence`], which runs in a task of its own: the task of a socket stands still
+//! while its client does not read, and must not hold a link then.
 
 use std::sync::Arc;
 
+use slab::Slab;
 use switchboard_api::Backend;
-use switchboard_push::{PushRequest, PushResult};
+use switchboard_push::{PushRequest, PushResult, RunResults, Sequence};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::task_set::TaskSet;
+use tokio::sync::Notify;
 
 use crate::connection::handle::Handle;
 
-/// Maximum messages that wait for the batch before them.
-const WAITING_MAX: usize = 128;
+/// Maximum messages without a result. A frozen gateway keeps those of 2.5 s open.
+const OPEN_MAX: usize = 256;
 
 /// Receiver of a result. `None`: the message was not sent, because its client is no longer served.
 pub(super) type OnResult = Box<dyn FnOnce(&Handle, Option<PushResult>) + Send>;
 
-/// Queue of one client.
+/// Messages of one client.
 pub(super) struct ClientEvents {
     backend: Arc<dyn Backend>,
     sender: Arc<Handle>,
-    waiting: Lock<Vec<(PushRequest, OnResult)>>,
-    /// Held while a batch is under way.
-    turn: tokio::sync::Mutex<()>,
+    sequence: Sequence,
+    open: Lock<Slab<OnResult>>,
+    idle: Notify,
 }
 
 impl ClientEvents {
     pub(super) fn new(backend: &Arc<dyn Backend>, sender: &Arc<Handle>) -> Arc<Self> {
-        let (backend, sender) = (Arc::clone(backend), Arc::clone(sender));
         Arc::new(Self {
-            backend,
-            sender,
-            waiting: Lock::default(),
-            turn: tokio::sync::Mutex::default(),
+            backend: Arc::clone(backend),
+            sender: Arc::clone(sender),
+            sequence: Sequence::default(),
+            open: Lock::default(),
+            idle: Notify::new(),
         })
     }
 
-    /// Adds a message. Returns `false` if too many wait.
+    /// Adds a message. Returns `false` if too many are open.
     pub(super) fn add(
         self: &Arc<Self>,
         tasks: &TaskSet,
         mut push: PushRequest,
         on_result: OnResult,
     ) -> bool {
+        if !self.sender.may_serve() {
+            on_result(&self.sender, None);
+            return true;
+        }
+
+        let mut open = self.open.lock();
+        if open.len() >= OPEN_MAX {
+            return false;
+        }
+        let key = open.insert(on_result);
+        drop(open);
+
         // Only services write to the store.
         push.storage.wish = Some(false);
-        let is_first = {
-            let mut waiting = self.waiting.lock();
-            if waiting.len() >= WAITING_MAX {
-                return false;
-            }
-            waiting.push((push, on_result));
-            waiting.len() == 1
-        };
-        if is_first {
-            let events = Arc::clone(self);
-            tasks.run(async move { events.flush().await });
+        if self.sequence.add(key, push) {
+            tasks.run(Arc::clone(self).run());
         }
         true
     }
 
-    /// Sends the messages that wait, after the batch that is under way.
+    /// Waits until all messages have their results.
     pub(super) async fn flush(&self) {
-        let _turn = self.turn.lock().await;
-        let (pushes, callbacks): (Vec<_>, Vec<_>) = std::mem::take(&mut *self.waiting.lock())
-            .into_iter()
-            .unzip();
-        let is_due = !pushes.is_empty() && self.sender.may_serve();
-        let mut results = if is_due {
-            self.backend.push(&pushes).await
-        } else {
-            Default::default()
+        loop {
+            let idle = self.idle.notified();
+            if self.open.lock().is_empty() {
+                return;
+            }
+            idle.await;
         }
-        .into_iter();
-        for on_result in callbacks {
-            on_result(&self.sender, results.next());
-        }
+    }
+
+    async fn run(self: Arc<Self>) {
+        let conclude = |run: RunResults<'_>| {
+            for (key, result) in run.tags.iter().zip(run.results) {
+                let on_result = self.open.lock().remove(*key);
+                on_result(&self.sender, Some(result));
+            }
+        };
+        self.backend.push_sequence(&self.sequence, &conclude).await;
+        self.idle.notify_waiters();
     }
 }

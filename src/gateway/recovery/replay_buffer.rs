@@ -135,23 +135,43 @@ impl ReplayBuffer {
     }
 
     /// Adds a message for a detached client. Sent messages make room for it, because the client
-    /// probably has them. Returns `false` if there is still no room.
+    /// probably has them. Returns `false` if there is still no room, or if the client may have a
+    /// later message of the same sender.
     pub(crate) fn store(
         &mut self,
         tail: Arc<PushTail>,
         until_ms: u64,
         limits: BufferLimits,
     ) -> bool {
+        let Some(place) = self.place_of(&tail) else {
+            return false;
+        };
         self.size.add(&tail);
-        self.waiting.push_back((tail, until_ms));
+        self.waiting.insert(place, (tail, until_ms));
+
         while !self.sent.is_empty() && self.exceeds(limits) {
             self.forget_oldest();
         }
         let fits = self.waiting.len() == 1 || !self.exceeds(limits);
-        if !fits && let Some((tail, _)) = self.waiting.pop_back() {
+        if !fits && let Some((tail, _)) = self.waiting.remove(place) {
             self.size.remove(&tail);
         }
         fits
+    }
+
+    /// Place of a message among the waiting ones. A push to the client alone comes here only with
+    /// its second attempt, so later messages of its sender may have come first.
+    fn place_of(&self, tail: &PushTail) -> Option<usize> {
+        let Some(order) = tail.order().filter(|_| !tail.is_shared()) else {
+            return Some(self.waiting.len());
+        };
+        let is_later = |other: &Arc<PushTail>| other.order().is_some_and(|of| order.precedes(of));
+        if self.sent.iter().any(is_later) {
+            return None;
+        }
+
+        let first_later = self.waiting.iter().position(|(other, _)| is_later(other));
+        Some(first_later.unwrap_or(self.waiting.len()))
     }
 
     /// Whether this message is among the latest in the buffer.
@@ -347,5 +367,26 @@ mod tests {
         buffer.received(1);
         assert_eq!(buffer.bytes(), tail(3).bytes() + MESSAGE_OVERHEAD);
         assert_eq!(ids(&buffer.missed(1, 0)), Some(vec![3]));
+    }
+
+    #[test]
+    fn a_push_that_comes_late_takes_its_place_among_those_of_its_sender() {
+        use switchboard_wire::delivery::{Message, Order};
+
+        let from = |sender, number: u64| {
+            Arc::new(PushTail::of(&Message {
+                id: number.to_string().into(),
+                order: Some(Order { sender, number }),
+                ..Message::default()
+            }))
+        };
+        let mut buffer = ReplayBuffer::default();
+        buffer.sent(from(1, 2), LIMITS);
+        for (sender, number) in [(2, 9), (1, 5), (1, 4)] {
+            assert!(buffer.store(from(sender, number), 100, LIMITS));
+        }
+
+        assert!(!buffer.store(from(1, 1), 100, LIMITS));
+        assert_eq!(ids(&buffer.missed(0, 0)), Some(vec![9, 4, 5]));
     }
 }

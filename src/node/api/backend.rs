@@ -14,8 +14,8 @@ use switchboard_peer as client;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{
-    CallRequest, CallResult, Local, PushRequest, PushResult, PushTally, QueryLinks, Router,
-    SearchResult,
+    CallRequest, CallResult, Local, OnResults, PushRequest, PushResult, PushTally, QueryLinks,
+    Router, SearchResult, Sequence,
 };
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
@@ -67,7 +67,11 @@ impl Local for NoSockets {
         None
     }
 
-    async fn deliver(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+    async fn deliver(
+        &self,
+        deliveries: &[Delivery],
+        _entered: impl FnOnce() + Send,
+    ) -> Batch<DeliveryResult> {
         Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len())
     }
 }
@@ -173,6 +177,17 @@ impl Backend for NodeBackend {
 
     fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
         Box::pin(self.pushes.push(&self.router, requests))
+    }
+
+    fn push_sequence<'a>(
+        &'a self,
+        sequence: &'a Sequence,
+        on_results: &'a OnResults<'a>,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(
+            self.pushes
+                .push_sequence(&self.router, sequence, on_results),
+        )
     }
 
     fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult> {

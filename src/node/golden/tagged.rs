@@ -2,7 +2,7 @@
 
 use switchboard_wire::delivery::{
     BatchResults, BroadcastFilter, BroadcastTotals, CachedEvent, Delivery, DeliveryBatch,
-    DeliveryFailure, DeliveryResult, DetachedRecipients, Message, PusherOrigin, Receipt,
+    DeliveryFailure, DeliveryResult, DetachedRecipients, Message, Order, PusherOrigin, Receipt,
     Recipients,
 };
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
@@ -83,7 +83,7 @@ fn deliveries_and_their_results_keep_their_form() {
         id: 1,
         deliveries: deliveries.collect(),
         trace,
-        stream: None,
+        ..DeliveryBatch::default()
     };
     check_frame("deliveries-14.hex", &LinkRequest::Tagged(batch));
 
@@ -111,6 +111,36 @@ fn deliveries_and_their_results_keep_their_form() {
         "results-14.hex",
         &LinkAnswer::Tagged(BatchResults { id: 1, results }),
     );
+}
+
+#[test]
+fn ordered_and_binary_deliveries_keep_their_form() {
+    let message = Arc::new(Message {
+        data: Payload::Binary([0, 255].as_slice().into()),
+        order: Some(Order {
+            sender: 7,
+            number: 3,
+        }),
+        ..Message::clone(&message())
+    });
+    let delivery = Delivery {
+        message,
+        to: Recipients::Connections([ID].into()),
+        resolved: 9,
+        granted: 0,
+    };
+    let batch = DeliveryBatch {
+        id: 1,
+        deliveries: [delivery].into_iter().collect(),
+        is_cutover: true,
+        route: 5,
+        ..DeliveryBatch::default()
+    };
+    check_frame("ordered-delivery-15.hex", &LinkRequest::Tagged(batch));
+
+    let results = [DeliveryFailure::StreamLost.into()].into_iter().collect();
+    let results = LinkAnswer::Tagged(BatchResults { id: 1, results });
+    check_frame("lost-stream-15.hex", &results);
 }
 
 #[test]

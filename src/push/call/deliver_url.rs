@@ -15,7 +15,8 @@ const ANSWER_BYTES_MAX: usize = (16 << 20) + 1024;
 /// Posts a call, and waits for its outcome.
 pub(super) async fn call(http: &Client, url: &str, call: &Call) -> CallOutcome {
     let trace = call.trace.as_deref();
-    let body = serde_json::to_vec(&CallBody::new(call)).expect("the body has a JSON form");
+    let body =
+        serde_json::to_vec(&CallBody::new(call).without_kind()).expect("the body has a JSON form");
     let (http, within) = (
         http.clone().answer_bytes_max(ANSWER_BYTES_MAX),
         call.answer_within() + ANSWER_GRACE,

@@ -2,23 +2,22 @@
 
 use std::time::Duration;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use switchboard_directory::{ConnectionId, Release};
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::delivery::{
     Batch, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients,
 };
 use switchboard_wire::http::{ReleaseBody, ReleaseRequest};
-use switchboard_wire::peer::TargetStatus;
+use switchboard_wire::legacy::EmptyPush;
+use switchboard_wire::peer::{MissedPushes, TargetStatus};
 use switchboard_wire::trace::Trace;
 
 use super::stream::{CarriedStream, NoResult, OnStall, Request, SentFrame};
-use crate::custom_bodies::{CallBody, PushBody, outcome_of, result_of};
+use crate::custom_bodies::{CallBody, Kind, PushBody, WithKind, outcome_of, result_of};
 use crate::trace::log_traced;
 
 /// Type of these frames.
-pub(super) const DELIVER: &str = "deliver";
+const DELIVER: &str = "deliver";
 
 /// Short form of the usual result.
 const WRITTEN: &[u8] = br#""written""#;
@@ -40,7 +39,8 @@ impl EnteredDeliveries {
                 }),
                 Err(NoResult::Closed) => DeliveryFailure::NotSent.into(),
                 Err(NoResult::Full | NoResult::Stalled) => DeliveryFailure::Busy.into(),
-                Err(NoResult::Late | NoResult::Lost) => DeliveryFailure::NoAnswer.into(),
+                Err(NoResult::Late | NoResult::Interrupted) => DeliveryFailure::NoAnswer.into(),
+                Err(NoResult::Lost) => DeliveryFailure::StreamLost.into(),
             });
         }
         results.resize(deliveries.len(), DeliveryFailure::NotSent.into());
@@ -76,17 +76,28 @@ impl Drop for OpenCall<'_> {
 }
 
 impl CarriedStream {
-    /// Puts messages into the stream, in this order.
-    pub fn enter(&self, deliveries: &[Delivery], trace: Option<&Trace>) -> EnteredDeliveries {
+    /// Puts messages into the stream, in this order. With `is_cutover`, the process closes its
+    /// former streams before it takes them.
+    pub fn enter(
+        &self,
+        deliveries: &[Delivery],
+        trace: Option<&Trace>,
+        is_cutover: bool,
+    ) -> EnteredDeliveries {
+        if is_cutover {
+            self.cut_over();
+        }
+
         let send = |delivery: &Delivery| {
-            let mut body = PushBody::new(self.id.epoch, delivery).with_terms(&delivery.message);
-            let payload = body
-                .data_b64
-                .take()
-                .map(|text| STANDARD.decode(text).unwrap_or_default());
-            let within = Duration::from_millis(delivery.message.timeout_ms.into());
+            let message = &delivery.message;
+            let mut body = PushBody::new(self.id.epoch, delivery).with_terms(message);
+            if self.has_kinds {
+                body = body.with_kind(message);
+            }
+
+            let within = Duration::from_millis(message.timeout_ms.into());
             let mut request = Request::new((DELIVER, &body), trace, within, OnStall::Send);
-            request.payload = payload;
+            request.payload = message.data.binary();
             self.send(&request)
         };
         EnteredDeliveries(deliveries.iter().map(send).collect())
@@ -95,12 +106,25 @@ impl CarriedStream {
     pub(super) async fn call(&self, call: &Call) -> CallOutcome {
         let result = async {
             let (trace, within) = (call.trace.as_deref(), call.answer_within());
-            let sent = self.send(&Request::new(
-                (DELIVER, &CallBody::new(call)),
-                trace,
-                within,
-                OnStall::Persist,
-            ))?;
+            let fields = CallBody::new(call);
+            let request = if self.has_kinds {
+                let kind = Kind::Call;
+                Request::new(
+                    (DELIVER, &WithKind { kind, fields }),
+                    trace,
+                    within,
+                    OnStall::Persist,
+                )
+            } else {
+                Request::new(
+                    (DELIVER, &fields.without_kind()),
+                    trace,
+                    within,
+                    OnStall::Persist,
+                )
+            };
+
+            let sent = self.send(&request)?;
             let _open = OpenCall(self, sent.seq);
             sent.result().await
         };
@@ -110,21 +134,49 @@ impl CarriedStream {
             Err(NoResult::Full) => Obstacle::Busy.into(),
             Err(NoResult::Stalled) => Obstacle::Stalled.into(),
             Err(NoResult::Late) => Interruption::Timeout.into(),
-            Err(NoResult::Lost) => Interruption::GatewayLost.into(),
+            Err(NoResult::Interrupted | NoResult::Lost) => Interruption::GatewayLost.into(),
+        }
+    }
+
+    /// Frame with a notice of missed pushes.
+    pub(super) fn notice(&self, fields: &MissedPushes, within: Duration) -> Request {
+        if self.has_kinds {
+            let kind = Kind::Missed;
+            Request::new(
+                (DELIVER, &WithKind { kind, fields }),
+                None,
+                within,
+                OnStall::Refuse,
+            )
+        } else {
+            Request::new(
+                (DELIVER, &EmptyPush::of_notice(fields)),
+                None,
+                within,
+                OnStall::Refuse,
+            )
         }
     }
 
     pub(super) fn release(&self, id: ConnectionId, release: &Release) {
-        let body = ReleaseBody {
-            kind: String::from("release"),
-            request: ReleaseRequest::new(id, release),
+        let fields = ReleaseRequest::new(id, release);
+        let request = if self.has_kinds {
+            let kind = Kind::Release;
+            Request::new(
+                (DELIVER, &WithKind { kind, fields }),
+                None,
+                Duration::ZERO,
+                OnStall::Send,
+            )
+        } else {
+            let body = ReleaseBody {
+                kind: String::from("release"),
+                request: fields,
+            };
+            Request::new((DELIVER, &body), None, Duration::ZERO, OnStall::Send)
         };
+
         // The process confirms it with an `unregister`.
-        let _ = self.send(&Request::new(
-            (DELIVER, &body),
-            None,
-            Duration::ZERO,
-            OnStall::Send,
-        ));
+        let _ = self.send(&request);
     }
 }

@@ -2,27 +2,30 @@
 //!
 //! - `stream` numbers the frames to one process, and keeps its credit and its open frames
 //! - `deliveries` and `queries` turn the requests of senders into frames, and results into answers
+//! - `spread` evens out the numbers of streams after a rolling restart
 //!
 //! The API serves the sockets, and the requests that come from the processes.
 
 mod deliveries;
 mod queries;
+mod spread;
 mod stream;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use switchboard_directory::{AttachmentId, Event};
-use switchboard_runtime::lock::ReadMostly;
+use switchboard_runtime::lock::{Lock, ReadMostly};
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::call::{Call, CallOutcome, Obstacle};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 use tokio::sync::watch;
 
 use crate::shares::{QueueShare, Shares};
+use crate::view::View;
 pub use deliveries::EnteredDeliveries;
-pub use stream::{CarriedStream, Frame, TICK};
+use spread::Spread;
+pub use stream::{CarriedStream, Frame, StreamTerms, TICK};
 
 /// Most bytes that wait for the processes of one app. Eight stalled streams can use their credit.
 const QUEUED_BYTES_MAX: usize = 256 << 20;
@@ -42,6 +45,7 @@ pub struct Carrier {
     pub tasks: Arc<TaskSet>,
     streams: ReadMostly<BTreeMap<AttachmentId, Arc<CarriedStream>>>,
     queued: Arc<Shares>,
+    spread: Lock<Spread>,
 }
 
 /// Place of a stream in its carrier. Dropping it closes the stream, and fails its open frames.
@@ -69,23 +73,18 @@ impl Carrier {
             tasks,
             streams: ReadMostly::default(),
             queued: Shares::new(QUEUED_BYTES_MAX),
+            spread: Lock::default(),
         }
     }
 
-    /// Adds a stream of this app, whose session has this lease.
-    /// `None` if another one has the same id.
-    pub fn add(
-        self: &Arc<Self>,
-        id: AttachmentId,
-        app: Option<Arc<str>>,
-        lease: Duration,
-    ) -> Option<StreamPlace> {
+    /// Adds a stream. `None` if another one has the same id.
+    pub fn add(self: &Arc<Self>, id: AttachmentId, terms: StreamTerms) -> Option<StreamPlace> {
         let streams = &mut *self.streams.write();
         if streams.contains_key(&id) {
             return None;
         }
-        let share = QueueShare::new(&self.queued, app.as_deref());
-        let stream = Arc::new(CarriedStream::new(id, app, lease, share));
+        let share = QueueShare::new(&self.queued, terms.app.as_deref());
+        let stream = Arc::new(CarriedStream::new(id, terms, share));
         streams.insert(id, Arc::clone(&stream));
         Some(StreamPlace {
             carrier: Arc::clone(self),
@@ -101,6 +100,22 @@ impl Carrier {
     /// Number of streams.
     pub fn count(&self) -> usize {
         self.streams.read().len()
+    }
+
+    /// Asks the streams beyond the fair share of this gateway to move, if that is due.
+    pub fn spread(&self, view: &dyn View) {
+        let surplus = self.spread.lock().surplus(&self.name, view);
+        if !surplus.is_empty() {
+            let streams = surplus.len();
+            tracing::info!(
+                streams,
+                "session streams are asked to move to emptier gateways"
+            );
+        }
+
+        for stream in surplus.into_iter().filter_map(|id| self.stream(id)) {
+            stream.ask_to_move();
+        }
     }
 
     /// Passes a call to the process of its attachment, and waits for the outcome.

@@ -14,9 +14,8 @@ use switchboard_wire::peer::{
     GatewayAnswer, GatewayAsk, Member, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, Subscribed,
 };
 
-use super::deliveries::DELIVER;
 use super::stream::{CarriedStream, OnStall, Request};
-use crate::custom_bodies::{ids, notice};
+use crate::custom_bodies::ids;
 
 /// Longest wait for an answer, beside the time that its query names.
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
@@ -68,10 +67,11 @@ impl CarriedStream {
     /// Asks the process. `None` without an answer, and for queries that only our gateways take.
     pub(super) async fn ask(&self, ask: GatewayAsk) -> Option<GatewayAnswer> {
         Some(match ask {
-            GatewayAsk::Missed(missed) => self
-                .exchange::<IgnoredAny>(&request(DELIVER, &notice(&missed), 0))
-                .await
-                .map(|_| GatewayAnswer::Noted)?,
+            GatewayAsk::Missed(missed) => {
+                let notice = self.notice(&missed, ANSWER_WITHIN);
+                self.exchange::<IgnoredAny>(&notice).await?;
+                GatewayAnswer::Noted
+            }
             GatewayAsk::Counts(topics) => GatewayAnswer::Counts(self.counts(&topics).await?),
             GatewayAsk::Most { prefix, .. } if !self.owns(&prefix) => {
                 GatewayAnswer::Most(Vec::new())
@@ -268,11 +268,6 @@ fn query_request(mut body: Value, wait_ms: u32) -> Request {
     if let Some(fields) = body.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
-    request("query", &body, wait_ms)
-}
-
-/// Frame for which the process may take `wait_ms` before it answers.
-fn request(kind: &'static str, body: &Value, wait_ms: u32) -> Request {
     let within = ANSWER_WITHIN + Duration::from_millis(wait_ms.into());
-    Request::new((kind, body), None, within, OnStall::Refuse)
+    Request::new(("query", &body), None, within, OnStall::Refuse)
 }

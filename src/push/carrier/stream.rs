@@ -71,6 +71,8 @@ pub(super) enum NoResult {
     Stalled,
     /// The time of the frame is over. The process may have it.
     Late,
+    /// The stream has closed after the process has acknowledged the frame.
+    Interrupted,
     /// The stream has closed. The process may have the frame.
     Lost,
 }
@@ -92,7 +94,7 @@ pub(super) struct Request {
     kind: &'static str,
     /// Further fields, and the closing brace.
     fields: Vec<u8>,
-    pub(super) payload: Option<Vec<u8>>,
+    pub(super) payload: Option<Bytes>,
     /// Whether the sender asks the next stream again, so that this one need not stay for it.
     pub(super) is_repeatable: bool,
     within: Duration,
@@ -132,7 +134,7 @@ impl Request {
     }
 
     fn bytes(&self) -> usize {
-        HEAD_BYTES + self.fields.len() + self.payload.as_ref().map_or(0, Vec::len)
+        HEAD_BYTES + self.fields.len() + self.payload.as_ref().map_or(0, Bytes::len)
     }
 
     fn numbered(&self, seq: u64) -> Frame {
@@ -182,12 +184,25 @@ struct OpenFrame {
     bytes: usize,
 }
 
+/// Facts about the process of a stream.
+#[derive(Debug, Clone)]
+pub struct StreamTerms {
+    /// App of its session.
+    pub app: Option<Arc<str>>,
+    /// Lease of its session.
+    pub lease: Duration,
+    /// Whether it has asked for deliveries with a `kind`.
+    pub has_kinds: bool,
+}
+
 /// Session stream at its carrier.
 #[derive(Debug)]
 pub struct CarriedStream {
     /// Session and attachment.
     pub id: AttachmentId,
     pub(super) app: Option<Arc<str>>,
+    /// Whether the process has asked for deliveries with a `kind`.
+    pub(super) has_kinds: bool,
     state: Lock<State>,
     /// Wakes the writer of the socket.
     unwritten: Notify,
@@ -214,6 +229,7 @@ struct State {
     open_bytes: usize,
     /// Part of the app's share for the frames that wait. A closed stream has none.
     share: Option<QueueShare>,
+    has_cut_over: bool,
     is_closed: bool,
 }
 
@@ -279,12 +295,12 @@ impl State {
 }
 
 impl CarriedStream {
-    pub(super) fn new(
-        id: AttachmentId,
-        app: Option<Arc<str>>,
-        lease: Duration,
-        share: QueueShare,
-    ) -> Self {
+    pub(super) fn new(id: AttachmentId, terms: StreamTerms, share: QueueShare) -> Self {
+        let StreamTerms {
+            app,
+            lease,
+            has_kinds,
+        } = terms;
         let ticks = u32::try_from(lease.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX);
         let state = State {
             silent_ticks_max: (ticks / STALLS_IN_LEASE).max(STALL_TICKS_MIN),
@@ -294,6 +310,7 @@ impl CarriedStream {
         Self {
             id,
             app,
+            has_kinds,
             state: Lock::new(state),
             unwritten: Notify::new(),
             busy: Notify::new(),
@@ -336,6 +353,19 @@ impl CarriedStream {
     pub(super) fn cancel(&self, seq: u64) {
         if self.state.lock().take_open(seq).is_some() {
             self.tell(format!("{{\"type\":\"cancel\",\"re\":{seq}}}").into_bytes());
+        }
+    }
+
+    /// Asks the process to attach elsewhere.
+    pub fn ask_to_move(&self) {
+        self.tell(br#"{"type":"move"}"#.into());
+    }
+
+    /// Has the process close its former streams, unless it has been asked before.
+    pub(super) fn cut_over(&self) {
+        let state = &mut *self.state.lock();
+        if !std::mem::replace(&mut state.has_cut_over, true) {
+            state.queue(Frame::Text(br#"{"type":"cutover"}"#.into()));
         }
     }
 
@@ -437,10 +467,18 @@ impl CarriedStream {
     }
 
     pub(super) fn close(&self) {
-        *self.state.lock() = State {
+        let closed = State {
             is_closed: true,
             ..State::default()
         };
+        let last = std::mem::replace(&mut *self.state.lock(), closed);
+
+        for (seq, open) in last.open {
+            if seq <= last.acknowledged {
+                // The sender may have given up.
+                let _ = open.result.send(Err(NoResult::Interrupted));
+            }
+        }
     }
 }
 
@@ -462,8 +500,11 @@ mod tests {
                 epoch: 1,
                 number: 1,
             },
-            None,
-            Duration::from_secs(3),
+            StreamTerms {
+                app: None,
+                lease: Duration::from_secs(3),
+                has_kinds: false,
+            },
             share,
         )
     }
@@ -472,7 +513,7 @@ mod tests {
     async fn streams_that_do_not_read_share_one_budget_and_leave_room_for_one_that_does() {
         let shares = Shares::new(4 << 20);
         let large = Request {
-            payload: Some(vec![0; 1 << 20]),
+            payload: Some(vec![0; 1 << 20].into()),
             ..request(OnStall::Send)
         };
         let stalled = [(); 3].map(|()| stream_with(&shares));
@@ -535,7 +576,7 @@ mod tests {
         let next = stream.send(&request(OnStall::Send)).unwrap();
         assert_eq!(next.seq, CREDIT.0 as u64 + 1);
         let large = Request {
-            payload: Some(vec![0; CREDIT.1]),
+            payload: Some(vec![0; CREDIT.1].into()),
             ..request(OnStall::Send)
         };
         assert_eq!(stream.send(&large).unwrap_err(), NoResult::Full);

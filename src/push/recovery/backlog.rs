@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::Epoch;
+use switchboard_directory::{Epoch, Revision};
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
@@ -20,15 +20,16 @@ use switchboard_runtime::net::http::{Client, without_secrets};
 use switchboard_runtime::random;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::delivery::Delivery;
+use switchboard_wire::legacy::EmptyPush;
 use switchboard_wire::peer::{GatewayAsk, MissedPushes};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::custom_bodies::{notice, receivers};
+use crate::custom_bodies::receivers;
 use crate::deliver_url::{Failure, post};
 use crate::links::QueryLinks;
 use crate::trace::{Trace, log_traced};
-use crate::view::View;
+use crate::view::{Endpoint, View};
 
 /// Time after a timeout in which pushes wait for the answer to the notice. The cause of the timeout
 /// may be one slow client.
@@ -43,6 +44,9 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Longest wait for the answer to a notice on a session stream, and the pause between two. The
 /// process may have another carrier by then.
 const ON_STREAM: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(200));
+
+/// Longest wait for a gateway of ours to take the news of a missed push.
+const ON_LINK: Duration = Duration::from_millis(250);
 
 /// Interval between warnings.
 const WARN_EVERY: Duration = Duration::from_secs(30);
@@ -147,6 +151,33 @@ impl MissedNotices {
         deadline.has_passed() || deadline.limit(end.changed()).await.is_err()
     }
 
+    /// Tells a connection of a push that it does not get, because a later one may have reached it.
+    pub(crate) async fn add_overtaken(
+        &self,
+        to: &Endpoint,
+        push: &Delivery,
+        trace: Option<&Trace>,
+    ) {
+        let (epoch, addresses) = (to.id.epoch, &to.session.addresses);
+        if addresses.peer.is_none() {
+            let way = addresses.deliver_url.clone().map_or(Way::Stream, Way::Url);
+            return self.add((epoch, way), push, trace, Failure::Unreachable);
+        }
+
+        // A client that has resumed starts over, and any other one has not counted on the push.
+        let Backlogs { links, view, .. } = &*self.backlogs;
+        let Ok(Some(found)) = view.connection(to.id).await.map(|at| at.value) else {
+            return;
+        };
+        let ask = GatewayAsk::LateBroadcasts {
+            serial: to.id.serial,
+            user: Arc::clone(&found.connection.user),
+            known_at: Revision::MAX,
+            messages: vec![(*push.message.id).into()],
+        };
+        links.ask_session(epoch, &to.session, ask, ON_LINK).await;
+    }
+
     /// Records a push that failed, and has the gateway told.
     pub(crate) fn add(
         &self,
@@ -210,9 +241,15 @@ impl Backlogs {
         while let Some(missed) = self.take(epoch) {
             let (failure, pause) = match &way {
                 Way::Url(url) => (
-                    post(&self.http, url, &notice(&missed), None, NOTICE_TIMEOUT)
-                        .await
-                        .err(),
+                    post(
+                        &self.http,
+                        url,
+                        &EmptyPush::of_notice(&missed),
+                        None,
+                        NOTICE_TIMEOUT,
+                    )
+                    .await
+                    .err(),
                     PAUSE,
                 ),
                 Way::Stream => (self.tell_on_stream(epoch, &missed).await.err(), ON_STREAM.1),

@@ -335,8 +335,8 @@ impl<V: View, L: Local> Router<V, L> {
         let mut batches = Batch::new();
         let batch = GatewayBatch::of(&mut batches, epoch, &session);
         batch.deliveries.push(for_detached(request, ids));
-        self.send(batch, terms).await;
-        let result = batch.results.remove(0);
+        self.send_all(&mut batches, terms).await;
+        let result = batches[0].results.remove(0);
         match result.failure {
             // Other gateways may have the message already, because connected clients come first.
             Some(DeliveryFailure::KeyReused) => {

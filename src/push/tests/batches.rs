@@ -28,7 +28,7 @@ async fn a_gateway_gets_one_frame_for_a_batch_and_a_second_one_only_for_the_fail
 }
 
 #[tokio::test]
-async fn pushes_that_wait_for_clients_are_one_unit_for_each_receiver() {
+async fn pushes_that_wait_for_different_clients_share_no_frame() {
     let bench = Bench::new();
     bench.client(1, "a", "web");
     bench.client(2, "b", "web");
@@ -41,12 +41,12 @@ async fn pushes_that_wait_for_clients_are_one_unit_for_each_receiver() {
         };
         PushRequest::new(Target::User(user.into()), message)
     };
-    let pushed = bench.router.push(&["b", "a", "b"].map(asking)).await;
+    let pushed = bench.router.push(&["b", "a", "a"].map(asking)).await;
     let serials: Vec<_> = pushed
         .iter()
         .map(|pushed| statuses(pushed.as_ref().unwrap())[0].0)
         .collect();
-    assert_eq!((serials, bench.frames()), (vec![2, 1, 2], vec![1, 2]));
+    assert_eq!((serials, bench.frames()), (vec![2, 1, 1], vec![1, 2]));
 }
 
 #[tokio::test]
@@ -78,37 +78,6 @@ async fn a_retry_keeps_the_order_of_all_pushes_to_its_user() {
             (2, "second".into())
         ]
     );
-}
-
-#[tokio::test]
-async fn a_connection_in_a_batch_shares_its_unit_only_with_its_user() {
-    let bench = Bench::new();
-    let of_a = bench.client(1, "a", "web");
-    bench.client(2, "b", "web");
-    bench.view.catch_up();
-    let asking = |target| {
-        PushRequest::new(
-            target,
-            Message {
-                ack: Ack::Client,
-                ..Message::default()
-            },
-        )
-    };
-    let targets = [
-        Target::Connection(of_a),
-        Target::User("b".into()),
-        Target::User("a".into()),
-    ];
-    assert!(
-        bench
-            .router
-            .push(&targets.map(asking))
-            .await
-            .iter()
-            .all(Result::is_ok)
-    );
-    assert_eq!(bench.frames(), [2, 1]);
 }
 
 #[tokio::test]

@@ -52,8 +52,6 @@ struct UnseenChanges {
     by_name: ExpiringMap<(Change, Arc<str>), Instant, Instant>,
     /// Time for changes that can concern every name.
     all: Option<Instant>,
-    /// Latest time at which a session may have changed its carrier.
-    attached: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -115,10 +113,6 @@ impl Reachability {
                     self.unseen.lock().all = Some(Instant::now() + VIEW_AGE_MAX);
                     continue;
                 }
-                Event::Attached { attachment, .. } if attachment.number > 1 => {
-                    self.unseen.lock().attached = Some(Instant::now());
-                    continue;
-                }
                 _ => continue,
             };
             self.note_change(change, name);
@@ -148,16 +142,7 @@ impl Reachability {
 
     /// Records that any name may have changed.
     pub fn note_gap(&self) {
-        let (now, unseen) = (Instant::now(), &mut *self.unseen.lock());
-        (unseen.all, unseen.attached) = (Some(now + VIEW_AGE_MAX), Some(now));
-    }
-
-    /// Whether a session may have changed its carrier within this time.
-    pub(crate) fn has_attached_within(&self, time: Duration) -> bool {
-        self.unseen
-            .lock()
-            .attached
-            .is_some_and(|at| at.elapsed() < time)
+        self.unseen.lock().all = Some(Instant::now() + VIEW_AGE_MAX);
     }
 
     fn seen_at(&self, change: Change, name: &Arc<str>) -> Option<Instant> {

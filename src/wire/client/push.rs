@@ -9,7 +9,7 @@ use serde_json::json;
 use smallvec::SmallVec;
 use switchboard_directory::{Revision, scope};
 
-use crate::delivery::{Message, Payload};
+use crate::delivery::{Message, Order, Payload};
 use crate::legacy::TailText;
 use crate::receipt::Ack;
 use crate::stored::Link;
@@ -72,6 +72,9 @@ pub(crate) struct TailFields {
     /// Such a message never enters a replay buffer, and so never travels as a tail.
     #[serde(skip)]
     pub(crate) is_volatile: bool,
+    /// Only the gateway that got the message from its sender needs this.
+    #[serde(skip)]
+    pub(crate) order: Option<Order>,
 }
 
 impl TailFields {
@@ -130,6 +133,7 @@ impl PushTail {
             is_keyed,
             link,
             is_volatile,
+            order,
             ..
         } = *message;
         let fields = TailFields {
@@ -139,6 +143,7 @@ impl PushTail {
             is_keyed,
             link,
             is_volatile,
+            order,
         };
         let from = message
             .publisher()
@@ -151,12 +156,11 @@ impl PushTail {
         } else {
             ""
         };
-        let (before, data, after) = match &message.data {
-            Payload::Json(data) => ("\"data\":", data, ""),
-            Payload::Base64(data) => ("\"data_b64\":\"", data, "\""),
+        let (before, after) = match &message.data {
+            Payload::Json(_) => ("\"data\":", ""),
+            Payload::Base64(_) | Payload::Binary(_) => ("\"data_b64\":\"", "\""),
         };
-        // The strict check is several times faster than the lossy one.
-        let data = str::from_utf8(data).map_or_else(|_| String::from_utf8_lossy(data), Into::into);
+        let data = message.data.text();
         Self::encode(
             &message.id,
             fields,
@@ -165,11 +169,16 @@ impl PushTail {
         )
     }
 
+    /// Place of the message among those of its sender, if it has one.
+    #[doc(hidden)]
+    pub fn order(&self) -> Option<Order> {
+        self.fields.order
+    }
+
     /// Encodes the fields of a call.
     #[doc(hidden)]
     pub fn of_call(message: &Message) -> Self {
-        let (Payload::Json(data) | Payload::Base64(data)) = &message.data;
-        let data = str::from_utf8(data).map_or_else(|_| String::from_utf8_lossy(data), Into::into);
+        let data = message.data.text();
         let (fields, mut digits) = (
             TailFields {
                 event: message.event.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use postcard::Result;
 use smallvec::smallvec;
-use switchboard_directory::{AttachmentId, ConnectionId};
+use switchboard_directory::ConnectionId;
 use switchboard_runtime::net::framed::Frame;
 
 use super::client_events::with_senders;
@@ -19,7 +19,7 @@ use crate::peer::FRAME_BYTES_MAX;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
 use crate::tagged;
 use crate::trace::Trace;
-use crate::versions::{REPLIES, TAGGED_FRAMES, TRACES};
+use crate::versions::{BINARY_PAYLOADS, ORDERED_SENDERS, REPLIES, TAGGED_FRAMES, TRACES};
 
 /// Connections of one delivery. The largest payload leaves a quarter of a positional frame, and a
 /// connection id takes at most 20 bytes there.
@@ -79,25 +79,38 @@ impl LinkRequest {
     /// Creates the frame for one part of [`Self::split`].
     pub fn new(version: u8, id: u64, deliveries: &[Delivery], trace: Option<&Arc<Trace>>) -> Self {
         let trace = trace.filter(|_| version >= TRACES).cloned();
+        let known_form = |delivery: &Delivery| {
+            let mut delivery = delivery.clone();
+            if version < BINARY_PAYLOADS {
+                delivery.message = delivery.message.as_text();
+            }
+            delivery
+        };
+
         match deliveries {
             [one] if version < TAGGED_FRAMES => Self::Positional(DeliverFrame {
-                deliver: deliver(id, one),
+                deliver: deliver(id, &known_form(one)),
                 trace,
             }),
             _ => Self::Tagged(DeliveryBatch {
                 id,
-                deliveries: deliveries.iter().cloned().collect(),
+                deliveries: deliveries.iter().map(known_form).collect(),
                 trace,
-                stream: None,
+                ..DeliveryBatch::default()
             }),
         }
     }
 
-    /// Addresses the frame to a session stream. Only the tagged form can name one.
+    /// Whether a gateway with this version keeps the order of a sender's frames.
+    pub fn keeps_order(version: u8) -> bool {
+        Self::are_ordered(version) || version >= ORDERED_SENDERS
+    }
+
+    /// Sets the fields that only the tagged form has.
     #[must_use]
-    pub fn for_stream(mut self, stream: Option<AttachmentId>) -> Self {
+    pub fn with(mut self, set: impl FnOnce(&mut DeliveryBatch)) -> Self {
         if let Self::Tagged(batch) = &mut self {
-            batch.stream = stream;
+            set(batch);
         }
         self
     }
@@ -195,7 +208,7 @@ impl From<LinkRequest> for DeliveryBatch {
             id,
             deliveries,
             trace,
-            stream: None,
+            ..Self::default()
         })
     }
 }

@@ -39,7 +39,7 @@ fn batch(message: Message, to: Recipients) -> DeliveryBatch {
         id: 1,
         deliveries,
         trace: None,
-        stream: None,
+        ..DeliveryBatch::default()
     }
 }
 

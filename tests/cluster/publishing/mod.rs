@@ -319,6 +319,28 @@ async fn a_sender_learns_of_a_gateway_that_does_not_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_does_not_wait_for_the_answer_to_an_earlier_one() {
+    let cluster = start(&["--lease", "30s"]).await;
+    let mut alice = enter(&cluster, "gw-1", "alice").await;
+    let mut near = enter(&cluster, "gw-1", "carol").await;
+    let mut far = enter(&cluster, "gw-2", "bob").await;
+    publish(&mut alice, 0, false).await;
+    near.expect_push().await;
+
+    cluster.gateway("gw-2").freeze();
+    for n in 1..=3 {
+        alice.send(message(n, false)).await;
+        assert_eq!(near.expect_push().await, n);
+    }
+    cluster.gateway("gw-2").thaw();
+
+    // A wait for the first answer would have lasted until the link was given up.
+    for n in 0..=3 {
+        assert_eq!(far.expect_push().await, n);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn messages_go_on_without_a_majority() {
     let mut cluster = start(&[]).await;
     let (mut alice, mut bob) = (

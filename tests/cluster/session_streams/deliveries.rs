@@ -288,3 +288,52 @@ async fn a_reply_beyond_the_limits_of_a_parser_spoils_no_result_of_its_process()
         assert_eq!(push.body().await["outcomes"], json!({ "delivered": 2 }));
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_that_asks_gets_the_kind_of_each_delivery_and_no_disguise() {
+    let cluster = Cluster::start(1, 1).await;
+    let api = cluster.node(1).api();
+    let mut stream = Stream::open(&cluster, "gw-1").await;
+    stream.options = json!({ "kinds": true });
+    let mut stream = stream.attached("a", 1, None).await;
+    let ann = stream.register(&["ann"], &["room", "hall"]).await.remove(0);
+
+    for (kind, mut push) in [
+        ("connections", json!({ "user": "ann" })),
+        ("topic", json!({ "topic": "room", "idempotency_key": "k" })),
+        ("topics", json!({ "topics": ["room", "hall"] })),
+        ("all", json!({ "all": true })),
+        ("session", json!({ "session": stream.session })),
+    ] {
+        push["data"] = json!(1);
+        push["timeout_ms"] = json!(LONG_MS);
+        stream.begin("push", push).await;
+        let body = stream.take().await;
+        stream.frame("response").await;
+
+        assert_eq!(body["kind"], kind);
+        assert!(!body[kind].is_null(), "{body}");
+        assert_eq!(body["keyed"] == true, kind == "topic");
+    }
+
+    let call = json!({ "event": "run", "data": 7, "timeout_ms": LONG_MS });
+    let call = cluster.begin(&api, "/v1/users/ann/call", call);
+    let frame = stream.frame("deliver").await;
+    let body = &frame["body"];
+    let fields = json!([body["kind"], body["connection"], body["data"], body["call"]]);
+    assert_eq!(fields, json!(["call", ann, 7, null]));
+    let answer = json!({ "call": { "status": "answered", "reply": 8 } });
+    stream.answer(&frame, answer).await;
+    assert_eq!(call.body().await["reply"], 8);
+
+    let unanswered = json!({ "data": 1, "timeout_ms": 1 });
+    let _push = cluster.begin(&api, "/v1/users/ann/push", unanswered);
+    stream.frame("deliver").await;
+    let notice = json!({ "kind": "missed", "connections": [ann], "topics": [], "all": false });
+    assert_eq!(stream.take().await, notice);
+
+    let kick = json!({ "code": 4500, "reason": "bye" });
+    let _kick = cluster.begin(&api, "/v1/users/ann/disconnect", kick);
+    let release = json!({ "kind": "release", "connection": ann, "code": 4500, "reason": "bye" });
+    assert_eq!(stream.take().await, release);
+}

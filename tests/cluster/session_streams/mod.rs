@@ -6,6 +6,7 @@ mod deliver_url;
 mod deliveries;
 mod libraries;
 mod new_cluster;
+mod order;
 pub mod process;
 mod processes;
 mod refusals;

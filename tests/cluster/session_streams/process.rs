@@ -187,17 +187,31 @@ impl Stream {
         self.socket.send(message).await.unwrap();
     }
 
-    /// Next frame other than a heartbeat, which must have this type.
-    pub async fn frame(&mut self, kind: &str) -> Value {
-        let frame = match self.unread.pop_front() {
+    /// Next frame other than a heartbeat.
+    pub async fn next_frame(&mut self) -> Value {
+        match self.unread.pop_front() {
             Some(frame) => frame,
             None => self
                 .read()
                 .await
-                .unwrap_or_else(|code| panic!("closed with {code:?} instead of a {kind}")),
-        };
+                .unwrap_or_else(|code| panic!("closed with {code:?} instead of a frame")),
+        }
+    }
+
+    /// Next frame other than a heartbeat, which must have this type.
+    pub async fn frame(&mut self, kind: &str) -> Value {
+        let frame = self.next_frame().await;
         assert_eq!(frame["type"], kind, "{frame}");
         frame
+    }
+
+    /// Like [`Self::take`], for a process whose former streams are closed.
+    pub async fn take_push(&mut self) -> Value {
+        let frame = self.next_frame().await;
+        if frame["type"] != "cutover" {
+            self.unread.push_front(frame);
+        }
+        self.take().await
     }
 
     pub async fn answer(&mut self, frame: &Value, body: Value) {
@@ -205,6 +219,12 @@ impl Stream {
             json!({ "type": "result", "re": frame["seq"], "body": body }).to_string(),
         ))
         .await;
+    }
+
+    /// Acknowledges a frame without a result.
+    pub async fn acknowledge(&mut self, frame: &Value) {
+        let ack = json!({ "type": "ack", "seq": frame["seq"] });
+        self.send(Message::text(ack.to_string())).await;
     }
 
     /// Answers queries for members, from this one on, until a gateway waits for a change of this
@@ -220,10 +240,7 @@ impl Stream {
             self.answer(&query, body).await;
             query = self.frame("query").await;
         }
-        self.send(Message::text(
-            json!({ "type": "ack", "seq": query["seq"] }).to_string(),
-        ))
-        .await;
+        self.acknowledge(&query).await;
         query
     }
 

@@ -7,6 +7,9 @@ use super::LONG_MS;
 use super::process::Stream;
 use crate::harness::Cluster;
 
+/// Open pushes that a carrier takes on one stream.
+const PUSHES_MAX: usize = 16_384;
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_request_fails_alone_and_names_its_cause() {
     let cluster = Cluster::start(1, 1).await;
@@ -66,18 +69,16 @@ async fn a_wrong_request_fails_alone_and_names_its_cause() {
 
     receiver.register(&["ann"], &[]).await;
     let push = json!({ "user": "ann", "data": 1, "ack": "client", "timeout_ms": LONG_MS });
-    for _ in 0..1024 {
-        stream.begin("push", push.clone()).await;
+    let fill = async {
+        for _ in 0..PUSHES_MAX {
+            stream.begin("push", push.clone()).await;
+        }
+        stream.request("push", push).await.0
+    };
+    tokio::select! {
+        status = fill => assert_eq!(status, 429),
+        () = async { while receiver.acknowledge_next().await {} } => panic!("the stream is closed"),
     }
-    for _ in 0..1024 {
-        let seq = receiver.frame("deliver").await["seq"].take();
-        receiver
-            .send(Message::text(
-                json!({ "type": "ack", "seq": seq }).to_string(),
-            ))
-            .await;
-    }
-    assert_eq!(stream.request("push", push).await.0, 429);
     stream.sync(json!({})).await;
 }
 

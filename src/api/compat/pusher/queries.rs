@@ -18,7 +18,6 @@ use switchboard_push::view::{FreshnessError, TopicSessions};
 use switchboard_runtime::clock;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::delivery::CachedEvent;
-use switchboard_wire::peer::Payload;
 use switchboard_wire::request::DirectoryRequest;
 
 use super::parameters::{
@@ -258,12 +257,11 @@ async fn channel(api: Api, request: SignedRequest) -> Answer {
 }
 
 fn cached(event: &CachedEvent) -> Value {
-    let (Payload::Json(text) | Payload::Base64(text)) = &event.message.data;
     let ttl_ms = event
         .at_ms
         .saturating_add(cache::LIFETIME_MS)
         .saturating_sub(clock::wall_ms());
-    json!({ "data": text_of(&String::from_utf8_lossy(text)), "ttl": ttl_ms / 1000 })
+    json!({ "data": text_of(&event.message.data.text()), "ttl": ttl_ms / 1000 })
 }
 
 /// `GET /apps/{app}/channels/{name}/users`

@@ -104,7 +104,7 @@ fn body_of(entry: &Entry) -> Option<StoredMessageBody> {
             Some(RawValueEq(RawValue::from_string(text(json)?).ok()?)),
             None,
         ),
-        Payload::Base64(base64) => (None, Some(text(base64)?)),
+        binary => (None, Some(binary.text().into_owned())),
     };
     Some(StoredMessageBody {
         id: id.to_string(),

@@ -276,7 +276,7 @@ impl Outcome {
     }
 }
 
-pub(super) fn outcome_label(pushed: &PushResult) -> &'static str {
+pub(crate) fn outcome_label(pushed: &PushResult) -> &'static str {
     match pushed {
         Ok(pushed) => match Outcome::of(pushed).word {
             PushOutcome::Delivered => "delivered",

@@ -82,7 +82,7 @@ macro_rules! body {
             #[allow(dead_code, reason = "a `PushBody` needs no conversion")]
             pub(crate) fn into_body(self) -> PushBody<'a> {
                 let Self { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store, .. } = self;
-                PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store, rate_per_s: 0 }
+                PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store, rate_per_s: 0, binary: None }
             }
         }
     };
@@ -94,6 +94,9 @@ body! {
         /// Connections per second of a broadcast with `ack` `none`; 0: as fast as possible.
         #[serde(default)]
         pub(crate) rate_per_s: u64,
+        /// Payload of a binary frame on a session stream. It takes the place of `data_b64`.
+        #[serde(skip)]
+        pub(crate) binary: Option<&'a [u8]>,
     }
 }
 
@@ -224,8 +227,11 @@ impl StreamPush<'_> {
 impl PushBody<'_> {
     /// Checks the size of a payload that is part of a larger body.
     pub(crate) fn check_size(&self, limits: &ApiLimits) -> Result<(), Error> {
-        let bytes = self.data.map_or(0, |data| data.get().len())
-            + self.data_b64.as_deref().map_or(0, str::len);
+        let encoded = match self.binary {
+            Some(binary) => Payload::base64_bytes(binary),
+            None => self.data_b64.as_deref().map_or(0, str::len),
+        };
+        let bytes = self.data.map_or(0, |data| data.get().len()) + encoded;
         if bytes <= limits.push_bytes_max {
             return Ok(());
         }
@@ -297,26 +303,24 @@ impl PushBody<'_> {
                 "ack: a push to a session reaches no client; use `written` or `none`",
             ));
         }
-        let data = payload(source, self.data, self.data_b64)?;
+        let data = match self.binary {
+            Some(_) if self.data.is_some() => return Err(two_payloads()),
+            // A part of the frame would keep the whole read buffer of the socket.
+            Some(binary) => Payload::Binary(Bytes::copy_from_slice(binary)),
+            // A broadcast can outlast its request, at a limited rate or in a cache.
+            None if target.is_many() => payload(source, self.data, self.data_b64)?.copied(),
+            None => payload(source, self.data, self.data_b64)?,
+        };
         let message = Message {
             id: id.text,
             is_keyed: id.is_keyed,
             topic,
             event,
-            // A broadcast can outlast its request, at a limited rate or in a cache.
-            data: if target.is_many() {
-                data.copied()
-            } else {
-                data
-            },
+            data,
             ack,
             timeout_ms: u32::try_from(timeout_ms).expect("checked against the longest timeout"),
             keep_ms: u32::try_from(keep_ms).unwrap_or(u32::MAX),
-            link: None,
-            sender: None,
-            sender_connection: None,
-            is_volatile: false,
-            pusher_origin: None,
+            ..Message::default()
         };
         let key_memory_s = limits.key_memory.as_secs().try_into().unwrap_or(u32::MAX);
         Ok(PushRequest {
@@ -368,11 +372,13 @@ fn payload(
         (None, Some(_)) => Err(Error::bad_request(
             "data_b64: not base64 of the standard alphabet with padding",
         )),
-        (Some(_), Some(_)) => Err(Error::bad_request(
-            "data, data_b64: only one of them is allowed",
-        )),
+        (Some(_), Some(_)) => Err(two_payloads()),
         (None, None) => Err(Error::bad_request("data: missing; send it, or data_b64")),
     }
+}
+
+fn two_payloads() -> Error {
+    Error::bad_request("data, data_b64: only one of them is allowed")
 }
 
 /// Id of a message: a new one, or one derived from an idempotency key and the target. The receiving

@@ -31,6 +31,7 @@ fn operation_of(message: &Message) -> Option<i32> {
 fn encode(message: &Message) -> Option<Vec<u8>> {
     let body = match &message.data {
         Payload::Base64(encoded) => STANDARD.decode(encoded).ok()?,
+        Payload::Binary(binary) => binary.to_vec(),
         Payload::Json(text) => body_of(&String::from_utf8_lossy(text)),
     };
     Some(

@@ -180,7 +180,7 @@ impl Bench {
     }
 
     async fn result(&self, delivery: Delivery) -> DeliveryResult {
-        self.deliveries.deliver(&[delivery]).await.remove(0)
+        self.deliveries.deliver(&[delivery], || ()).await.remove(0)
     }
 
     /// Delivers a message to its targets and returns their statuses.

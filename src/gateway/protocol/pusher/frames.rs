@@ -157,8 +157,7 @@ pub(super) fn event(message: &Message, user: Option<&str>) -> Option<Vec<u8>> {
     let lacks_prefix = message.sender_connection.is_some() && !name.starts_with("client-");
     let prefixed = lacks_prefix.then(|| format!("client-{name}"));
     let event = Some(prefixed.as_deref().unwrap_or(name)).filter(|event| !is_reserved(event))?;
-    let (Payload::Json(text) | Payload::Base64(text)) = &message.data;
-    let text = String::from_utf8_lossy(text);
+    let text = message.data.text();
     let data = if matches!(message.data, Payload::Json(_)) {
         text_of(&text)
     } else {

@@ -10,6 +10,7 @@ use tokio::io::AsyncWriteExt;
 use super::deliver::delivery;
 use super::*;
 use crate::peers::link;
+use crate::peers::routes::Routes;
 
 const HOUR_MS: u32 = 3_600_000;
 
@@ -46,10 +47,12 @@ async fn over_link(bench: &Bench, version: u8, talk: impl AsyncFnOnce(Sender)) {
         .unwrap()
         .into_split();
     let (from, to) = listener.accept().await.0.into_split();
+    let routes = Routes::default();
     let served = link::serve(
         (FrameReader::new(from, FRAME_BYTES_MAX), to),
         ("a test", version),
         &bench.deliveries,
+        routes.claim(),
         1024,
     );
     let talked = talk(Sender {
@@ -179,7 +182,7 @@ async fn each_message_of_a_batch_has_its_own_timeout() {
         }
     };
     let batch = [within(Ack::Written, HOUR_MS), within(Ack::Client, 10)];
-    let results = tokio::time::timeout(patience(), bench.deliveries.deliver(&batch)).await;
+    let results = tokio::time::timeout(patience(), bench.deliveries.deliver(&batch, || ())).await;
     let statuses: Vec<_> = results
         .unwrap()
         .iter()
@@ -229,6 +232,7 @@ async fn the_end_of_a_link_cuts_no_broadcast_short() {
         (FrameReader::new(from, FRAME_BYTES_MAX), to),
         ("a test", 14),
         &bench.deliveries,
+        Routes::default().claim(),
         1024,
     )
     .await;

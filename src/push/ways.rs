@@ -1,0 +1,204 @@
+//! Ways from the router to the gateways: its own sockets, links, session streams and URLs.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use smallvec::smallvec;
+use switchboard_directory::{ConnectionId, Epoch};
+use switchboard_wire::delivery::{
+    Batch, Delivery, DeliveryFailure, DeliveryResult, Message, Recipients,
+};
+
+use crate::deliver_url::{Failure, Posts};
+use crate::hops;
+use crate::links::{Destination, GatewayPeer, timeout_of};
+use crate::order::Place;
+use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::view::View;
+
+/// Longest wait for the answer to a probe, in ms.
+const PROBE_TIMEOUT_MS: u32 = 2000;
+
+/// The same failure for each delivery.
+pub(super) fn all_fail(deliveries: &[Delivery], failure: DeliveryFailure) -> Batch<DeliveryResult> {
+    smallvec![failure.into(); deliveries.len()]
+}
+
+/// Delivery without a receiver. Its answer shows that the earlier deliveries on its way are read.
+pub(super) fn probe(nobody: Batch<ConnectionId>, terms: Terms<'_>) -> [Delivery; 1] {
+    let message = Message {
+        id: "m-probe".into(),
+        timeout_ms: PROBE_TIMEOUT_MS,
+        order: terms.run.map(|run| run.order()),
+        ..Message::default()
+    };
+    [Delivery {
+        message: Arc::new(message),
+        to: Recipients::Connections(nobody),
+        resolved: 0,
+        granted: 0,
+    }]
+}
+
+impl<V: View, L: Local> Router<V, L> {
+    /// Sends each gateway its part, and waits for all results. No gateway waits for another one.
+    pub(super) async fn send_all(&self, batches: &mut [GatewayBatch], terms: Terms<'_>) {
+        if let Some(run) = terms.run {
+            for batch in &mut *batches {
+                batch.place = Some(run.join_line(batch.epoch, &batch.deliveries));
+            }
+            run.let_next_start();
+        }
+
+        if let [batch] = batches {
+            self.send(batch, terms).await;
+        } else {
+            let sends = batches.iter_mut().map(|batch| self.send(batch, terms));
+            Box::pin(join_all(sends)).await;
+        }
+    }
+
+    /// Sends a gateway its part by whichever way it has.
+    async fn send(&self, batch: &mut GatewayBatch, terms: Terms<'_>) {
+        let place = batch.place.take();
+        let place = place.as_ref();
+        let GatewayBatch {
+            epoch,
+            session,
+            deliveries,
+            ..
+        } = &*batch;
+
+        batch.results = if self.local.epoch() == Some(*epoch) {
+            let results = self.send_to_sockets(deliveries, place, terms).await;
+            hops::handled(terms.trace, None, deliveries, &results);
+            results
+        } else if let Some(to) = GatewayPeer::of(session) {
+            hops::sending(terms.trace, deliveries, &session.gateway, "link");
+            let sending = self.send_on_link(&to, deliveries, place, terms);
+            let results = terms.deadline.limit(sending).await;
+            results.unwrap_or_else(|_| all_fail(deliveries, DeliveryFailure::NoAnswer))
+        } else if session.attachment.is_some() {
+            hops::sending(terms.trace, deliveries, &session.gateway, "stream");
+            Box::pin(self.send_to_stream(*epoch, deliveries, place, terms)).await
+        } else if let Some(url) = &session.addresses.deliver_url {
+            hops::sending(terms.trace, deliveries, &session.gateway, "deliver_url");
+            Box::pin(self.send_to_url((*epoch, url), deliveries, place, terms)).await
+        } else {
+            all_fail(deliveries, DeliveryFailure::NotSent)
+        };
+
+        for (delivery, result) in batch.deliveries.iter().zip(&mut batch.results) {
+            complete(result, delivery, &batch.session.gateway);
+        }
+    }
+
+    async fn send_to_sockets(
+        &self,
+        deliveries: &[Delivery],
+        place: Option<&Place>,
+        terms: Terms<'_>,
+    ) -> Batch<DeliveryResult> {
+        if let Some(place) = place {
+            place.wait().await;
+            place.pace_local(deliveries).await;
+        }
+        let entered = || place.into_iter().for_each(Place::leave);
+
+        // The sockets keep the timeouts, so only a late attempt needs a further timer.
+        if terms.deadline.left() > timeout_of(deliveries) {
+            return self.local.deliver(deliveries, entered).await;
+        }
+        let late = terms
+            .deadline
+            .limit(self.local.deliver(deliveries, entered));
+        let results = Box::pin(late).await;
+        results.unwrap_or_else(|_| all_fail(deliveries, DeliveryFailure::NoAnswer))
+    }
+
+    async fn send_on_link(
+        &self,
+        gateway: &GatewayPeer,
+        deliveries: &[Delivery],
+        place: Option<&Place>,
+        terms: Terms<'_>,
+    ) -> Batch<DeliveryResult> {
+        let to = Destination::gateway(gateway);
+        let Some(place) = place else {
+            return self.links.deliver(to, deliveries, terms.trace, || ()).await;
+        };
+        Box::pin(self.send_on_link_in_turn(to, deliveries, place, terms)).await
+    }
+
+    async fn send_on_link_in_turn(
+        &self,
+        to: Destination<'_>,
+        deliveries: &[Delivery],
+        place: &Place,
+        terms: Terms<'_>,
+    ) -> Batch<DeliveryResult> {
+        let (links, trace) = (&self.links, terms.trace);
+        place.wait().await;
+
+        let Some(keeps_order) = links.keeps_order(to.gateway, trace).await else {
+            return all_fail(deliveries, DeliveryFailure::NotSent);
+        };
+        if !keeps_order {
+            let send =
+                |all: Vec<Delivery>| async move { links.deliver(to, &all, trace, || ()).await };
+            let results = Box::pin(place.send_in_request(deliveries, send)).await;
+            return results.unwrap_or_else(|| all_fail(deliveries, DeliveryFailure::NoAnswer));
+        }
+
+        let ask = || async move {
+            let probe = probe(Batch::new(), terms);
+            links.deliver(to, &probe, None, || ()).await
+        };
+        place.make_room(ask).await;
+
+        let _open = place.enter(deliveries.len());
+        links.deliver(to, deliveries, trace, || place.leave()).await
+    }
+
+    async fn send_to_url(
+        &self,
+        to: (Epoch, &str),
+        deliveries: &[Delivery],
+        place: Option<&Place>,
+        terms: Terms<'_>,
+    ) -> Batch<DeliveryResult> {
+        let posts = &Posts {
+            http: &self.http,
+            notices: &self.notices,
+            to,
+            trace: terms.trace.map(Arc::as_ref),
+        };
+        let sending = async {
+            let Some(place) = place else {
+                return Some(posts.deliver(deliveries).await);
+            };
+            place.wait().await;
+            let send = |all: Vec<Delivery>| async move { posts.deliver(&all).await };
+            place.send_in_request(deliveries, send).await
+        };
+
+        let results = terms.deadline.limit(sending).await.ok().flatten();
+        results.unwrap_or_else(|| all_fail(deliveries, posts.fail(deliveries, Failure::Broken)))
+    }
+}
+
+/// Turns a result that lacks a part into a failure, and adds the name of the gateway.
+fn complete(result: &mut DeliveryResult, delivery: &Delivery, gateway: &Arc<str>) {
+    let is_whole = if delivery.is_broadcast() {
+        result.totals.is_some()
+    } else {
+        result.receipts.len() == delivery.connections().len()
+    };
+    if !is_whole {
+        *result = result.failure.unwrap_or(DeliveryFailure::NoAnswer).into();
+    }
+
+    for receipt in &mut result.receipts {
+        receipt.gateway = Arc::clone(gateway);
+    }
+}
