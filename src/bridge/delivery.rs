@@ -22,6 +22,7 @@ use crate::backoff::Backoff;
 use crate::health::Health;
 use crate::message::Message;
 use crate::rules::{Push, Receiver, Rules};
+use crate::slow_topics::SlowTopics;
 
 /// Pushes in flight in each of the [`Lanes`] of one source. More would only queue in the API.
 const PARALLEL: usize = 128;
@@ -138,6 +139,7 @@ pub struct Deliveries<R> {
     next: u64,
     /// Pushes by their receiver, with the number of their message.
     queue: KeyedQueue<Receiver, (u64, Push)>,
+    slow_topics: SlowTopics,
     tasks: JoinSet<Progress>,
     bytes: usize,
 }
@@ -153,8 +155,13 @@ struct OpenMessage<R> {
 
 /// Completed step of the message with this number.
 enum Progress {
-    /// The error is the reason for a dead letter.
-    Pushed(u64, Receiver, Result<Outcome, String>),
+    Pushed {
+        number: u64,
+        receiver: Receiver,
+        /// The error is the reason for a dead letter.
+        outcome: Result<Outcome, String>,
+        began: Instant,
+    },
     Buried(u64),
 }
 
@@ -182,6 +189,7 @@ impl<R> Deliveries<R> {
             open: HashMap::new(),
             next: 0,
             queue: KeyedQueue::default(),
+            slow_topics: SlowTopics::default(),
             tasks: JoinSet::new(),
             bytes: 0,
         }
@@ -229,10 +237,21 @@ impl<R> Deliveries<R> {
     }
 
     fn start(&mut self) {
-        while let Some((receiver, (number, push))) = self.queue.pop() {
+        while let Some((receiver, (number, mut push))) = self.queue.pop() {
+            if self.slow_topics.contains(&receiver) {
+                push.skip_writes();
+            }
+
             let lanes = Arc::clone(&self.lanes);
+            let began = Instant::now();
             self.tasks.spawn(async move {
-                Progress::Pushed(number, receiver, lanes.deliver(push).await)
+                let outcome = lanes.deliver(push).await;
+                Progress::Pushed {
+                    number,
+                    receiver,
+                    outcome,
+                    began,
+                }
             });
         }
     }
@@ -261,7 +280,16 @@ impl<R> Deliveries<R> {
             let (number, outcome) =
                 match progress.expect("deliveries are only aborted with their source") {
                     Progress::Buried(number) => (number, Ok(Outcome::Dead)),
-                    Progress::Pushed(number, receiver, outcome) => {
+                    Progress::Pushed {
+                        number,
+                        receiver,
+                        outcome,
+                        began,
+                    } => {
+                        if outcome == Ok(Outcome::Partial) {
+                            self.slow_topics.note_partial(&receiver, began.elapsed());
+                        }
+
                         let outcome = outcome.map_err(|reason| format!("{receiver}: {reason}"));
                         self.queue.end_turn(receiver);
                         self.start();

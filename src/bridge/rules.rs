@@ -75,6 +75,25 @@ pub struct Push {
     pub gathering: Option<Waits>,
 }
 
+impl Push {
+    /// Lets this push wait for no write. One that waits for clients, or is goim's, stays as it is.
+    pub(crate) fn skip_writes(&mut self) {
+        let Some(waits) = &mut self.gathering else {
+            return;
+        };
+        if waits.ack != Ack::Written {
+            return;
+        }
+
+        let mut body: PushBody = serde_json::from_slice(&self.body).expect("the rules made it");
+        body.ack = Ack::None;
+        waits.ack = Ack::None;
+        self.body = serde_json::to_vec(&body)
+            .expect("a push has a JSON form")
+            .into();
+    }
+}
+
 /// Rules for all messages of a bridge.
 #[derive(Debug, Clone, Default)]
 pub struct Rules {
