@@ -47,6 +47,7 @@ type attachRequest struct {
 	URL        string `json:"url,omitempty"`
 	LeaseMs    int64  `json:"lease_ms"`
 	// A carrier takes these fields from version 2 on.
+	Kinds      bool   `json:"kinds,omitempty"`
 	Socket     string `json:"socket,omitempty"`
 	ReattachMs int64  `json:"reattach_ms,omitempty"`
 }
@@ -100,6 +101,15 @@ func (r *Registry) streamClosed(s *stream, code int, cause error) {
 func (r *Registry) closeStreams() {
 	for s := range r.carrier.streams {
 		s.close(0, ErrClosed)
+	}
+}
+
+// closeStreamsBefore closes the streams of earlier attachments.
+func (r *Registry) closeStreamsBefore(later *stream) {
+	for s := range r.carrier.streams {
+		if s.attachment != 0 && s.attachment < later.attachment {
+			s.close(0, errReplaced)
+		}
 	}
 }
 
@@ -191,11 +201,13 @@ func (r *Registry) attach(one *endpoint) *Error {
 		return nil
 	}
 	c.attachment++
+	s.attachment = c.attachment
 	body := attachRequest{
 		Gateway: r.settings.Name, Nonce: r.nonce, Attachment: c.attachment, Session: r.session.id,
 		URL: r.settings.URL, LeaseMs: millis(r.settings.Lease),
 	}
 	if s.hello.Version >= 2 {
+		body.Kinds = true
 		body.Socket = s.socket.LocalAddr().String()
 		body.ReattachMs = millis(r.settings.Reattach)
 	}

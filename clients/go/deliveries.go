@@ -10,9 +10,24 @@ import (
 // defaultWriteTimeout applies to a push without timeout_ms: 2 s, less the way back.
 const defaultWriteTimeout = 1900 * time.Millisecond
 
+// Kinds of deliveries.
+const (
+	kindConnections = "connections"
+	kindTopic       = "topic"
+	kindTopics      = "topics"
+	kindAll         = "all"
+	kindSession     = "session"
+	kindCall        = "call"
+	kindMissed      = "missed"
+	kindRelease     = "release"
+)
+
 // delivery is the body of a deliver frame.
 type delivery struct {
-	ID string `json:"id"`
+	Kind string `json:"kind"`
+	ID   string `json:"id"`
+	// Keyed says that the sender may repeat the push.
+	Keyed bool `json:"keyed"`
 	Message
 	// DataError comes from readable.
 	DataError string `json:"data_error"`
@@ -27,19 +42,14 @@ type delivery struct {
 	Devices     []string `json:"devices"`
 	Except      []string `json:"except"`
 
-	Call   *callRequest  `json:"call"`
-	Missed *missedPushes `json:"missed"`
-	Type   string        `json:"type"`
+	// A call has the field Connection of a release, too.
 	release
+	Granted uint64 `json:"granted"`
+
+	legacyFields
 
 	// fingerprint identifies the content of a push that its sender may repeat.
 	fingerprint uint64
-}
-
-type missedPushes struct {
-	Connections []string `json:"connections"`
-	Topics      []string `json:"topics"`
-	All         bool     `json:"all"`
 }
 
 // receiptList is the result of a push to connections.
@@ -74,6 +84,10 @@ type target struct {
 
 // prepare adds the parts of the frame outside of the body. It runs without the lock.
 func (d *delivery) prepare(frame incoming) {
+	if d.Kind == "" {
+		d.addKind()
+	}
+
 	d.Trace = frame.Trace
 	if frame.payload != nil {
 		d.Binary = frame.payload
@@ -84,7 +98,7 @@ func (d *delivery) prepare(frame incoming) {
 	if d.Topic != "" {
 		d.Topics = []string{d.Topic}
 	}
-	if d.isKeyed() {
+	if d.Keyed {
 		d.fingerprint = fingerprintOf(&d.Message)
 	}
 }
@@ -94,25 +108,34 @@ func (d *delivery) timeout() time.Duration {
 }
 
 func (d *delivery) start(r *Registry, from origin) {
-	if d.DataError != "" {
+	if d.DataError != "" && d.Kind != kindCall {
 		r.logUnreadable()
 	}
 
-	switch {
-	case d.Call != nil:
-		r.takeCall(d.Call, d.Trace, from)
-	case d.Type == "release":
-		r.release(d.release)
-		from.answer(receiptList{[]receipt{}})
-	case d.Missed != nil:
-		r.tellMissed(d.Missed)
-		from.answer(receiptList{[]receipt{}})
-	case d.All || len(d.Topics) > 0:
-		r.broadcast(d, from)
-	case d.Session != "" && len(d.Connections) == 0:
-		from.answer(r.takeMessage(d))
-	default:
+	switch d.Kind {
+	case kindConnections:
 		r.pushToConnections(d, from)
+	case kindTopic, kindTopics, kindAll:
+		r.broadcast(d, from)
+	case kindSession:
+		from.answer(r.takeMessage(d))
+	case kindCall:
+		r.takeCall(d.call(), d.Trace, from)
+	case kindRelease:
+		r.release(d.release)
+		from.answer(emptyResult)
+	case kindMissed:
+		r.tellMissed(d)
+		from.answer(emptyResult)
+	default:
+		from.answer(emptyResult)
+	}
+}
+
+func (d *delivery) call() *callRequest {
+	return &callRequest{
+		ID: d.ID, Connection: d.Connection, Granted: d.Granted, Event: d.Event, Data: d.Data,
+		TimeoutMs: d.TimeoutMs, DataError: d.DataError,
 	}
 }
 
@@ -184,13 +207,13 @@ func (r *Registry) eachReceiver(d *delivery, visit func(target)) {
 	}
 }
 
-func (r *Registry) tellMissed(notice *missedPushes) {
+func (r *Registry) tellMissed(notice *delivery) {
 	affected := map[*Registration]bool{}
 	for _, id := range notice.Connections {
 		affected[r.find(id)] = true
 	}
 	delete(affected, nil)
-	r.eachReceiver(&delivery{All: notice.All, Topics: notice.Topics}, func(one target) {
+	r.eachReceiver(notice, func(one target) {
 		affected[one.registration] = true
 	})
 	for g := range affected {
@@ -218,7 +241,7 @@ func (r *Registry) takeMessage(d *delivery) writeCounts {
 		r.logRarely("messages", "refusing pushes to the session, because OnMessage is too slow")
 		return writeCounts{Failed: 1}
 	}
-	if d.isKeyed() {
+	if d.Keyed {
 		r.recent.remember(&write{key: key, fingerprint: d.fingerprint})
 	}
 	return writeCounts{Delivered: 1}

@@ -35,6 +35,8 @@ type stream struct {
 	endpoint *endpoint
 	socket   *websocket.Conn
 	hello    hello
+	// attachment is the number of its attach, and 0 before that.
+	attachment uint64
 	// wakeWriter has room for one signal, and is closed with the stream.
 	wakeWriter chan struct{}
 
@@ -248,6 +250,8 @@ func (s *stream) handle(frame incoming, t task) {
 		if s.mustMove = true; s == r.carrier.current {
 			r.findCarrier()
 		}
+	case frame.Type == "cutover":
+		r.closeStreamsBefore(s)
 	case frame.Seq != 0:
 		s.startTask(frame, t)
 	}

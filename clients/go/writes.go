@@ -7,13 +7,10 @@ import (
 	"context"
 	"encoding/json"
 	"hash/maphash"
-	"strings"
 	"time"
 )
 
 const (
-	// keyedPrefix starts the ID of a push that its sender may repeat.
-	keyedPrefix = "m-k-"
 	// rememberedMax is the number of remembered writes, as in the gateways of Switchboard.
 	rememberedMax = 65536
 )
@@ -127,7 +124,7 @@ func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
 	if !g.enqueue(w) {
 		return nil, receipt{Status: statusSlow}
 	}
-	if d.isKeyed() {
+	if d.Keyed {
 		r.recent.remember(w)
 	}
 	return w, receipt{}
@@ -255,8 +252,6 @@ func (r *recentWrites) forget(w *write) {
 		delete(r.byKey, w.key)
 	}
 }
-
-func (d *delivery) isKeyed() bool { return strings.HasPrefix(d.ID, keyedPrefix) }
 
 // fingerprintOf hashes the event and the payload, without the spaces of its JSON.
 func fingerprintOf(message *Message) uint64 {

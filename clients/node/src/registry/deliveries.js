@@ -4,9 +4,6 @@ import { RecentWrites, WRITTEN, fingerprintOf } from './recent-writes.js';
 
 /** @import { IncomingCall } from './open-calls.js' */
 
-/** Prefix of the ID of a push that its sender may repeat. */
-const KEYED_PREFIX = 'm-k-';
-
 /** `timeout_ms` of a push from a release that does not send it: 2 s, less the way back. */
 const TIMEOUT_MS = 1900;
 
@@ -65,15 +62,15 @@ export class Deliveries {
   /**
    * Writes a message to clients, and returns a receipt for each. If all clients answer at once,
    * this needs no promise and no timer.
-   * @param {{ id: string, ack?: string, timeout_ms?: number, session?: string }} push
+   * @param {{ kind: string, id: string, keyed?: boolean, ack?: string, timeout_ms?: number }} push
    * @param {Message} message
    * @param {(Receiver | Receipt)[]} targets receivers, or known receipts
    * @returns {Receipt[] | Promise<Receipt[]>}
    */
-  write({ id, ack, timeout_ms = TIMEOUT_MS, session }, message, targets) {
+  write({ kind, id, keyed, ack, timeout_ms = TIMEOUT_MS }, message, targets) {
     // A process that sends without waiting would not learn that it has used a key twice.
-    const isUnchecked = ack === 'none' && session !== undefined;
-    const fingerprint = id.startsWith(KEYED_PREFIX) ? (isUnchecked ? 1 : fingerprintOf(message)) : undefined;
+    const isUnchecked = ack === 'none' && kind === 'session';
+    const fingerprint = keyed ? (isUnchecked ? 1 : fingerprintOf(message)) : undefined;
     const expiry = ack === 'client' ? new AbortController() : undefined;
     if (expiry) setMaxListeners(0, expiry.signal);
     const outcomes = targets.map((target) => {

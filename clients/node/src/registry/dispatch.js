@@ -1,5 +1,6 @@
 /** Dispatch of what the cluster delivers to a process: pushes, calls, notices and releases. */
 import { Deliveries } from './deliveries.js';
+import { withKind } from './legacy.js';
 
 /**
  * @import { Message, Receipt, Receiver } from './deliveries.js'
@@ -43,23 +44,40 @@ export class Dispatcher {
    * @returns {object | Promise<object>}
    */
   deliver(body, signal) {
-    if (body.call) return andThen(this.#takeCall(body.call, signal), (call) => ({ call }));
-    if (body.batch) return this.#batch(body.batch, signal);
-    if (body.type === 'release') this.#session.release(body);
-    else if (body.missed) this.#tellMissed(body.missed);
-    else if (body.topics) return this.#toTopics(body);
-    else if (body.topic !== undefined) return this.#broadcast(body, body.topic, this.#subscribers(body));
-    else if (body.all) return this.#broadcast(body, undefined, this.#connections());
-    else return body.session && !body.connections?.length ? this.#toProcess(body) : this.#push(body);
+    switch (body.kind) {
+      case 'connections':
+        return this.#push(body);
+      case 'topic':
+        return this.#broadcast(body, body.topic, this.#subscribers(body));
+      case 'topics':
+        return this.#toTopics(body);
+      case 'all':
+        return this.#broadcast(body, undefined, this.#connections());
+      case 'session':
+        return this.#toProcess(body);
+      case 'call':
+        return andThen(this.#takeCall(body, signal), (call) => ({ call }));
+      case 'release':
+        this.#session.release(body);
+        break;
+      case 'missed':
+        this.tellMissed(body);
+        break;
+    }
     return { results: [] };
   }
 
   /**
-   * @param {unknown[]} bodies
+   * Starts the deliveries of a request to the `deliverUrl`, and returns the body of its response.
+   * @param {any} body
    * @param {AbortSignal} [signal]
+   * @returns {Promise<object>}
    */
-  async #batch(bodies, signal) {
-    return { batch: await Promise.all(bodies.map((body) => this.deliver(body, signal))) };
+  async deliverRequest(body, signal) {
+    if (!body.batch) return this.deliver(withKind(body), signal);
+
+    const results = body.batch.map((/** @type {unknown} */ one) => this.deliverRequest(one, signal));
+    return { batch: await Promise.all(results) };
   }
 
   /**
@@ -150,7 +168,7 @@ export class Dispatcher {
   }
 
   /** @param {{ connections?: string[], topics?: string[], all?: boolean }} notice */
-  #tellMissed({ connections = [], topics = [], all }) {
+  tellMissed({ connections = [], topics = [], all }) {
     const session = this.#session;
     const entries = new Set(all ? session.sockets.values() : connections.map((id) => session.find(id)));
     for (const topic of topics) for (const entry of session.topics.members(topic)) entries.add(entry);

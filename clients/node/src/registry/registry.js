@@ -68,6 +68,7 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  * @property {Session} session
  * @property {Log} log
  * @property {(kind: Anonymous, client: Client) => Registration} addAnonymous
+ * @property {(topics: string[]) => void} tellMissed
  * @property {(push: EncodedPush) => Promise<PushResult>} push needs a session stream
  */
 
@@ -95,6 +96,7 @@ export class Registry {
         if (!registry.#session.isClosed) registry.#session.add(entry);
         return entry;
       },
+      tellMissed: (topics) => registry.#dispatcher.tellMissed({ topics }),
       push: (push) => /** @type {StreamLink} */ (registry.#link).push({}, push),
     });
   }
@@ -332,7 +334,7 @@ export class Registry {
    * @returns {Promise<object>}
    */
   async deliver(body, signal) {
-    return this.#dispatcher.deliver(body, signal);
+    return this.#dispatcher.deliverRequest(body, signal);
   }
 
   /** Stops serving everybody, completes open pushes, and ends the session. */

@@ -91,6 +91,7 @@ export class StreamLink {
       deliver: (body, signal) => dispatcher.deliver(body, signal),
       query: (body, signal) => answerQuery(session, log, body, signal),
       doubt: (stream) => (stream === this.#current ? this.#seek() : stream.isSilent && stream.close()),
+      cutover: (stream) => this.#closeBefore(stream),
       closed: (stream, code, reason) => this.#lose(stream, code, reason),
       error: log.error,
     };
@@ -202,7 +203,7 @@ export class StreamLink {
     if ((stream.hello.version ?? 1) < 2) return body;
 
     const socket = stream.localAddress ?? new URL(endpoint.urlOf('/')).host;
-    return { ...body, socket, reattach_ms: this.#reattachMs };
+    return { ...body, kinds: true, socket, reattach_ms: this.#reattachMs };
   }
 
   /**
@@ -219,6 +220,17 @@ export class StreamLink {
     this.#sync();
     this.#pushes.use(stream);
     if (former?.isSilent) former.close();
+  }
+
+  /**
+   * Closes the streams that were opened before this one.
+   * @param {Stream} stream
+   */
+  #closeBefore(stream) {
+    for (const earlier of this.#streams) {
+      if (earlier === stream) return;
+      earlier.close();
+    }
   }
 
   /**

@@ -40,11 +40,11 @@ const COUNTED_LENGTH = 4096;
  * @property {(error: unknown) => void} reject
  */
 
-/** Push that is JSON already. */
+/** Push that is encoded already. */
 export class EncodedPush {
   /**
    * @param {string} fields with the receiver, and without braces
-   * @param {string} data
+   * @param {string | Buffer} data JSON, or a binary payload
    */
   constructor(fields, data) {
     this.fields = fields;
@@ -307,8 +307,9 @@ export class StreamPushes {
 function encode(target, push, key) {
   const terms = push instanceof EncodedPush ? `,${push.fields}` : membersOf(target) + membersOf(pushTerms(push));
   const fields = `"idempotency_key":${key}${terms}`;
-  const payload = copyOfBytes(push.data);
-  const data = payload ? undefined : push instanceof EncodedPush ? push.data : JSON.stringify(push.data);
+  const content = push instanceof EncodedPush ? push.data : (copyOfBytes(push.data) ?? JSON.stringify(push.data));
+  const payload = typeof content === 'object' ? content : undefined;
+  const data = typeof content === 'object' ? undefined : content;
   const dataBytes = payload?.length ?? bytesOf(data ?? '');
   return {
     body: data === undefined ? `{${fields}}` : `{${fields},"data":${data}}`,

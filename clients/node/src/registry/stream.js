@@ -2,6 +2,7 @@
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorBody, errorOf } from '../errors.js';
 import { TAKEN } from './dispatch.js';
+import { withKind } from './legacy.js';
 import { afterPatience } from './patience.js';
 
 /**
@@ -44,6 +45,7 @@ export const ENVELOPE_BYTES = 64;
  * @property {(body: any, signal?: AbortSignal) => object | Promise<object>} deliver
  * @property {(body: any, signal: AbortSignal) => Promise<object>} query
  * @property {(stream: Stream) => void} doubt the carrier has sent `move`, or is silent
+ * @property {(stream: Stream) => void} cutover the carrier wants all earlier streams closed
  * @property {(stream: Stream, code: number, reason: string) => void} closed
  * @property {(error: unknown) => void} error
  */
@@ -198,6 +200,8 @@ export class Stream {
     } else if (frame.type === 'move') {
       this.isLeaving = true;
       this.#handlers.doubt(this);
+    } else if (frame.type === 'cutover') {
+      this.#handlers.cutover(this);
     } else if (frame.type === 'hello' && !this.#watchdog) {
       this.hello = frame;
       this.#watchSilence();
@@ -216,17 +220,19 @@ export class Stream {
   }
 
   /** @param {{ type: string, seq: number, body: any }} frame */
-  #serve({ type, seq, body }) {
+  #serve({ type, seq, body: sent }) {
     this.#received = seq;
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
+
+    const body = type === 'deliver' && !sent.kind ? withKind(sent) : sent;
     if (typeof body.data_b64 === 'string')
       Object.assign(body, { data: Buffer.from(body.data_b64, 'base64'), data_b64: undefined });
-    const caller = type === 'query' || body.call ? new AbortController() : undefined;
+    const caller = type === 'query' || body.kind === 'call' ? new AbortController() : undefined;
     const result =
       caller && type === 'query'
         ? this.#handlers.query(body, caller.signal)
         : this.#handlers.deliver(body, caller?.signal);
-    if (!(result instanceof Promise)) return this.#answer(seq, result, body.session && body.ack === 'none');
+    if (!(result instanceof Promise)) return this.#answer(seq, result, body.kind === 'session' && body.ack === 'none');
     if (caller) this.#cancellable.set(seq, caller);
     // The acknowledgement is needless if the result comes in this turn.
     this.#flushSoon(false);

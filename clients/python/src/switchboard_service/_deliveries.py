@@ -1,7 +1,4 @@
-"""Requests of the cluster to the sockets of a registry: pushes, calls, releases and notices.
-
-They have the same bodies at a `deliver_url` and on a session stream.
-"""
+"""Requests of the cluster to the sockets of a registry: pushes, calls, releases and notices."""
 
 import asyncio
 import inspect
@@ -11,6 +8,7 @@ from typing import Any
 
 from ._clients import Message
 from ._encoding import Json
+from ._legacy import with_kind
 from ._reading import UNREADABLE
 from ._registrations import Registration
 from ._session import Session
@@ -29,26 +27,30 @@ class Deliveries:
         self.on_envelope: Callable[[Json], Answer | Json] | None = None
         """Receiver of all pushes to the session of a relay."""
 
+    def start_request(self, body: Json) -> Answer:
+        """Starts the deliveries of a request to a `deliver_url`."""
+        if "batch" in body:
+            return _gathered([asyncio.create_task(self.start_request(one)) for one in body["batch"]])
+        return self.start(with_kind(body))
+
     def start(self, body: Json) -> Answer:
         """Starts a delivery. Deliveries reach a socket in the order of these calls, provided that
         each answer becomes a task before the next call."""
-        if "batch" in body:
-            return _gathered([asyncio.create_task(self.start(one)) for one in body["batch"]])
-        if "call" in body:
-            return self._take_call(body["call"])
-        if body.get("type") == "release":
-            self._session.release(body)
-        elif "missed" in body:
-            self._tell_missed(body["missed"])
-        elif "session" in body:
-            return known(self._to_process(body))
-        elif body.get("all") or "topic" in body or "topics" in body:
-            return self._broadcast(body)
-        elif "connections" in body:
-            names = body["connections"]
-            return self._writes.start(
-                body, [(self._session.find(name), None) for name in names], partial(_named, names)
-            )
+        match body["kind"]:
+            case "connections":
+                names = body["connections"]
+                targets = [(self._session.find(name), None) for name in names]
+                return self._writes.start(body, targets, partial(_named, names))
+            case "topic" | "topics" | "all":
+                return self._broadcast(body)
+            case "session":
+                return known(self._to_process(body))
+            case "call":
+                return self._take_call(body)
+            case "release":
+                self._session.release(body)
+            case "missed":
+                self.tell_missed(body)
         return known({"results": []})
 
     async def _take_call(self, call: Json) -> Json:
@@ -84,7 +86,7 @@ class Deliveries:
                 audience.setdefault(registration, topic)
         return audience
 
-    def _tell_missed(self, notice: Json) -> None:
+    def tell_missed(self, notice: Json) -> None:
         named = filter(None, map(self._session.find, notice.get("connections", [])))
         for registration in self._audience(notice) | dict.fromkeys(named):
             self._session.background.tell(registration._client, "missed")

@@ -243,7 +243,8 @@ class Registry:
             raise SwitchboardError("signature", "with deliver_secret, deliver needs the raw body and the headers")
         runtime = self._started()
         # A closed registry still answers that its connections are gone.
-        return await (runtime if runtime and runtime.session.is_closing else self._start()).deliveries.start(request)
+        deliveries = (runtime if runtime and runtime.session.is_closing else self._start()).deliveries
+        return await deliveries.start_request(request)
 
     async def close(self) -> None:
         """Stops serving everybody, and takes this process out of the directory. After a fork, the

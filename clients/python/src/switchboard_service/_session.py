@@ -316,7 +316,7 @@ class Session:
 
     def _restart(self, session: str) -> None:
         """Joins all topics and registers all open sockets in a new session."""
-        if self.id and not self.trouble.is_lasting:
+        if self.id:
             self.trouble.report("session", f"the session {self.id} has ended; all sockets are registered again")
         self.id, self._seq, self._batch = session, 0, []
         self._pending.clear()

@@ -34,6 +34,8 @@ class Listener(NamedTuple):
     """Starts the work for a frame with a `seq`. Returns the body of its `result`, now or later."""
     changed: Callable[["Stream"], None]
     """Called when a stream closes, is asked to move, or begins or ends a silence."""
+    cutover: Callable[["Stream"], None]
+    """Called when the carrier of a stream wants all earlier streams closed."""
 
 
 class Stream:
@@ -118,6 +120,8 @@ class Stream:
             case "move":
                 self.must_move = True
                 self._listener.changed(self)
+            case "cutover":
+                self._listener.cutover(self)
             case _ if "seq" in frame:
                 self._start(frame)
 

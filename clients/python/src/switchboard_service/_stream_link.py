@@ -17,6 +17,7 @@ from ._encoding import Json, encode, present
 from ._errors import SwitchboardError
 from ._failover import Endpoint
 from ._http_link import end_session
+from ._legacy import with_kind
 from ._push_queue import PushQueue
 from ._session import RETRY, Session
 from ._stream import Listener, Response, Stream
@@ -37,7 +38,7 @@ EAGER_PAUSE_MAX = 0.4
 """Longest pause while the session may live, in seconds."""
 
 SOCKET_VERSION = 2
-"""First version in which an `attach` can have `socket` and `reattach_ms`."""
+"""First version in which an `attach` can have `kinds`, `socket` and `reattach_ms`."""
 
 GONE, SUPERSEDED = 410, 412
 """Statuses of a `sync` after which its stream renews nothing."""
@@ -58,8 +59,8 @@ class StreamLink:
         self.pushes = PushQueue(session.trouble, session.encoder)
         self._session, self._deliveries, self._transport, self._identity = session, deliveries, transport, identity
         self._current: Stream | None = None
-        self._streams: set[Stream] = set()
-        """Current stream, former ones with open calls, and the one of an attempt."""
+        self._streams: dict[Stream, None] = {}
+        """Former streams with open calls, the current one and that of an attempt, in order."""
         self._attachments = itertools.count(1)
         self._attempts = 0
         """Attempts to attach since the latest successful `sync`."""
@@ -208,8 +209,8 @@ class StreamLink:
         return max(seconds, min(seconds * (1 << min(rounds, 16)), lease))
 
     async def _attempt(self, endpoint: Endpoint, rounds: int) -> SwitchboardError | None:
-        stream = Stream(endpoint, Listener(self._start, self._changed))
-        self._streams.add(stream)
+        stream = Stream(endpoint, Listener(self._start, self._changed, self._close_before))
+        self._streams[stream] = None
         try:
             await stream.open(self._transport.pools.tls(), self._stretched(OPENING, rounds))
             if self._needs_carrier.is_set():
@@ -224,6 +225,7 @@ class StreamLink:
     def _next_attachment(self, stream: Stream) -> Json:
         body = {**self._identity, "attachment": next(self._attachments), "session": self._session.id}
         if stream.version >= SOCKET_VERSION:
+            body["kinds"] = True
             body["socket"] = stream.local_address
         else:
             body.pop("reattach_ms", None)
@@ -258,9 +260,13 @@ class StreamLink:
         self._attached = asyncio.Future()
         self._session.hurry()
 
+    def _close_before(self, stream: Stream) -> None:
+        for earlier in list(itertools.takewhile(lambda one: one is not stream, self._streams)):
+            earlier.close("a later stream has taken over")
+
     def _changed(self, stream: Stream) -> None:
         if stream.end:
-            self._streams.discard(stream)
+            self._streams.pop(stream, None)
         if stream is not self._current:
             if stream.is_silent:
                 stream.close("the carrier is silent")
@@ -276,8 +282,9 @@ class StreamLink:
 
     def _start(self, frame: Json) -> Answer | Json:
         if frame.get("type") == "deliver":
-            body, on_envelope = frame["body"], self._deliveries.on_envelope
-            if on_envelope and "session" in body and "data_error" not in body:
+            body = frame["body"] if "kind" in frame["body"] else with_kind(frame["body"])
+            on_envelope = self._deliveries.on_envelope
+            if on_envelope and body["kind"] == "session" and "data_error" not in body:
                 return on_envelope(body)
             return self._deliveries.start(body)
         if frame.get("type") == "query":

@@ -18,10 +18,6 @@ class Trouble:
         self._causes: set[str] = set()
         self._quiet_until: dict[str, float] = {}
 
-    @property
-    def is_lasting(self) -> bool:
-        return bool(self._causes)
-
     def report(self, cause: str, text: str) -> None:
         """Logs a lasting failure, unless its cause is in the log since the last recovery."""
         if cause not in self._causes:

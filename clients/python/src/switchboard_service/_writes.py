@@ -11,9 +11,6 @@ from ._encoding import Json, plain_payload
 from ._registrations import Registration
 from ._session import Session
 
-KEYED_PREFIX = "m-k-"
-"""Prefix of the ID of a push that its sender may repeat."""
-
 REMEMBERED_MAX = 65_536
 """Number of remembered writes, as in the gateways of Switchboard."""
 
@@ -124,7 +121,7 @@ class Writes:
 def _content(push: Json) -> tuple[Message, bytes | None]:
     """Message of a push, and its fingerprint if the push can come again."""
     message = cast(Message, {name: push[name] for name in ("event", "data", "data_b64", "from") if name in push})
-    return message, _fingerprint(message) if push["id"].startswith(KEYED_PREFIX) else None
+    return message, _fingerprint(message) if push.get("keyed") else None
 
 
 def _fingerprint(message: Message) -> bytes:

@@ -2,8 +2,8 @@ package switchboard.service;
 
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
-import java.util.HashSet;
 import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -51,7 +51,8 @@ final class Carriers implements Stream.Listener {
     private final Owner owner;
     private final Reactor.Timer pause;
     private final Reactor.Timer patience;
-    private final Set<Stream> open = new HashSet<>();
+    /** Streams in the order of their opening. */
+    private final Set<Stream> open = new LinkedHashSet<>();
     /** Failed attempts since the last attachment. */
     private final Map<Endpoint, Failure> failures = new LinkedHashMap<>();
 
@@ -200,6 +201,13 @@ final class Carriers implements Stream.Listener {
             seek();
         } else if (stream.isSilent()) {
             stream.close(0, "the carrier is silent");
+        }
+    }
+
+    @Override
+    public void cutOver(Stream stream) {
+        for (Stream earlier : open.stream().takeWhile(one -> one != stream).toList()) {
+            earlier.close(0, "a later stream has taken over");
         }
     }
 

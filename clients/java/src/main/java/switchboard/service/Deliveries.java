@@ -46,21 +46,25 @@ final class Deliveries {
 
     /** {@code payload} is that of a binary frame, or null. */
     CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, int bytesMax) {
-        if (body.path("type").asText().equals("release")) {
-            sockets.release(body);
-        } else if (body.hasNonNull("missed")) {
-            tellMissed(body.get("missed"));
-        } else {
-            Message message = messageOf(body, payload);
-            boolean wantsAck = body.path("ack").asText().equals("client");
-            Writes.Terms terms = Writes.Terms.of(body.path("id").asText(), message, wantsAck);
-            if (body.hasNonNull("session")) {
-                return toProcess(body, message, terms);
+        Message message = messageOf(body, payload);
+        return switch (body.path("kind").asText()) {
+            case "connections" -> push(body, message, Writes.Terms.of(body, message), bytesMax);
+            case "topic", "topics", "all" -> broadcast(body, message, Writes.Terms.of(body, message));
+            case "session" -> toProcess(body, message, Writes.Terms.of(body, message));
+            case "release" -> {
+                sockets.release(body);
+                yield noResult();
             }
-            boolean isBroadcast = body.path("all").asBoolean() || body.hasNonNull("topic") || body.hasNonNull("topics");
-            return isBroadcast ? broadcast(body, message, terms) : push(body, message, terms, bytesMax);
-        }
-        return CompletableFuture.completedFuture(Json.object().set("results", Json.array(List.of())));
+            case "missed" -> {
+                tellMissed(body);
+                yield noResult();
+            }
+            default -> noResult();
+        };
+    }
+
+    private static CompletableFuture<ObjectNode> noResult() {
+        return CompletableFuture.completedFuture(Json.object());
     }
 
     private static Message messageOf(JsonNode body, byte[] payload) {

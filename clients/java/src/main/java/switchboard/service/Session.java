@@ -116,6 +116,7 @@ final class Session implements Carriers.Owner {
 
         // A carrier refuses the fields of later versions. The JDK hides the own end of a WebSocket.
         if (stream.version() >= 2) {
+            body.put("kinds", true);
             body.put("socket", stream.endpoint.stream().getAuthority()).put("reattach_ms", reattachMs);
         }
         return body;
@@ -266,12 +267,15 @@ final class Session implements Carriers.Owner {
     @Override
     public CompletableFuture<ObjectNode> asked(String type, JsonNode body, byte[] payload, int bytesMax) {
         return switch (type) {
-            case "deliver" -> body.hasNonNull("call")
-                    ? calls.pass(body.get("call"), bytesMax)
-                    : deliveries.deliver(body, payload, bytesMax);
+            case "deliver" -> deliver(body.has("kind") ? body : LegacyDeliveries.withKind(body), payload, bytesMax);
             case "query" -> queries.answer(body, bytesMax);
             default -> CompletableFuture.completedFuture(Json.object());
         };
+    }
+
+    private CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, int bytesMax) {
+        boolean isCall = body.path("kind").asText().equals("call");
+        return isCall ? calls.pass(body, bytesMax) : deliveries.deliver(body, payload, bytesMax);
     }
 
     @Override

@@ -41,6 +41,9 @@ final class Stream {
         /** The carrier has asked for a move, or is silent. */
         void unfit(Stream stream);
 
+        /** The carrier wants all earlier streams closed. */
+        void cutOver(Stream stream);
+
         /** {@code code} is the HTTP status of a refusal, a close code, or 0. */
         void closed(Stream stream, int code, String reason);
     }
@@ -165,6 +168,7 @@ final class Stream {
                 isMoving = true;
                 listener.unfit(this);
             }
+            case "cutover" -> listener.cutOver(this);
             default -> {
                 if (frame.has("seq") && limits != null) {
                     answer(frame.get("seq").asLong(), type, frame.path("body"), payload);

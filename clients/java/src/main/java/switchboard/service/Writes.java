@@ -1,6 +1,7 @@
 package switchboard.service;
 
 import java.io.IOException;
+import com.fasterxml.jackson.databind.JsonNode;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -8,9 +9,6 @@ import java.util.function.Supplier;
 
 /** Writes of one message to one socket: in the turn of that socket, and only once. */
 final class Writes {
-    /** Prefix of the ID of a push that its sender may repeat. */
-    private static final String KEYED_PREFIX = "m-k-";
-
     /** Number of remembered writes, as in the gateways of Switchboard. */
     private static final int REMEMBERED_MAX = 65_536;
 
@@ -25,11 +23,12 @@ final class Writes {
     }
 
     /** Terms that all writes of a push share. {@code expiry} completes when its time is over. */
-    record Terms(String id, long fingerprint, boolean wantsAck, CompletableFuture<Void> expiry) {
-        static Terms of(String id, Message message, boolean wantsAck) {
-            return new Terms(id, id.startsWith(KEYED_PREFIX)
-                    ? message.fingerprint()
-                    : 0, wantsAck, new CompletableFuture<>());
+    record Terms(String id, boolean isKeyed, long fingerprint, boolean wantsAck, CompletableFuture<Void> expiry) {
+        static Terms of(JsonNode push, Message message) {
+            boolean isKeyed = push.path("keyed").asBoolean();
+            long fingerprint = isKeyed ? message.fingerprint() : 0;
+            boolean wantsAck = push.path("ack").asText().equals("client");
+            return new Terms(push.path("id").asText(), isKeyed, fingerprint, wantsAck, new CompletableFuture<>());
         }
     }
 
@@ -65,7 +64,7 @@ final class Writes {
 
     /** Starts a write, unless an earlier push with this ID has done so for this serial. */
     CompletableFuture<Receipt> once(long serial, Terms terms, Supplier<CompletableFuture<Receipt>> write) {
-        if (!terms.id.startsWith(KEYED_PREFIX)) {
+        if (!terms.isKeyed) {
             return write.get();
         }
         Key key = new Key(terms.id, serial);
