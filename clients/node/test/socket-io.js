@@ -1,7 +1,7 @@
 /** What the adapter for Socket.IO can do beyond Redis. `clients/conformance` compares the rest. */
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
-import { randomUUID } from 'node:crypto';
+import { randomBytes, randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
@@ -217,6 +217,39 @@ test('without a cluster sockets connect, local emits arrive, and losses are coun
   assert.match(log.join('\n'), /1 message for other servers may be lost: \d+ bytes do not fit/);
   await io.close();
   assert.match(log.join('\n'), /3 messages for other servers may be lost/);
+});
+
+test('the receivers of a message that its sender gives up are told', LIMIT, async (t) => {
+  const sender = await openServer(t);
+  const home = await openServer(t, { onMissed: (socket) => socket.emit('missed') });
+  const room = `t:${randomUUID()}`;
+  const client = await connect(t, home.url, { rooms: [room] });
+  await connect(t, sender.url);
+  sender.io.to(room).emit('first');
+  await eventually(() => assert.ok(client.events.some(([event]) => event === 'first')));
+  client.events.length = 0;
+
+  sender.io.to(room).emit('huge', 'x'.repeat(2 ** 26));
+  await eventually(() => assert.deepEqual(client.events[0], ['missed']));
+  assert.match(sender.log.join('\n'), /1 message for other servers may be lost/);
+});
+
+test('bytes travel between servers as they are', LIMIT, async (t) => {
+  const relay = await openRelay(t);
+  const sender = await openServer(t, { apis: relay.url });
+  const home = await openServer(t);
+  const room = `t:${randomUUID()}`;
+  const client = await connect(t, home.url, { rooms: [room] });
+  const bytes = randomBytes(300);
+
+  // A server sends base64 until it knows that no other one is of 0.4.0.
+  let count = 0;
+  await eventually(() => {
+    if (relay.frames.some((frame) => frame.bytes?.includes(bytes))) return;
+    sender.io.to(room).emit('file', { number: count++, bytes });
+    assert.fail('no frame has the bytes');
+  });
+  await client.got(range(count).map((number) => ['file', { number, bytes }]));
 });
 
 test('a mistake in the settings is named', () => {

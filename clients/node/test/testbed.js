@@ -104,8 +104,8 @@ export async function connectClient(registry, user, topics = [], options = {}) {
 }
 
 /**
- * TCP relay to a gateway. `frames` are the text frames that registries have sent. It names a longer
- * heartbeat in each hello, so that a busy gateway does not count as silent.
+ * TCP relay to a gateway. `frames` are those that registries have sent; a binary one has only
+ * `bytes`. It names a longer heartbeat in each hello, so that a busy gateway counts as alive.
  * @param {TestContext} t
  * @param {string} [api]
  */
@@ -123,7 +123,9 @@ export async function openRelay(t, api = apis[0]) {
       socket.on('error', () => {}).on('close', () => (sockets.delete(socket), near.destroy(), far.destroy()));
     }
     const receiver = new /** @type {any} */ (ws).Receiver({ isServer: true }).on('error', () => {});
-    receiver.on('message', (/** @type {Buffer} */ text) => relay.frames.push(...[JSON.parse(`${text}`)].flat()));
+    receiver.on('message', (/** @type {Buffer} */ data, /** @type {boolean} */ isBinary) =>
+      relay.frames.push(...(isBinary ? [{ bytes: data }] : [JSON.parse(`${data}`)].flat())),
+    );
     // Frames follow the response to the handshake. The receiver unmasks them in place.
     far.once('data', () => near.on('data', (data) => receiver.write(Buffer.from(data))));
     near.pipe(far);

@@ -191,6 +191,10 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
             (await http.put(f"{APIS[0]}/v1/bans/{user}", json={})).raise_for_status()
 
+    async def end_session(self, session: str | None) -> None:
+        async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
+            (await http.delete(f"{APIS[0]}/v1/sessions/{session}")).raise_for_status()
+
     async def post(self, path: str, body: bytes) -> int:
         async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
             return (await http.post(APIS[0] + path, content=body)).status_code

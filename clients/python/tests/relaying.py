@@ -89,6 +89,22 @@ class RelayTest(ClusterTest):
         # Otherwise `close` would send the whole outbox.
         sender.relay._shut()
 
+    async def test_the_receivers_of_a_message_that_is_given_up_are_told(self) -> None:
+        sender, receiver, room = await self.peer(), await self.peer(), unique("room")
+        member = Recorder()
+        receiver.relay.enter(receiver.relay.guest(member), room)
+        await held(receiver.relay, room)
+        known = member.misses
+
+        sender.relay.send(bytes(65 << 20), [room])
+        await eventually(lambda: member.misses > known)
+
+    async def test_the_end_of_a_session_is_reported_to_the_application(self) -> None:
+        peer = await self.peer()
+        await self.end_session(peer.relay.session)
+        await eventually(lambda: peer.errors)
+        self.assertEqual(peer.errors[0].code, "session_ended")
+
     async def test_guests_are_counted_and_get_pushes_but_are_no_members(self) -> None:
         relay, room = (await self.peer()).relay, unique("room")
         guest, hidden, user = Recorder(), Recorder(), Recorder()

@@ -169,7 +169,7 @@ export class Emitter extends EmitterOperator {
  * @param {(parcel: Parcel, result: Result) => void} settle
  */
 async function post(cluster, parcels, settle) {
-  const item = (/** @type {Parcel} */ { topics, text }) => `{${fieldsOf(topics)},"data":[${text}]}`;
+  const item = (/** @type {Parcel} */ { topics, content }) => `{${fieldsOf(topics)},"data":[${content}]}`;
   const [body, idempotencyKey] = [Buffer.from(`{"items":[${parcels.map(item).join()}]}`), randomUUID()];
   const request = { method: 'POST', path: '/v1/push:batch', headers: { 'Idempotency-Key': idempotencyKey }, body };
   /** @type {Result[]} */

@@ -8,6 +8,7 @@ import { EVENT, encode, isPatterns, restore } from './messages.js';
 import { Outbox } from './outbox.js';
 import { Reassembly } from './parts.js';
 import { Questions } from './questions.js';
+import { recordsIn } from './records.js';
 import { BASE, Routes, fieldsOf, isAddress, namespaceTopic, newAddress } from './routes.js';
 
 /**
@@ -64,7 +65,8 @@ export class Hub {
     this.registry = new Registry({ ...ofRegistry, onMessage: (push) => this.#receive(push) });
     this.internals = internalsOf(this.registry);
     const send = this.#transmit.bind(this);
-    const transport = { send, parcelsMax: 2048, bytesMax: 8 * 2 ** 20, overlaps: true, splits: true };
+    const isUp = () => !this.isClosed && this.internals.session.isWhole;
+    const transport = { send, isUp, parcelsMax: 2048, bytesMax: 8 * 2 ** 20, overlaps: true, splits: true };
     this.#outbox = new Outbox(transport, this.internals.log.error, true);
     const exchange = () => this.ask([BASE], this.#patterns('patterns'));
     this.#agreement = new Agreement(this.routes, { exchange, isGone: (session) => this.#isGone(session) });
@@ -116,7 +118,7 @@ export class Hub {
    */
   send(topics, message, onReceipt) {
     if (this.#joining.size > 0) message.joining = [this.#address, ...this.#someJoining(topics)];
-    this.#outbox.add(topics, encode(message), onReceipt);
+    this.#outbox.add(topics, encode(message, this.#agreement.allowsRecords), onReceipt);
   }
 
   /**
@@ -189,6 +191,7 @@ export class Hub {
     await Promise.race([this.#outbox.idle(), sleep(CLOSE_WITHIN_MS, 0, { ref: false })]);
     this.#outbox.drop(Infinity, closed());
     await this.registry.close();
+    this.#outbox.close();
     this.#outbox.reportLosses();
   }
 
@@ -221,7 +224,7 @@ export class Hub {
    * @returns {Message}
    */
   #patterns(kind) {
-    return { kind, data: this.routes.patterns, from: this.registry.session };
+    return { kind, data: this.routes.patterns, from: this.registry.session, records: true };
   }
 
   /**
@@ -230,9 +233,9 @@ export class Hub {
    */
   #transmit(parcels, settle) {
     for (const parcel of parcels) {
-      const { topics, splitTo, onReceipt } = parcel;
+      const { topics, splitTo, content, onReceipt } = parcel;
       const fields = fieldsOf(splitTo ?? topics) + (onReceipt ? '' : ',"ack":"none"') + (splitTo ? ',"split":true' : '');
-      const push = new EncodedPush(fields, `[${parcel.text}]`);
+      const push = new EncodedPush(fields, typeof content === 'string' ? `[${content}]` : Buffer.concat(content));
       const pushed = this.isClosed ? Promise.reject(closed()) : this.internals.push(push);
       pushed.then(
         (result) => settle(parcel, result),
@@ -250,14 +253,25 @@ export class Hub {
   /** @param {import('../registry/deliveries.js').Message} push */
   #receive(push) {
     const { event, data } = push;
-    if (this.dropsPublished(push) || event !== EVENT || !Array.isArray(data)) return;
-    for (const message of data) {
-      try {
-        const whole = message.kind === 'part' ? this.#reassembly.add(message.data) : message;
-        if (whole) this.#dispatch(restore(whole));
-      } catch (error) {
-        this.internals.log.error(error);
-      }
+    if (this.dropsPublished(push) || event !== EVENT) return;
+
+    if (Array.isArray(data)) for (const message of data) this.#take(message);
+    else if (Buffer.isBuffer(data)) for (const [message, bytes] of recordsIn(data)) this.#take(message, bytes);
+  }
+
+  /**
+   * @param {Message} message
+   * @param {Buffer} [bytes] of its record
+   */
+  #take(message, bytes) {
+    try {
+      if (message.kind !== 'part') return this.#dispatch(restore(message, bytes));
+
+      const whole = this.#reassembly.add(message.data, bytes ?? Buffer.from(message.data[3], 'base64'));
+      if (whole && bytes) for (const record of recordsIn(whole)) this.#take(...record);
+      else if (whole) this.#take(JSON.parse(whole.toString()));
+    } catch (error) {
+      this.internals.log.error(error);
     }
   }
 
@@ -266,6 +280,7 @@ export class Hub {
     const { kind, nsp = '/', joining } = message;
     if (joining) for (const topic of joining.slice(1)) this.routes.detour(topic, [joining[0]]);
     if (kind === 'answer' || kind === 'ack') return this.#questions.take(message);
+    if (kind === 'missed') return this.internals.tellMissed(message.data);
 
     const reply = this.#replier(message);
     if (kind === 'patterns') {

@@ -1,18 +1,22 @@
-/** Messages between the servers of Socket.IO, and their form as JSON. */
+/** Messages between the servers of Socket.IO, and their forms as JSON and as a record. */
+import { PART_BYTES } from './parts.js';
+import { recordOf } from './records.js';
 
-/** `event` of the pushes that carry them. The data of such a push is a list of messages. */
+/** `event` of the pushes that carry them. Their data is a list of messages, or records. */
 export const EVENT = 'socket.io';
 
 /**
  * @typedef {string | number} Room
  * @typedef {string | number} QuestionId a number in the questions of 0.4.0
  * @typedef {[type: 'bytes' | 'date', ...path: (string | number)[]]} Special
+ * @typedef {{ special: Special[], attachments: Buffer[] | undefined }} Extras
+ *   With `attachments`, the JSON has the length of bytes in their place, and otherwise their base64
  */
 
 /**
  * @typedef {object} Message
  * @property {'emit' | 'join' | 'leave' | 'disconnect' | 'server' | 'sockets' | 'rooms' | 'count'
- *   | 'patterns' | 'answer' | 'ack' | 'part'} kind
+ *   | 'patterns' | 'answer' | 'ack' | 'part' | 'missed'} kind
  * @property {string} [nsp]
  * @property {Room[]} [rooms] the message concerns the sockets in one of these; none: all sockets
  * @property {Room[]} [except]
@@ -22,6 +26,7 @@ export const EVENT = 'socket.io';
  * @property {[address: string, id: QuestionId]} [ask] sender of a question, and its ID
  * @property {QuestionId} [re] ID of the question that an `answer` or an `ack` belongs to
  * @property {string} [from] session that sends `patterns`, or that got the question of an answer
+ * @property {boolean} [records] whether the sender of `patterns` reads records, unlike 0.4.0
  * @property {boolean} [absent] whether the sender of an `answer` lacks the namespace
  * @property {[address: string, ...topics: string[]]} [joining] unconfirmed topics of the sender
  */
@@ -29,19 +34,30 @@ export const EVENT = 'socket.io';
 /**
  * Encodes a message. Bytes and dates survive only on the way to a client and back, as with Redis.
  * @param {Message} message
+ * @param {boolean} [mayBeRecord] whether all receivers read records, which need no base64
+ * @returns {string | Buffer}
  */
-export function encode(message) {
-  if ((message.kind !== 'emit' && message.kind !== 'ack') || isPlain(message.data)) return JSON.stringify(message);
-  /** @type {Special[]} */
-  const special = [];
-  return JSON.stringify({ ...message, data: plainCopy(message.data, [], special), special });
+export function encode(message, mayBeRecord = false) {
+  /** @type {Extras} */
+  const extras = { special: [], attachments: mayBeRecord ? [] : undefined };
+  const hasSpecial = (message.kind === 'emit' || message.kind === 'ack') && !isPlain(message.data);
+  const plain = hasSpecial ? { ...message, data: plainCopy(message.data, [], extras), special: extras.special } : message;
+  const json = JSON.stringify(plain);
+
+  const { attachments } = extras;
+  return attachments && (attachments.length > 0 || json.length > PART_BYTES) ? recordOf(json, attachments) : json;
 }
 
 /**
  * Restores the bytes and dates of a parsed message.
  * @param {Message} message
+ * @param {Buffer} [attached] bytes of its record
  */
-export function restore(message) {
+export function restore(message, attached) {
+  let taken = 0;
+  const bytesFor = (/** @type {any} */ value) =>
+    attached ? attached.subarray(taken, (taken += value)) : Buffer.from(value, 'base64');
+
   for (const [type, ...path] of message.special ?? []) {
     /** @type {[any, string | number]} */
     let [holder, key] = [message, 'data'];
@@ -49,7 +65,7 @@ export function restore(message) {
       if (!Object.hasOwn(holder[key], next)) throw new TypeError('a message of another server is malformed');
       [holder, key] = [holder[key], next];
     }
-    holder[key] = type === 'bytes' ? Buffer.from(holder[key], 'base64') : new Date(holder[key] ?? NaN);
+    holder[key] = type === 'bytes' ? bytesFor(holder[key]) : new Date(holder[key] ?? NaN);
   }
   return message;
 }
@@ -85,21 +101,23 @@ function isPlain(value) {
 /**
  * @param {any} original
  * @param {(string | number)[]} path
- * @param {Special[]} special
+ * @param {Extras} extras
  * @returns {unknown}
  */
-function plainCopy(original, path, special) {
+function plainCopy(original, path, extras) {
   const isOwnKind = original instanceof Date || original instanceof Buffer;
   const value = !isOwnKind && typeof original?.toJSON === 'function' ? original.toJSON() : original;
   if (typeof value !== 'object' || value === null) return value;
   const bytes = bytesOf(value);
   if (bytes || value instanceof Date) {
-    special.push([bytes ? 'bytes' : 'date', ...path]);
-    return bytes ? bytes.toString('base64') : value.getTime();
+    extras.special.push([bytes ? 'bytes' : 'date', ...path]);
+    if (!bytes) return value.getTime();
+    extras.attachments?.push(bytes);
+    return extras.attachments ? bytes.length : bytes.toString('base64');
   }
   const copyOf = (/** @type {string | number} */ key) => {
     path.push(key);
-    const copy = plainCopy(value[key], path, special);
+    const copy = plainCopy(value[key], path, extras);
     path.pop();
     return copy;
   };

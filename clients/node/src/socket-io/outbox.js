@@ -1,8 +1,8 @@
-/** Messages on their way to the cluster: in order, bounded, and with a report of each loss. */
+/** Messages on their way to the cluster: in order and bounded. Both sides learn of each loss. */
 import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError } from '../errors.js';
 import { PART_BYTES, split } from './parts.js';
-import { TOPICS_MAX, isAddress } from './routes.js';
+import { BASE, TOPICS_MAX, isAddress } from './routes.js';
 
 /** @import { PushResult, Refused } from '../pushes.js' */
 
@@ -15,12 +15,18 @@ const OVERHEAD = 128;
 /** Minimum time between two reports of losses. */
 const REPORT_EVERY_MS = 1000;
 
+/** Interval at which an outbox that owes a notice looks whether it can be sent. */
+const NOTICE_EVERY_MS = 1000;
+
+/** Codes of the failures that a later push need not have. */
+const TRANSIENT = ['unavailable', 'unknown'];
+
 /**
  * Push with one or more messages.
  * @typedef {object} Parcel
  * @property {readonly string[]} topics of its first message, and of all unless it is split
  * @property {string[] | undefined} splitTo topic of each message, if the cluster splits the push
- * @property {string} text messages, with commas between them
+ * @property {string | Buffer[]} content messages with commas between them, or records
  * @property {number} bytes
  * @property {number} messages number of those whose loss nobody else reports
  * @property {number} since
@@ -42,6 +48,7 @@ const REPORT_EVERY_MS = 1000;
  * @property {number} bytesMax size in flight from which parcels wait
  * @property {boolean} overlaps whether a `send` may begin before the earlier ones are settled
  * @property {boolean} splits whether a parcel may have messages for different topics
+ * @property {() => boolean} [isUp] whether the cluster is in reach, if the transport knows that
  */
 
 export class Outbox {
@@ -65,6 +72,10 @@ export class Outbox {
   #lost;
   /** @type {NodeJS.Timeout | undefined} */
   #quiet;
+  /** Topics whose servers have not been told of a loss. @type {Set<string>} */
+  #untold = new Set();
+  /** @type {NodeJS.Timeout | undefined} */
+  #noticeTimer;
 
   /**
    * @param {Transport} transport
@@ -80,18 +91,26 @@ export class Outbox {
   /**
    * Queues a message.
    * @param {readonly string[]} topics
-   * @param {string} text
+   * @param {string | Buffer} encoded JSON, or a record
    * @param {OnReceipt} [onReceipt] learns the result, and then has to report a loss itself
    */
-  add(topics, text, onReceipt) {
-    const bytes = Buffer.byteLength(text);
+  add(topics, encoded, onReceipt) {
+    const bytes = Buffer.byteLength(encoded);
     if (this.#waitingBytes + bytes > WAITING_BYTES_MAX) {
       const why = `${bytes} bytes do not fit beside the ${this.#waitingBytes} that wait; at most ${WAITING_BYTES_MAX}`;
       const error = new SwitchboardError(bytes > WAITING_BYTES_MAX ? 'too_large' : 'unavailable', why);
-      return onReceipt ? queueMicrotask(() => onReceipt(error, [])) : this.lose(1, error);
+      if (onReceipt) return queueMicrotask(() => onReceipt(error, []));
+      this.#owe(topics);
+      return this.lose(1, error);
     }
-    if (bytes <= PART_BYTES) return this.#queue(topics, text, bytes, onReceipt);
-    split(text).forEach((part, index) => this.#queue(topics, part, part.length, index === 0 ? onReceipt : undefined));
+
+    if (bytes <= PART_BYTES) return this.#queue(topics, encoded, bytes, onReceipt);
+    split(encoded).forEach((part, index) => this.#queue(topics, part, part.length, index === 0 ? onReceipt : undefined));
+  }
+
+  /** Sends no further notice of a loss. */
+  close() {
+    clearInterval(this.#noticeTimer);
   }
 
   resume() {
@@ -139,21 +158,29 @@ export class Outbox {
 
   /**
    * @param {readonly string[]} topics
-   * @param {string} text
+   * @param {string | Buffer} encoded
    * @param {number} bytes
    * @param {OnReceipt | undefined} onReceipt
    */
-  #queue(topics, text, bytes, onReceipt) {
+  #queue(topics, encoded, bytes, onReceipt) {
     const last = this.#last;
-    if (last && !onReceipt && last.bytes + bytes < PART_BYTES && this.#extend(last, topics)) {
-      last.text += `,${text}`;
+    if (last && !onReceipt && last.bytes + bytes < PART_BYTES && this.#extend(last, topics, encoded)) {
       last.bytes += bytes + 1;
       last.messages++;
       this.#waitingBytes += bytes + 1;
       return;
     }
-    const [since, messages] = [performance.now(), onReceipt ? 0 : 1];
-    this.#last = { topics, splitTo: undefined, text, bytes: bytes + OVERHEAD, messages, since, onReceipt, next: undefined };
+
+    this.#last = {
+      topics,
+      splitTo: undefined,
+      content: typeof encoded === 'string' ? encoded : [encoded],
+      bytes: bytes + OVERHEAD,
+      messages: onReceipt ? 0 : 1,
+      since: performance.now(),
+      onReceipt,
+      next: undefined,
+    };
     if (last) last.next = this.#last;
     else this.#first = this.#last;
     this.#waitingBytes += bytes + OVERHEAD;
@@ -163,12 +190,30 @@ export class Outbox {
   }
 
   /**
-   * Addresses a further message of a parcel.
+   * Adds a further message to a parcel.
+   * @param {Parcel} parcel
+   * @param {readonly string[]} topics
+   * @param {string | Buffer} encoded
+   * @returns {boolean} false if the message needs a parcel of its own
+   */
+  #extend(parcel, topics, encoded) {
+    if (typeof encoded === 'string') {
+      if (typeof parcel.content !== 'string' || !this.#address(parcel, topics)) return false;
+      parcel.content += `,${encoded}`;
+    } else {
+      if (typeof parcel.content === 'string' || !isSame(parcel.topics, topics)) return false;
+      parcel.content.push(encoded);
+    }
+    return true;
+  }
+
+  /**
+   * Addresses a further message of a parcel with JSON.
    * @param {Parcel} parcel
    * @param {readonly string[]} topics
    * @returns {boolean} false if the message needs a parcel of its own
    */
-  #extend(parcel, topics) {
+  #address(parcel, topics) {
     if (!parcel.splitTo && isSame(parcel.topics, topics)) return true;
     if (!this.#transport.splits || parcel.onReceipt || parcel.messages >= TOPICS_MAX) return false;
     if (topics.length !== 1 || parcel.topics.length !== 1) return false;
@@ -210,6 +255,7 @@ export class Outbox {
       if ('unanswered' in result && result.unanswered.length > 0 && parcel.messages > 0)
         this.lose(parcel.messages, new SwitchboardError('unknown', `no answer from ${result.unanswered.join(', ')}`));
       parcel.onReceipt?.(undefined, result.sessions ?? []);
+      this.#tellReceivers();
     }
     this.#pump();
     if (!this.#first && this.#open === 0) for (const resolve of this.#onIdle.splice(0)) resolve();
@@ -219,9 +265,35 @@ export class Outbox {
    * @param {Parcel} parcel
    * @param {SwitchboardError} error
    */
-  #fail({ messages, onReceipt }, error) {
-    if (messages > 0) this.lose(messages, error);
+  #fail({ topics, splitTo, messages, onReceipt }, error) {
+    if (messages > 0) {
+      this.#owe(splitTo ?? topics);
+      this.lose(messages, error);
+    }
     onReceipt?.(error, []);
+  }
+
+  /**
+   * Notes that the servers of these topics must learn of a loss.
+   * @param {readonly string[]} topics
+   */
+  #owe(topics) {
+    for (const topic of topics) this.#untold.add(topic);
+    if (this.#untold.size > TOPICS_MAX) this.#untold = new Set([BASE]);
+
+    const { isUp } = this.#transport;
+    if (isUp) this.#noticeTimer ??= setInterval(() => isUp() && this.#tellReceivers(), NOTICE_EVERY_MS).unref();
+  }
+
+  #tellReceivers() {
+    if (this.#untold.size === 0) return;
+    const topics = [...this.#untold];
+    this.#untold.clear();
+
+    const notice = JSON.stringify({ kind: 'missed', data: topics });
+    this.#queue(topics, notice, Buffer.byteLength(notice), (error) => {
+      if (error && TRANSIENT.includes(error.code)) this.#owe(topics);
+    });
   }
 }
 

@@ -1,7 +1,6 @@
 /** Parts of a large message, so that the limit of a push is none for the application. */
 import { randomUUID } from 'node:crypto';
-
-/** @import { Message } from './messages.js' */
+import { recordOf } from './records.js';
 
 /** Largest message that travels whole. A part of this size fits into a push of 64 KiB. */
 export const PART_BYTES = 45_000;
@@ -10,15 +9,21 @@ export const PART_BYTES = 45_000;
 const NEXT_PART_WITHIN_MS = 60_000;
 
 /**
- * @param {string} text encoded message
- * @returns {string[]} encoded parts
+ * Splits a record into records, and JSON into JSON with base64.
+ * @param {string | Buffer} encoded
+ * @returns {(string | Buffer)[]}
  */
-export function split(text) {
-  const [bytes, id] = [Buffer.from(text), randomUUID()];
+export function split(encoded) {
+  const isText = typeof encoded === 'string';
+  const bytes = isText ? Buffer.from(encoded) : encoded;
+  const id = randomUUID();
   const count = Math.ceil(bytes.length / PART_BYTES);
+
   return Array.from({ length: count }, (_, index) => {
-    const part = bytes.toString('base64', index * PART_BYTES, (index + 1) * PART_BYTES);
-    return JSON.stringify({ kind: 'part', data: [id, index, count, part] });
+    const part = bytes.subarray(index * PART_BYTES, (index + 1) * PART_BYTES);
+    const data = isText ? [id, index, count, part.toString('base64')] : [id, index, count];
+    const json = JSON.stringify({ kind: 'part', data });
+    return isText ? json : recordOf(json, [part]);
   });
 }
 
@@ -29,19 +34,22 @@ export class Reassembly {
 
   /**
    * Adds a part. A message that lacks one is dropped; the cluster reports that loss.
-   * @param {[id: string, index: number, count: number, bytes: string]} part
-   * @returns {Message | undefined} the message, after its last part
+   * @param {[id: string, index: number, count: number]} place
+   * @param {Buffer} bytes
+   * @returns {Buffer | undefined} the encoded message, after its last part
    */
-  add([id, index, count, bytes]) {
+  add([id, index, count], bytes) {
     if (index === 0)
       this.#open.set(id, { parts: [], timer: setTimeout(() => this.#open.delete(id), NEXT_PART_WITHIN_MS).unref() });
     const open = this.#open.get(id);
     if (!open) return undefined;
-    open.parts[index] = Buffer.from(bytes, 'base64');
+
+    open.parts[index] = bytes;
     open.timer.refresh();
     if (Object.keys(open.parts).length < count) return undefined;
+
     clearTimeout(open.timer);
     this.#open.delete(id);
-    return JSON.parse(Buffer.concat(open.parts).toString());
+    return Buffer.concat(open.parts);
   }
 }

@@ -1,9 +1,9 @@
-"""Payload of a push between relays: a sequence of records, each a message or a part of one."""
+"""Payload of a push between relays: records with messages, with their parts, or with notices."""
 
 import os
 import struct
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 
 MESSAGE_BYTES_MAX = 45_000
@@ -12,7 +12,7 @@ MESSAGE_BYTES_MAX = 45_000
 PARTS_BYTES_MAX, PARTS_SECONDS = 128 << 20, 60.0
 """Limits of incomplete messages: their total size, and the time since the latest part."""
 
-WHOLE, PART = 0, 1
+WHOLE, PART, MISSED = 0, 1, 2
 """Kinds of records. A receiver skips any other kind."""
 
 HEAD = struct.Struct("!BI")
@@ -33,6 +33,12 @@ def records_of(message: bytes) -> list[bytes]:
     return [HEAD.pack(PART, len(part)) + part for part in parts]
 
 
+def notice_of(topics: Iterable[str]) -> bytes:
+    """Record that names the topics of lost messages. No topic has a line feed."""
+    content = "\n".join(topics).encode()
+    return HEAD.pack(MISSED, len(content)) + content
+
+
 @dataclass
 class _Incomplete:
     parts: dict[int, bytes] = field(default_factory=dict)
@@ -43,8 +49,9 @@ class _Incomplete:
 class Reader:
     """Reader of the envelopes of all senders."""
 
-    def __init__(self, on_incomplete: Callable[[], None]) -> None:
+    def __init__(self, on_incomplete: Callable[[], None], on_missed: Callable[[list[str]], None]) -> None:
         self._on_incomplete = on_incomplete
+        self._on_missed = on_missed
         self._incomplete: dict[bytes, _Incomplete] = {}
         """Messages that lack parts, in the order of their latest parts."""
         self._size = 0
@@ -62,6 +69,8 @@ class Reader:
                     yield envelope[start:end]
                 elif kind == PART and (message := self._add(envelope[start:end])) is not None:
                     yield message
+                elif kind == MISSED:
+                    self._on_missed(envelope[start:end].decode().split("\n"))
         except struct.error as error:
             raise ValueError(str(error)) from None
 

@@ -31,7 +31,9 @@ class Losses:
         cause, count, self._cause, self._count = self._cause, self._count, None, 0
         if cause is None:
             return
-        text = f"{count} message{'' if count == 1 else 's'} may be lost: {cause}"
+        # The end of a session loses an unknown number.
+        amount = {0: "messages", 1: "1 message"}.get(count, f"{count} messages")
+        text = f"{amount} may be lost: {cause}"
         if self._on_error is None:
             log.warning("Switchboard: %s", text)
             return

@@ -14,7 +14,7 @@ from typing import TypeVar
 from .._encoding import Json
 from .._errors import SwitchboardError
 from .._waiting import pause, running_loop
-from .envelopes import MESSAGE_BYTES_MAX, records_of
+from .envelopes import MESSAGE_BYTES_MAX, notice_of, records_of
 from .losses import Losses
 from .settings import RelaySettings
 
@@ -84,6 +84,7 @@ _UNAWAITED_EXACTLY: Json = {"ack": "none", "fallback": None}
 _AWAITED: Json = {}
 _PROBING: Json = {}
 _PROBING_EXACTLY: Json = {"fallback": None}
+_NOTIFYING: Json = {}
 _JOINING: Json = {"timeout_ms": JOIN_TIMEOUT_MS}
 
 
@@ -100,6 +101,8 @@ class Outbox:
         self._size = self._open = self._open_size = 0
         self._joining: dict[str, dict[_Ticket, tuple[str, ...]]] = {}
         """Open requests that make their receivers join a topic, each with its own topics."""
+        self._untold: set[str] = set()
+        """Topics whose processes have not been told of a loss."""
         self._relief: Future[None] | None = None
         self._is_feed_due = self._is_closed = False
         self._progress = time.monotonic()
@@ -173,8 +176,26 @@ class Outbox:
         self._open_size -= parcel.size
         self._progress = time.monotonic()
         self._finish(parcel, response)
+        if self._untold and isinstance(response, dict):
+            self._tell_receivers()
         if self._waiting:
             self._feed_soon()
+
+    def _owe(self, topics: Iterable[str]) -> None:
+        """Notes that the processes of these topics must learn of a loss."""
+        with self._lock:
+            self._untold.update(topics)
+            if len(self._untold) > TOPICS_MAX:
+                self._untold = {self.settings.base}
+
+    def _tell_receivers(self) -> None:
+        with self._lock:
+            if not self._untold or self._is_closed:
+                return
+            topics = tuple(self._untold)
+            self._untold.clear()
+            self._append([notice_of(topics)], topics, _NOTIFYING, None)
+        self._feed_soon()
 
     def _drop_waiting(self, queued_before: float, cause: SwitchboardError) -> None:
         with self._lock:
@@ -217,6 +238,7 @@ class Outbox:
             self._feed_soon()
             return
         if not _is_probe(terms):
+            self._owe(topics)
             self.lose(refusal.code, str(refusal))
         if future:
             future.set_result(Receipt(error=refusal))
@@ -253,9 +275,7 @@ class Outbox:
             self._size -= parcel.size
         self._settled.set()
         if (loss := _loss_of(response)) and not _is_probe(parcel.terms):
-            counted = sum(ticket.receipt.error is not None for ticket in parcel.tickets)
-            if messages := len(parcel.records) - counted:
-                self._losses.add(loss, messages)
+            self._report(parcel, loss)
         for ticket in parcel.tickets:
             ticket.receipt.error = ticket.receipt.error or loss
             if isinstance(response, dict):
@@ -265,6 +285,17 @@ class Outbox:
                 self._redeem(ticket)
         if self._relief and self._size < CONGESTED_BYTES:
             self._relieve()
+
+    def _report(self, parcel: Parcel, loss: SwitchboardError) -> None:
+        # The cluster itself tells a process that has not answered.
+        if loss.code in ("unavailable", "unknown"):
+            self._owe(parcel.topics)
+        if parcel.terms is _NOTIFYING:
+            return
+
+        counted = sum(ticket.receipt.error is not None for ticket in parcel.tickets)
+        if messages := len(parcel.records) - counted:
+            self._losses.add(loss, messages)
 
     def _redeem(self, ticket: _Ticket) -> None:
         if ticket.joins:

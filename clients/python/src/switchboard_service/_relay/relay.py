@@ -23,7 +23,7 @@ from .._registry import Registry
 from .._stream_link import StreamLink
 from .._topics import Room
 from .._trouble import log
-from .._writes import KEYED_PREFIX, REMEMBERED_MAX
+from .._writes import REMEMBERED_MAX
 from .envelopes import Reader
 from .outbox import Outbox, Parcel
 from .settings import RelaySettings
@@ -82,7 +82,10 @@ class Relay(Outbox):
         self._runtime.deliveries.on_envelope = self._receive
         self._session, self._link = self._runtime.session, cast(StreamLink, self._runtime.link)
         self._on_message = on_message
-        self._reader = Reader(lambda: self.lose("incomplete", "a large message has arrived only in part"))
+        self._reader = Reader(
+            lambda: self.lose("incomplete", "a large message has arrived only in part"),
+            lambda topics: self._runtime.deliveries.tell_missed({"topics": topics}),
+        )
         self._received: OrderedDict[str, None] = OrderedDict()
         """IDs of the latest pushes, which their senders may repeat."""
         self._keys = map(f"{uuid.uuid4().hex}-{{}}".format, itertools.count())
@@ -91,6 +94,7 @@ class Relay(Outbox):
         self._join_wait: asyncio.Task[None] | None = None
         self._process = self.guest(_Process(on_missed), hidden=True)
         self._own_topics = [self.hold(settings.base), self.hold(settings.address(self.name))]
+        self._session.background.start(self._report_ends())
         self._sweeper = asyncio.create_task(self._keep_sweeping(), context=contextvars.Context())
 
     @property
@@ -141,6 +145,14 @@ class Relay(Outbox):
         except SwitchboardError:
             return False
         return isinstance(result, Offline)
+
+    async def _report_ends(self) -> None:
+        """Reports the end of each session. Other processes have sent nothing to this one until the
+        next session, and may have been without their own."""
+        known = await self.new_session(None)
+        while (session := await self.new_session(known)) != known:
+            self.lose("session_ended", f"the session {known} has ended", 0)
+            known = session
 
     # Sockets and topics
 
@@ -224,6 +236,8 @@ class Relay(Outbox):
                 await asyncio.sleep(SWEEP)
                 self._reader.expire()
                 self._expire_pushes()
+                if self.is_attached:
+                    self._tell_receivers()
         finally:
             # The end of the loop cancels this task.
             self._shut()
@@ -251,7 +265,7 @@ class Relay(Outbox):
         if self.drops_published(push):
             return TAKEN
         envelope = push.get("data")
-        if push.get("event") != self.settings.event or not isinstance(envelope, bytes) or self._is_repeated(push["id"]):
+        if push.get("event") != self.settings.event or not isinstance(envelope, bytes) or self._is_repeated(push):
             return TAKEN
         waits = []
         try:
@@ -270,11 +284,11 @@ class Relay(Outbox):
             log.exception("Switchboard: a message of another process can't be handled")
             return None
 
-    def _is_repeated(self, name: str) -> bool:
-        if name in self._received:
+    def _is_repeated(self, push: Json) -> bool:
+        if push["id"] in self._received:
             return True
-        if name.startswith(KEYED_PREFIX):
-            self._received[name] = None
+        if push.get("keyed"):
+            self._received[push["id"]] = None
             if len(self._received) > REMEMBERED_MAX:
                 self._received.popitem(last=False)
         return False

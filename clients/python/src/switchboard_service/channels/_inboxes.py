@@ -8,8 +8,9 @@ import time
 from collections.abc import Callable, Collection, Container
 from dataclasses import dataclass
 
+from .._trouble import Trouble
 from .._waiting import running_loop
-from ._inbox import Entry, Event, Inbox
+from ._inbox import MISSED, Entry, Event, Inbox
 
 CONSUMER_MARK = "!consumer."
 """Part of the name of a consumer's channel. Nothing creates such a channel again after its end."""
@@ -27,6 +28,7 @@ class Inboxes:
         """`lose` reports dropped messages, with a code, a text and their number."""
         self.limits, self._lose = limits, lose
         self.readers = 0
+        self._trouble = Trouble()
         self._lock = threading.RLock()
         self._channels: dict[str, Inbox] = {}
         self._groups: dict[str, dict[Inbox, None]] = {}
@@ -128,6 +130,9 @@ class Inboxes:
             for inbox in inboxes:
                 inbox.mark_gap(time.monotonic() + self.limits.expiry)
                 self._wake(inbox)
+
+        if any(MISSED not in inbox.events for inbox in inboxes):
+            self._trouble.note("missed", "channels may have missed messages; `switchboard_missed` tells a consumer")
 
     def withdraw(self, inbox: Inbox, event: Event) -> None:
         with self._lock:
