@@ -28,6 +28,7 @@ pub mod age;
 mod calls;
 pub mod check;
 pub mod command_line;
+mod correspondents;
 pub mod history;
 pub mod limits;
 pub mod mutants;

@@ -86,6 +86,7 @@ fn simulation_of_servers_with_session_streams_finds_nothing() {
         "carriers lost",
         "stream sessions",
         "pushes that arrived at residents",
+        "pushes that arrived from streams",
     ] {
         assert!(
             text.contains(count) && !text.contains(&format!("{count} 0,")),

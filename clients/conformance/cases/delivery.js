@@ -3,13 +3,9 @@ import assert from 'node:assert/strict';
 import { eventually, show } from '../harness/time.js';
 
 /**
- * @import { Client } from '../harness/client.js'
- * @import { Push, Target } from '../harness/pushes.js'
+ * @import { Target } from '../harness/pushes.js'
  * @import { Trial } from '../harness/trial.js'
  */
-
-/** Time for which a carrier holds back the pushes behind a broadcast. */
-const FAN_OUT_MS = 50;
 
 /** @param {Trial} trial */
 export async function severalWorkers(trial) {
@@ -126,32 +122,16 @@ export async function repeatedPushes(trial) {
 export async function order(trial) {
   const [sender, receiver, topic] = [await trial.connect('pool'), await trial.connect('single'), trial.name('room')];
   await receiver.join(topic);
-  for (const target of [{ user: receiver.user }, { topic }]) {
-    await trial.pushes.deliver(sender, target, [receiver]);
-    const began = performance.now();
-    const pushes = Array.from({ length: 1000 }, () => trial.pushes.send(sender, target, [receiver]));
-    for (const push of pushes) await push.settle();
-    await trial.pushes.deliver(sender, target, [receiver]);
-    const delivered = [];
-    for (const push of pushes) if ((await push.outcome) === 'delivered') delivered.push(push);
-    if (delivered.length < pushes.length) trial.notes.push(`${pushes.length - delivered.length} pushes failed`);
-    const arrived = pushes.filter((push) => push.frameAt(receiver));
-    assert(arrived.length > 0, `none of 1,000 pushes to ${show(target)} arrives`);
-    // A push that has timed out may arrive late, and a slow broadcast may be overtaken.
-    const late = overtaken(delivered, receiver);
-    const allowed = target.topic ? (performance.now() - began) / FAN_OUT_MS : 0;
-    assert(late.length <= allowed, `${late.length} of 1,000 pushes are overtaken, first ${late[0]?.name}`);
-    if (late.length > 0) trial.notes.push(`${late.length} slow broadcasts were overtaken`);
-  }
-}
+  const toUser = { user: receiver.user };
+  await trial.pushes.deliver(sender, toUser, [receiver]);
 
-/**
- * Pushes that a client has got directly after a later one.
- * @param {Push[]} pushes in the order of sending
- * @param {Client} client
- */
-function overtaken(pushes, client) {
-  const places = new Map(pushes.map(({ event }, place) => [event, place]));
-  const arrivals = client.all('push').flatMap(({ event }) => places.get(event) ?? []);
-  return arrivals.filter((place, index) => place < (arrivals[index - 1] ?? 0)).flatMap((place) => pushes[place] ?? []);
+  // Long rows to one target, and then a change with each push. The audit judges the order.
+  const targetOf = (/** @type {number} */ n) => (n < 500 || (n >= 1000 && n % 2 === 0) ? toUser : { topic });
+  const pushes = Array.from({ length: 2000 }, (_, n) => trial.pushes.send(sender, targetOf(n), [receiver]));
+  let failures = 0;
+  for (const push of pushes) if (!(await push.settle())) failures++;
+  await trial.pushes.deliver(sender, toUser, [receiver]);
+
+  assert(failures < pushes.length, 'none of the pushes is delivered');
+  if (failures > 0) trial.notes.push(`${failures} pushes failed`);
 }

@@ -3,6 +3,7 @@ import * as calls from './calls.js';
 import * as carriers from './carriers.js';
 import * as control from './control.js';
 import * as delivery from './delivery.js';
+import * as ledger from './ledger.js';
 import * as mistakes from './mistakes.js';
 import * as outages from './outages.js';
 import * as payloads from './payloads.js';
@@ -23,6 +24,7 @@ export const STEADY = new Map([
   ['filters', delivery.filters],
   ['repeats', delivery.repeatedPushes],
   ['order', delivery.order],
+  ['stalled-client', ledger.stalledClient],
   ['join', rooms.pushAfterJoin],
   ['leave', rooms.leave],
   ['queries', rooms.queries],
@@ -66,6 +68,7 @@ export const FAULTS = new Map([
   ['rolling-restart', carriers.rollingRestart],
   ['killed-carrier', carriers.killedCarrier],
   ['frozen-carrier', carriers.frozenCarrier],
+  ['paused-carrier', ledger.pausedCarrier],
   ['frozen-worker', workers.frozenWorker],
   ['killed-worker', workers.killedWorker],
   ['shutdown', workers.shutdown],

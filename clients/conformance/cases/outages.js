@@ -4,6 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { GatewayClient } from '../harness/gateway-client.js';
 import { APP } from '../harness/testbed.js';
 import { eventually, show } from '../harness/time.js';
+import { correspond } from './ledger.js';
 import { CLOSE, assertClosed } from './control.js';
 import { offlineReason } from './workers.js';
 
@@ -98,19 +99,17 @@ export async function restartedBalancer(trial) {
   const topic = trial.name('room');
   for (const client of clients) await client.join(topic);
 
-  testbed.relay.cut();
-  const sent = clients.flatMap((sender) => [
-    pushes.send(sender, { topic }, clients),
-    pushes.send(service, { user: sender.user }, [sender]),
-  ]);
-  const reason = await offlineReason(trial, hasty);
-  assert.equal(reason, 'died', `the users of a worker with REATTACH_MS go offline as ${reason}, not as died`);
-  await sleep(RESTART_MS);
-  testbed.relay.mend();
+  await correspond(trial, clients, topic, async () => {
+    testbed.relay.cut();
+    const ofService = clients.map((client) => pushes.send(service, { user: client.user }, [client]));
+    const reason = await offlineReason(trial, hasty);
+    assert.equal(reason, 'died', `the users of a worker with REATTACH_MS go offline as ${reason}, not as died`);
+    await sleep(RESTART_MS);
+    testbed.relay.mend();
+    for (const push of ofService) await push.settle();
+  });
 
-  for (const push of sent) await push.settle();
   for (const client of clients) {
-    await pushes.deliver(client, { topic }, clients);
     const history = await service.history(client.user);
     assert(!history.some(({ type }) => type === 'user.offline'), `${client.name} was offline: ${show(history)}`);
   }

@@ -175,6 +175,11 @@ export class Client {
     await this.until('gets a pong', () => this.find('pong', id) ?? this.closure);
   }
 
+  /** Takes no more data, as a phone in a tunnel does. */
+  stopReading() {
+    this.#socket.pause();
+  }
+
   /** Closes the socket without a close frame, as a lost network does. */
   drop() {
     this.#socket.terminate();

@@ -1,12 +1,13 @@
 /**
  * Pushes of one case, judged by the promise of delivery: a push reaches each of its receivers once,
- * and nobody else. If it fails, as on a stalled machine, a receiver without it gets `missed`.
+ * and nobody else. If it fails, as on a stalled machine, a receiver without it gets `missed`. The
+ * pushes of one worker arrive in their order.
  */
 import assert from 'node:assert/strict';
+import { Client } from './client.js';
 import { eventually, later, show } from './time.js';
 
 /**
- * @import { Client } from './client.js'
  * @import { Service } from './service.js'
  * @typedef {Service | Client} Sender a client sends through the library of its worker
  * @typedef {{ user?: string, connection?: string, topic?: string, topics?: string[],
@@ -15,8 +16,11 @@ import { eventually, later, show } from './time.js';
  *   key?: string }} Payload `devices`, `except` and the idempotency `key` are only for a service
  */
 
+let pushCount = 0;
+
 /** Push whose `event` is unique in the run. */
 export class Push {
+  number = ++pushCount;
   sentAt = performance.now();
   /** @type {number | undefined} */
   answeredAt;
@@ -31,6 +35,7 @@ export class Push {
    */
   constructor(event, sender, target, receivers, payload) {
     this.event = event;
+    this.sender = sender;
     this.target = target;
     this.receivers = receivers;
     this.payload = payload;
@@ -131,13 +136,18 @@ export class Pushes {
   }
 
   /**
-   * Checks all that a client has got: only its own pushes, once each, as they were sent.
+   * Checks all that a client has got: only its own pushes, once each, as they were sent, and
+   * none after a later one of its sender.
    * @param {Client} client
    */
   audit(client) {
     assert.deepEqual(client.all('malformed'), [], `${client.name} gets text that is not JSON`);
     const seen = new Set();
-    for (const { event, topic, data } of [...client.all('push'), ...client.all('message')]) {
+    /** @type {Map<Sender, Push>} */
+    const latest = new Map();
+
+    for (const { type, event, topic, data } of client.frames) {
+      if (type !== 'push' && type !== 'message') continue;
       assert(typeof event === 'string', `${client.name} gets a push without its event`);
       const push = this.#sent.get(event);
       // A failed broadcast of an earlier case may arrive late.
@@ -148,6 +158,11 @@ export class Pushes {
       assert.deepEqual(data ?? null, push.payload.data, `${client.name} gets ${push.name} with the data ${show(data)}`);
       const topics = push.target.topics ?? [push.target.topic];
       assert(topics.includes(topic || undefined), `${client.name} gets ${push.name} with the topic ${show(topic)}`);
+
+      // The concurrent requests of a service have no order.
+      const former = latest.get(push.sender);
+      assert(!former || former.number < push.number, `${client.name} gets ${push.name} after ${former?.name}`);
+      if (push.sender instanceof Client) latest.set(push.sender, push);
     }
   }
 }

@@ -16,6 +16,7 @@ pub mod feed;
 mod known;
 pub mod leaders;
 pub mod lease;
+pub mod ledger;
 pub mod lifetime;
 #[cfg(test)]
 mod made_up;

@@ -85,6 +85,23 @@ impl Carriers {
         self.current
     }
 
+    pub(super) fn is_open(&self, stream: StreamId) -> bool {
+        self.streams.contains_key(&stream)
+    }
+
+    /// Closes the streams that were opened before this one.
+    pub(super) fn close_before(&mut self, stream: StreamId) {
+        self.streams.retain(|id, _| *id >= stream);
+    }
+
+    /// Closes all streams, and opens none for some time.
+    pub(super) fn cut(&mut self, time: Duration) {
+        self.streams.clear();
+        self.current = None;
+        self.attempt = None;
+        self.retry_at = Instant::now() + time;
+    }
+
     pub(super) fn is_attempt(&self, stream: StreamId) -> bool {
         self.attempt.is_some_and(|(attempt, _)| attempt == stream)
     }

@@ -9,11 +9,13 @@
 //! | `session` | lease and batches; the reaction to each frame of a carrier |
 //! | `table` | sockets of clients, and their topics |
 //! | `deliveries` | pushes, calls, notices and releases |
+//! | `pushes` | pushes of the server itself |
 //! | `program` | verb that runs the server as a real process |
 
 mod carriers;
 mod deliveries;
 mod program;
+mod pushes;
 mod session;
 mod table;
 
@@ -46,6 +48,8 @@ pub(crate) struct Settings {
     pub(crate) name: String,
     /// HTTP APIs of the gateways, each as `host:port`.
     pub(crate) carriers: Vec<String>,
+    /// Whether a load balancer stands between the server and its carriers.
+    pub(crate) has_balancer: bool,
     pub(crate) policy: Policy,
     pub(crate) lease: Duration,
     /// Serial after which the server begins to count.
@@ -99,6 +103,11 @@ impl Server {
     /// Address of the carrier, unless the server has asked another one to attach since.
     pub(crate) fn carrier(&self) -> Option<String> {
         self.session().carriers.latest_address().map(str::to_owned)
+    }
+
+    /// Restarts the load balancer of the server. Returns `false` if there is none.
+    pub(crate) fn restart_balancer(&self) -> bool {
+        self.act(Session::restart_balancer)
     }
 
     fn session(&self) -> MutexGuard<'_, Session> {

@@ -24,6 +24,9 @@ pub(crate) struct Arguments {
     /// HTTP APIs of the gateways, each as `host:port`, separated by commas.
     #[arg(long, required = true, value_delimiter = ',')]
     carriers: Vec<String>,
+    /// Whether the server acts as one behind a load balancer.
+    #[arg(long)]
+    has_balancer: bool,
     /// Policy of all connections.
     #[arg(long, value_parser = policy, default_value = "multi")]
     policy: Policy,
@@ -53,6 +56,7 @@ pub(crate) async fn run(arguments: Arguments) -> io::Error {
         name,
         listen,
         carriers,
+        has_balancer,
         policy,
         lease,
         used_serials,
@@ -67,6 +71,7 @@ pub(crate) async fn run(arguments: Arguments) -> io::Error {
     let settings = Settings {
         name,
         carriers,
+        has_balancer,
         policy,
         lease,
         used_serials,

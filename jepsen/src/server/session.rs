@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use super::carriers::{ATTACH, Carriers, Dial, StreamId};
 use super::deliveries::Deliveries;
+use super::pushes::Pushes;
 use super::table::Table;
 use super::{Report, Settings, items, millis, texts};
 
@@ -19,6 +20,12 @@ const RETRY: Duration = Duration::from_millis(100);
 
 /// Close code of a stream whose session is over, or has a later attachment.
 const REPLACED: u16 = 4410;
+
+/// Time for which a load balancer that restarts is away.
+const BALANCER_AWAY: Duration = Duration::from_secs(1);
+
+/// Own end of a stream behind a balancer, which no carrier sees.
+const BEHIND_BALANCER: &str = "192.0.2.1:1";
 
 /// Open `sync` on the current stream.
 struct OpenSync {
@@ -41,6 +48,8 @@ pub(super) struct Session {
     pub(super) carriers: Carriers,
     pub(super) table: Table,
     deliveries: Deliveries,
+    pushes: Pushes,
+    has_balancer: bool,
     /// Fields of each `attach`.
     identity: Value,
     lease: Duration,
@@ -64,6 +73,7 @@ impl Session {
         let Settings {
             name,
             carriers,
+            has_balancer,
             policy,
             lease,
             used_serials,
@@ -75,6 +85,8 @@ impl Session {
             identity: json!({ "gateway": name, "nonce": format!("{seed:x}"), "lease_ms": lease.as_millis() }),
             table: Table::new(name, policy, used_serials),
             deliveries: Deliveries::default(),
+            pushes: Pushes::default(),
+            has_balancer,
             lease,
             report,
             batch: Vec::new(),
@@ -93,6 +105,7 @@ impl Session {
     pub(super) fn advance(&mut self) {
         self.deliveries.advance(&self.table, &self.carriers);
         self.carriers.advance(self.wants_carrier());
+        self.pushes.advance(&self.carriers);
         let has_news =
             self.batch.is_empty() && !(self.table.changes.is_empty() && self.unsent.is_empty());
         let is_due = self.sync_at <= Instant::now() || (has_news && !self.has_failed);
@@ -103,6 +116,17 @@ impl Session {
         {
             self.send_sync(stream);
         }
+    }
+
+    /// Closes all streams as a load balancer that restarts. Returns `false` if there is none.
+    pub(super) fn restart_balancer(&mut self) -> bool {
+        if self.has_balancer {
+            let what = String::from("loses its balancer for a second");
+            (self.report)(Report::Event("restarts of a balancer", what));
+            self.carriers.cut(BALANCER_AWAY);
+            self.sync = None;
+        }
+        self.has_balancer
     }
 
     fn wants_carrier(&self) -> bool {
@@ -151,6 +175,8 @@ impl Session {
             Some("ack") => self
                 .table
                 .acknowledge(serial, frame["seq"].as_u64().unwrap_or_default()),
+            Some("push") => self.pushes.add(serial, frame.clone()),
+            Some("restart_balancer") => drop(self.restart_balancer()),
             Some("answer") => self.deliveries.answer(serial, frame, &self.carriers),
             _ => self
                 .table
@@ -167,6 +193,7 @@ impl Session {
             (Some("hello"), _) if self.carriers.is_attempt(stream) => self.attach(stream, frame),
             (Some("response"), _) => self.responded(stream, frame),
             (Some("move"), _) => self.carriers.leave(stream),
+            (Some("cutover"), _) => self.carriers.close_before(stream),
             (Some("cancel"), _) => {
                 self.deliveries
                     .cancel(stream, frame["re"].as_u64(), &self.table)
@@ -216,6 +243,9 @@ impl Session {
         if let Some(epoch) = self.table.epoch {
             body["session"] = json!(format!("s-{epoch}"));
         }
+        if self.has_balancer && hello["version"].as_u64() >= Some(2) {
+            body["socket"] = json!(BEHIND_BALANCER);
+        }
         (self.report)(Report::Event(
             "attempts to attach",
             format!("asks {} on stream {stream}", hello["gateway"]),
@@ -229,6 +259,9 @@ impl Session {
             frame["re"].as_u64().unwrap_or_default(),
             frame["status"].as_u64().unwrap_or_default(),
         );
+        if self.pushes.settle(id, &frame["body"], &self.table) {
+            return;
+        }
         if matches!(status, 400 | 409 | 413) || frame["body"]["error"]["code"] == "conflict" {
             self.broken(
                 "a sound process is accepted",
@@ -289,6 +322,10 @@ impl Session {
             kind,
             format!("has s-{epoch} on stream {stream}"),
         ));
+        if !is_same && self.has_balancer && self.table.has_lease() {
+            let what = format!("s-{epoch} replaces a session whose lease still lasts");
+            self.broken("I3 no false offline behind a balancer", what);
+        }
         if !is_same {
             (self.batch, self.seq) = (Vec::new(), 0);
             self.table.restart(epoch);

@@ -1,4 +1,4 @@
-//! Clients that stay at the simulated servers, with the checker of the workload `streams`.
+//! Clients that stay at the simulated servers, with the checkers of the workload `streams`.
 
 use fastrand::Rng;
 use serde_json::json;
@@ -7,8 +7,11 @@ use tokio::sync::watch;
 
 use super::book::Trace;
 use super::cluster::Cluster;
+use super::faults::servers::FIRST;
 use super::machine::Machine;
+use crate::check::ledger;
 use crate::check::residents::{FIGURES, check};
+use crate::correspondents::Correspondent;
 use crate::history::{History, Kind, Recorder};
 use crate::residents::Resident;
 use crate::run::nemesis::REACH;
@@ -17,6 +20,8 @@ use crate::verdict::CheckResult;
 /// History of the residents of a run, one at each server.
 pub(super) struct Residents {
     recorder: Recorder,
+    /// Events of the correspondents, which are too many for the trace.
+    letters: Recorder,
     /// Events that are in the trace.
     history: History,
     stop: watch::Sender<bool>,
@@ -44,9 +49,22 @@ impl Residents {
             );
             runtime.spawn(resident.run(stop.subscribe()));
         }
+
+        let letters = Recorder::default();
+        let servers = cluster.server_addresses();
+        for one in Correspondent::at_each(&servers, &cluster.gateway_addresses(), &letters, rng) {
+            runtime.spawn(one.run(stop.subscribe()));
+        }
+        let announcer = letters.clone();
+        runtime.spawn(async move {
+            tokio::time::sleep(FIRST).await;
+            announcer.fault(Kind::Invoke, "faults", json!({}));
+        });
+
         let were_running = vec![true; senders.len()];
         Self {
             recorder,
+            letters,
             history: History::default(),
             stop,
             were_running,
@@ -92,6 +110,17 @@ impl Residents {
                 .pages()
                 .counts
                 .insert(what, checked.figures[what].as_u64().unwrap_or_default());
+        }
+
+        let checked = ledger::check(&self.letters.history());
+        let arrived = checked.figures[ledger::ARRIVED].as_u64();
+        self.book
+            .pages()
+            .counts
+            .insert(ledger::ARRIVED, arrived.unwrap_or_default());
+        if let Some(anomaly) = checked.anomalies.first() {
+            let promise = format!("pushes of servers, {}", anomaly.name);
+            self.book.violate(&promise, &anomaly.what);
         }
     }
 

@@ -14,12 +14,17 @@ pub(super) struct DeadServer {
     pub(super) name: String,
     pub(super) epoch: Epoch,
     pub(super) since: Duration,
-    /// Gateway that has seen the stream close; `None` without power, or between two carriers.
+    /// Gateway that has seen a direct stream close; `None` without power, or between two carriers.
     pub(super) carrier: Option<usize>,
     pub(super) policy: Policy,
     /// Connections that the server might still serve if it were alive, and the end of that time.
     pub(super) served: Vec<ServedConnection>,
     pub(super) serves_until: Duration,
+}
+
+/// Every second server is behind a load balancer.
+fn has_balancer(at: usize) -> bool {
+    at % 2 == 1
 }
 
 impl Cluster {
@@ -59,6 +64,7 @@ impl Cluster {
         let settings = Settings {
             name: format!("srv-{}-{:x}", at + 1, seed >> 32),
             carriers: self.carrier_addresses(),
+            has_balancer: has_balancer(at),
             policy: self.server_policy(at),
             lease: LEASE,
             used_serials: switchboard::simulation::used_serials(),
@@ -92,7 +98,7 @@ impl Cluster {
                 name: format!("dead {}", seat.machine.name),
                 epoch: server.epoch()?,
                 since: now,
-                carrier: self.carrier_of(at).filter(|_| powered),
+                carrier: self.carrier_of(at).filter(|_| powered && !has_balancer(at)),
                 policy: self.server_policy(at),
                 served,
                 // The clock of a frozen server has stood still.

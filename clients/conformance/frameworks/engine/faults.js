@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { LEASE_MS, eventually } from '../../harness/time.js';
 import { Traffic, connect } from './traffic.js';
 
@@ -14,10 +15,15 @@ import { Traffic, connect } from './traffic.js';
 export const FAULTS = {
   'killed-server': killedServer,
   'killed-carrier': killedCarrier,
+  'restarted-balancer': restartedBalancer,
+  'lost-balancer': lostBalancer,
   'blocked-loop': blockedLoop,
   'rolling-upgrade': rollingUpgrade,
   'lost-majority': lostMajority,
 };
+
+/** Time for which a load balancer is away when it restarts. */
+const RESTART_MS = 1000;
 
 /** Length of a fault that outlasts the lease. */
 const LONG_MS = 1.5 * LEASE_MS;
@@ -51,6 +57,44 @@ async function killedCarrier(fleet) {
   }
   await traffic.finish('either side');
   assert.deepEqual(await traffic.listed(), connections, 'the users have not kept their connections');
+}
+
+/** @param {Fleet} fleet */
+async function restartedBalancer(fleet) {
+  const traffic = await startBehindBalancer(fleet);
+  const connections = await traffic.listed();
+
+  fleet.relay.cut();
+  traffic.step();
+  await sleep(RESTART_MS);
+  fleet.relay.mend();
+
+  await traffic.finish('nowhere');
+  assert.deepEqual(await traffic.listed(), connections, 'the users have not kept their connections');
+}
+
+/** @param {Fleet} fleet */
+async function lostBalancer(fleet) {
+  const traffic = await startBehindBalancer(fleet);
+  await traffic.listed();
+
+  fleet.relay.cut();
+  traffic.step();
+  for (const { user } of traffic.members)
+    await eventually(`${user} is offline`, async () => (await fleet.service.connections(user)).length === 0);
+  fleet.relay.mend();
+
+  await traffic.listed();
+  await traffic.finish('receiver');
+}
+
+/**
+ * Replaces the servers by ones that reach the cluster through the relay.
+ * @param {Fleet} fleet
+ */
+async function startBehindBalancer(fleet) {
+  for (const index of /** @type {const} */ ([0, 1, 2])) await fleet.replace(index, { SWITCHBOARD_APIS: fleet.relay.url });
+  return Traffic.start(fleet);
 }
 
 /** @param {Fleet} fleet */

@@ -62,6 +62,7 @@ export class Fleet {
     this.framework = framework;
     this.variant = variant;
     this.cluster = testbed.cluster;
+    this.relay = testbed.relay;
     this.service = testbed.cluster.service;
     this.folder = testbed.folder;
     this.disturbance = new Disturbance(this.cluster);

@@ -9,8 +9,8 @@ import { becomes, eventually, later, show } from '../../harness/time.js';
  * @import { Peer } from './framework.js'
  * @typedef {{ peer: Peer, server: Server, user: string }} Member
  * @typedef {{ losses: number, missed: number[] }} Reports counts at the sender and at each receiver
- * @typedef {'receiver' | 'either side'} Side where a report counts. One at the sender names no
- *   receiver, so it proves little while a server is known to be away
+ * @typedef {'receiver' | 'either side' | 'nowhere'} Side where a report counts. One at the sender
+ *   names no receiver, so it proves little while a server is known to be away
  * @typedef {object} Lane
  * @property {string} room
  * @property {Member} sender
@@ -129,7 +129,8 @@ export class Traffic {
       const unreported = () => {
         const [arrived, now] = [new Set(numbers()), this.#reports(lane)];
         const isReported = (/** @type {Reports} */ before) =>
-          now.missed[index] !== before.missed[index] || (side === 'either side' && now.losses > before.losses);
+          (side !== 'nowhere' && now.missed[index] !== before.missed[index]) ||
+          (side === 'either side' && now.losses > before.losses);
         return sent.flatMap((before, number) => (arrived.has(number) || isReported(before) ? [] : [number]));
       };
       await becomes(`the list of messages ${name} that are lost without a report`, unreported, []);

@@ -94,6 +94,10 @@ impl Cluster {
                 self.plan.past().map_or(0, |past| past.serial)
             ),
         ];
+        let mut every_second = self.addresses.servers.iter().skip(1).step_by(2);
+        if every_second.any(|server| server.name == *name) {
+            arguments.push("--has-balancer".to_owned());
+        }
         arguments.extend(
             self.plan
                 .gateway_flags

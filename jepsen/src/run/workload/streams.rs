@@ -7,6 +7,7 @@ use tokio::task::JoinSet;
 use super::definition::{Course, Workload};
 use super::{cache, last_look, push, upgrade};
 use crate::check;
+use crate::correspondents::Correspondent;
 use crate::residents::Resident;
 use crate::run::cluster::Host;
 use crate::run::context::Context;
@@ -15,7 +16,7 @@ use crate::run::context::Context;
 pub(super) const STREAMS: Workload = Workload {
     name: "streams",
     about: "pushes to, watches and reads users who stay or come and go at servers with session streams",
-    proves: &["I3", "I6", "I7", "I8", "I9", "I12", "I13"],
+    proves: &["I3", "I6", "I7", "I8", "I9", "I12", "I13", "I15", "I17"],
     plan: |plan| plan.servers = SERVERS,
     course: Course::UnderFaults {
         act: |context| Box::pin(act(context)),
@@ -23,6 +24,7 @@ pub(super) const STREAMS: Workload = Workload {
     },
     checkers: &[
         check::residents::check,
+        check::ledger::check,
         check::push::check,
         check::watch::check,
         check::cache::check,
@@ -65,6 +67,14 @@ async fn act(context: Context) {
         );
         clients.spawn(resident.run(context.stop.clone()));
     }
+
+    let of_clients = |hosts: &[Host]| Vec::from_iter(hosts.iter().map(|host| host.clients.clone()));
+    let servers = of_clients(&addresses.servers);
+    let gateways = of_clients(&addresses.gateways);
+    for one in Correspondent::at_each(&servers, &gateways, &context.recorder, &mut rng) {
+        clients.spawn(one.restarting_balancer().run(context.stop.clone()));
+    }
+
     cache::spawn_readers(&mut clients, &context, READERS, &push::users());
     clients.spawn(upgrade::act(context));
     while let Some(ended) = clients.join_next().await {

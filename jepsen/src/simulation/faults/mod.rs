@@ -1,6 +1,6 @@
 //! Faults of a simulation, drawn from the seed and undone after a while.
 
-mod servers;
+pub(super) mod servers;
 
 use std::time::Duration;
 

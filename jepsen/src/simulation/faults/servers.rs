@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use super::{ALONE, CUT_MS, Faults, Undo};
+use crate::server::Server;
 use crate::simulation::checks::Checks;
 use crate::simulation::cluster::Cluster;
 
 /// Time of the first fault in a run with servers. The cluster has been calm for long enough that
 /// nothing excuses a late or a lost session.
-pub(super) const FIRST: Duration = Duration::from_secs(7);
+pub(in crate::simulation) const FIRST: Duration = Duration::from_secs(7);
 
 /// Fault with which a run with servers begins. Random faults rarely leave the time to judge these.
 #[derive(Debug, Clone, Copy)]
@@ -113,16 +114,24 @@ impl Faults {
     }
 }
 
-/// Resets the stream of a server, which has a direct path, and so 250 ms to attach again.
+/// Restarts the balancer of a server, or resets its direct stream, which leaves it 250 ms to attach
+/// again.
 fn reset_stream(cluster: &Cluster, checks: &mut Checks, at: usize, now: Duration) {
     let Some(carrier) = cluster.carrier_of(at) else {
         return;
     };
-    let server = &cluster.servers[at].machine;
+    checks.disturbed = now;
+
+    let seat = &cluster.servers[at];
+    let restart = |server: Server| seat.machine.look(|| server.restart_balancer());
+    if seat.probe().and_then(restart) == Some(true) {
+        return;
+    }
+
+    let server = &seat.machine;
     cluster
         .network
         .reset(server.host, cluster.gateways[carrier].machine.host);
-    checks.disturbed = now;
     cluster
         .book
         .note(format!("the stream of {} is reset", server.name));
