@@ -6,12 +6,16 @@ use std::path::PathBuf;
 use super::gateways::{Audience, BURST};
 use super::processes::Cluster;
 use super::push::{BATCH, Receivers};
+use super::streams;
 use super::table::{Table, Target, median};
 
 /// Variable with the path of the other program.
 const PEER_VARIABLE: &str = "SWITCHBOARD_PEER";
 
 const ROUNDS: usize = 9;
+
+/// Pushes that a busy process has open on its stream.
+const OPEN_PUSHES: usize = 64;
 
 /// Subscribers at the gateway of each build.
 const LISTENERS: usize = 5000;
@@ -44,6 +48,20 @@ pub(crate) async fn run(table: &mut Table) {
         ["CPU time of a push, 1 in a request", "... 100 in a request"],
         &pushes.await,
     );
+
+    let streamed = in_turns(async |build| {
+        let carriers = builds[build].each_ref();
+        [
+            streams::cpu_us(carriers, 1).await,
+            streams::cpu_us(carriers, OPEN_PUSHES).await,
+        ]
+    });
+    report(
+        table,
+        ["CPU time of a push between streams, 1 open", "... 64 open"],
+        &streamed.await,
+    );
+
     let audiences = [
         Audience::gather(&own[1], "room-a", LISTENERS).await,
         Audience::gather(&other[1], "room-b", LISTENERS).await,

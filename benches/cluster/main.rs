@@ -41,6 +41,7 @@ mod scale;
 mod snapshot;
 mod sockets;
 mod stored;
+mod streams;
 mod table;
 mod tap;
 mod tls;
@@ -57,7 +58,7 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 33] = [
+const PARTS: [(&str, Part); 34] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("realistic", |table| Box::pin(realistic::run(table))),
     ("topics", |table| Box::pin(topics::run(table))),
@@ -74,6 +75,7 @@ const PARTS: [(&str, Part); 33] = [
     ("own-servers", |table| {
         Box::pin(peers::own_servers::run(table))
     }),
+    ("streams", |table| Box::pin(streams::run(table))),
     ("adapters", |table| Box::pin(peers::adapters::run(table))),
     ("registrations", |table| Box::pin(registrations::run(table))),
     ("push", |table| Box::pin(push::run(table))),

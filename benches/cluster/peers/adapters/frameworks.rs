@@ -39,6 +39,8 @@ pub(super) struct Setup {
     pub(super) is_floor: bool,
     /// Target for the CPU time of the first setup beside this one.
     pub(super) cpu_target: Target,
+    /// The same for the time of joins in a row.
+    pub(super) row_target: Target,
 }
 
 impl Setup {
@@ -49,6 +51,7 @@ impl Setup {
             is_on_redis: false,
             is_floor: false,
             cpu_target: Target::None,
+            row_target: Target::None,
         }
     }
 
@@ -59,6 +62,7 @@ impl Setup {
             is_on_redis: true,
             is_floor: false,
             cpu_target,
+            row_target: Target::None,
         }
     }
 }
@@ -115,7 +119,10 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         warm_up_pace: 1,
         setups: &[
             Setup::switchboard("Switchboard", "switchboard"),
-            Setup::redis("RedisChannelLayer", "core", Target::None),
+            Setup {
+                row_target: Target::RatioAtMost(4.0),
+                ..Setup::redis("RedisChannelLayer", "core", Target::None)
+            },
             Setup::redis("RedisPubSubChannelLayer", "pub-sub", Target::None),
         ],
     },

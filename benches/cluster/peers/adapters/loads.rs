@@ -176,6 +176,14 @@ pub(super) async fn joins(fleet: &Fleet, rooms: Rooms) -> [f64; 2] {
     ]
 }
 
+/// Lets one socket join new rooms, each after the one before. Returns the milliseconds for all.
+pub(super) async fn joins_in_a_row(fleet: &Fleet, count: usize) -> f64 {
+    let rooms: Vec<_> = (0..count).map(|_| new_name()).collect();
+    let took_ns = command(&fleet.addresses[0], "chain", &json!({ "rooms": rooms })).await;
+    sleep(AFTERMATH).await;
+    took_ns as f64 / 1e6
+}
+
 /// Emits to the shared room, or to some of the own rooms at each server.
 async fn check_members(fleet: &Fleet, rooms: Rooms, name: &str) {
     let (receivers, members) = match rooms {

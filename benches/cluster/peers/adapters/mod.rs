@@ -25,6 +25,9 @@ const WARM_UP_ROUNDS: usize = 5;
 /// Rounds of each kind of join.
 const JOIN_ROUNDS: usize = 3;
 
+/// Rooms that a socket joins one after the other, as in a handler of its connection.
+const IN_A_ROW: usize = 20;
+
 /// Room for heartbeats in the bytes that an uninvolved server reads for each emit. One message has
 /// more than 200 bytes.
 const HEARTBEAT_BYTES: f64 = 10.0;
@@ -62,7 +65,9 @@ pub(crate) async fn run(table: &mut Table) {
                 table,
             };
             comparison.start(&folder).await;
-            comparison.emits().await;
+            if !has_flag("--joins") {
+                comparison.emits().await;
+            }
             comparison.joins().await;
         }
     }
@@ -186,7 +191,7 @@ impl Comparison<'_> {
             &cpu,
             cpu_target,
         );
-        self.entrants.retain(|entrant| !entrant.setup.is_floor);
+        self.drop_floor();
         [&mut p50, &mut p99]
             .into_iter()
             .for_each(|times| times.retain(|(setup, _)| !setup.is_floor));
@@ -208,7 +213,14 @@ impl Comparison<'_> {
         self.lines(what, "bytes", &bytes, |_| Target::AtMost(HEARTBEAT_BYTES));
     }
 
+    /// The floor has no rooms, and only its CPU time is compared.
+    fn drop_floor(&mut self) {
+        self.entrants.retain(|entrant| !entrant.setup.is_floor);
+    }
+
     async fn joins(&mut self) {
+        self.drop_floor();
+
         let rounds = self.plan.rounds.min(JOIN_ROUNDS);
         let warm_up = if rounds == 1 {
             0
@@ -231,6 +243,11 @@ impl Comparison<'_> {
                 Target::None
             });
         }
+
+        let what = format!("{IN_A_ROW} joins of one socket in a row");
+        let measure = async |fleet: &Fleet| [loads::joins_in_a_row(fleet, IN_A_ROW).await];
+        let [time] = self.in_turns(&what, self.plan.rounds, measure).await;
+        self.lines(&what, "ms", &time, |peer| peer.row_target);
     }
 
     /// Measures the fleets in turns. Returns the medians of each of the `N` values of a turn, for

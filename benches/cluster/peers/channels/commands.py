@@ -99,6 +99,15 @@ async def join(body: Body) -> int:
     return sum(waits)
 
 
+async def chain(body: Body) -> int:
+    """Adds one consumer to groups, each after the one before, and returns the nanoseconds."""
+    channel = next(iter(channels.values()))
+    began = time.monotonic_ns()
+    for room in body["rooms"]:
+        await get_channel_layer().group_add(f"room.{room}", channel)
+    return time.monotonic_ns() - began
+
+
 async def leave(body: Body) -> int:
     """Takes each consumer out of its group, and returns the number of consumers."""
     members = memberships(body)
@@ -124,5 +133,5 @@ async def read(_: Body) -> int:
 
 
 COMMANDS: dict[str, Callable[[Body], Awaitable[int]]] = {
-    command.__name__: command for command in (burst, pace, join, leave, read)
+    command.__name__: command for command in (burst, pace, join, chain, leave, read)
 }

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use serde_json::{Value, json};
-use switchboard_test_kit::{Socket, SocketEvent};
+use serde_json::json;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
-use crate::crowd::PATIENCE;
 use crate::processes::Cluster;
+use crate::streams::OwnProcess;
 use crate::table::{Table, Target};
 
 /// Streams before the first reading, which pay for what a carrier needs only once.
@@ -36,8 +35,8 @@ pub(super) async fn run(count: usize, table: &mut Table) {
         let mut attached = stream::iter(numbers)
             .map(|n| attach(&carrier.api, n))
             .buffer_unordered(AT_ONCE);
-        while let Some(socket) = attached.next().await {
-            streams.spawn(renew(socket));
+        while let Some(process) = attached.next().await {
+            streams.spawn(renew(process));
         }
         sleep(SETTLING).await;
         resident.push(carrier.resident_bytes() as f64);
@@ -58,49 +57,15 @@ pub(super) async fn run(count: usize, table: &mut Table) {
 }
 
 /// Opens a stream with a session that has one user.
-async fn attach(api: &str, n: usize) -> Socket {
-    let mut socket = Socket::open(api, "/v1/sessions:stream", PATIENCE)
-        .await
-        .expect("the gateway takes streams");
-    let name = format!("idle-{n}");
-    let session =
-        json!({ "gateway": name, "nonce": name, "attachment": 1, "lease_ms": LEASE.as_millis() });
-    request(&mut socket, "attach", session).await;
-    request(
-        &mut socket,
-        "sync",
-        json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": name }] }),
-    )
-    .await;
-    socket
+async fn attach(api: &str, n: usize) -> OwnProcess {
+    let mut process = OwnProcess::attach(api, LEASE).await;
+    process.register(&[format!("idle-{n}")], &[]).await;
+    process
 }
 
-async fn renew(mut socket: Socket) {
+async fn renew(mut process: OwnProcess) {
     loop {
         sleep(RENEWAL).await;
-        request(&mut socket, "sync", json!({})).await;
-    }
-}
-
-/// Sends a request, and reads up to its response, which must be a success.
-async fn request(socket: &mut Socket, kind: &str, body: Value) {
-    socket
-        .send(&json!({ "type": kind, "id": 1, "body": body }))
-        .await
-        .expect("the carrier reads");
-    loop {
-        match timeout(PATIENCE, socket.event())
-            .await
-            .expect("the carrier responds")
-        {
-            SocketEvent::Frame(frame) if frame["type"] == "response" => {
-                assert_eq!(frame["status"], 200, "{kind}: {frame}");
-                return;
-            }
-            SocketEvent::Frame(_) => {}
-            SocketEvent::Closed(code) => {
-                panic!("{kind}: the carrier closed the stream with {code:?}")
-            }
-        }
+        process.request("sync", json!({})).await;
     }
 }

@@ -73,6 +73,18 @@ async function join(_, rooms) {
 }
 
 /**
+ * Joins one socket to rooms, each after the one before, and returns the nanoseconds.
+ * @param {unknown} _
+ * @param {{ rooms: string[] }} body
+ */
+async function chain(_, { rooms }) {
+  const [socket] = io.sockets.sockets.values();
+  const began = performance.now();
+  for (const room of rooms) await socket?.join(`room:${room}`);
+  return Math.round((performance.now() - began) * 1e6);
+}
+
+/**
  * Takes each socket out of its room, and returns the number of sockets.
  * @param {unknown} _
  * @param {Rooms} rooms
@@ -86,7 +98,7 @@ async function leave(_, rooms) {
 /** Bytes that this process has read so far, from sockets and anything else. */
 const read = async () => Number(/rchar: (\d+)/.exec(readFileSync('/proc/self/io', 'utf8'))?.[1]);
 
-const server = createCommandServer({ burst, pace, join, leave, read }, router);
+const server = createCommandServer({ burst, pace, join, chain, leave, read }, router);
 /** @type {Server} */
 const io = new Server(server, { transports: ['websocket'], adapter: await createAdapter() });
 server.listen(Number(port), host);
