@@ -296,7 +296,8 @@ async fn a_process_that_asks_gets_the_kind_of_each_delivery_and_no_disguise() {
     let mut stream = Stream::open(&cluster, "gw-1").await;
     stream.options = json!({ "kinds": true });
     let mut stream = stream.attached("a", 1, None).await;
-    let ann = stream.register(&["ann"], &["room", "hall"]).await.remove(0);
+    let connections = stream.register(&["ann", "bob"], &["room", "hall"]).await;
+    let (ann, bob) = (&connections[0], &connections[1]);
 
     for (kind, mut push) in [
         ("connections", json!({ "user": "ann" })),
@@ -326,14 +327,20 @@ async fn a_process_that_asks_gets_the_kind_of_each_delivery_and_no_disguise() {
     stream.answer(&frame, answer).await;
     assert_eq!(call.body().await["reply"], 8);
 
-    let unanswered = json!({ "data": 1, "timeout_ms": 1 });
-    let _push = cluster.begin(&api, "/v1/users/ann/push", unanswered);
-    stream.frame("deliver").await;
-    let notice = json!({ "kind": "missed", "connections": [ann], "topics": [], "all": false });
-    assert_eq!(stream.take().await, notice);
-
     let kick = json!({ "code": 4500, "reason": "bye" });
-    let _kick = cluster.begin(&api, "/v1/users/ann/disconnect", kick);
-    let release = json!({ "kind": "release", "connection": ann, "code": 4500, "reason": "bye" });
+    let _kick = cluster.begin(&api, "/v1/users/bob/disconnect", kick);
+    let release = json!({ "kind": "release", "connection": bob, "code": 4500, "reason": "bye" });
     assert_eq!(stream.take().await, release);
+
+    // The push itself, its response and the notice come in any order.
+    let unanswered = json!({ "user": "ann", "data": 1, "timeout_ms": 1 });
+    stream.begin("push", unanswered).await;
+    let body = loop {
+        let body = stream.next_frame().await["body"].take();
+        if body["kind"] == "missed" {
+            break body;
+        }
+    };
+    let notice = json!({ "kind": "missed", "connections": [ann], "topics": [], "all": false });
+    assert_eq!(body, notice);
 }
