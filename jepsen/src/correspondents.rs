@@ -142,7 +142,8 @@ impl Correspondent {
 
     async fn send(&mut self, socket: &mut Socket, mut body: Value) -> Option<()> {
         self.sent += 1;
-        let (sender, n) = (self.sender(), self.sent);
+        let sender = self.sender();
+        let n = self.sent;
         let to = match (&body["user"], &body["topic"]) {
             (_, topic) if topic == EVERYBODY => json!(*self.everybody),
             (Value::Null, Value::Null) => body["topics"].clone(),

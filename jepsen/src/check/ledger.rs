@@ -93,7 +93,8 @@ pub fn check(history: &History) -> CheckResult {
         }
     }
 
-    let (sent, arrived) = (ledger.pushes.len(), ledger.arrivals.len());
+    let sent = ledger.pushes.len();
+    let arrived = ledger.arrivals.len();
     let summary = format!("Servers sent {sent} pushes, which arrived {arrived} times.");
     CheckResult::new("ledger", &["I15", "I17"], summary, ledger.anomalies)
         .figure(ARRIVED, arrived)
@@ -146,7 +147,8 @@ impl<'a> Ledger<'a> {
     }
 
     fn arrive(&mut self, arrival: &'a Event) {
-        let (name, id @ (sender, n)) = (key(arrival), id_of(arrival));
+        let name = key(arrival);
+        let id @ (sender, n) = id_of(arrival);
         let Some(push) = self.pushes.get(&id).filter(|push| push.is_for(name)) else {
             return self.report("stray push", arrival, "was not sent to this receiver");
         };

@@ -66,7 +66,8 @@ impl Pushes {
     /// Passes a response on to its client. Returns `false` if it is not that of a push.
     pub(super) fn settle(&mut self, id: u64, answer: &Value, table: &Table) -> bool {
         if let Some(push) = self.open.remove(&id) {
-            let (re, sendings) = (&push.request["id"], push.sendings);
+            let re = &push.request["id"];
+            let sendings = push.sendings;
             let done = json!({ "type": "done", "re": re, "answer": answer, "sendings": sendings });
             table.send(push.client, done);
         }
