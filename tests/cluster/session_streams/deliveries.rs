@@ -91,14 +91,17 @@ async fn frames_share_messages_in_their_order_and_only_for_a_process_that_asks()
                 .await;
         }
     }
-    for n in 0..700 {
+
+    // Responses have no order.
+    let mut answered = Vec::new();
+    for _ in 0..700 {
         let response = plain.frame("response").await;
-        assert_eq!(
-            (&response["re"], &response["body"]["delivered"]),
-            (&json!(n), &json!(1)),
-            "{response}"
-        );
+        assert_eq!(response["body"]["delivered"], 1, "{response}");
+        answered.push(response["re"].as_u64().unwrap());
     }
+    answered.sort_unstable();
+    assert_eq!(answered, Vec::from_iter(0..700));
+
     let sizes = asking.arrays.unwrap();
     assert!(
         sizes.len() > 1 && sizes.iter().all(|size| *size <= 65_536),
