@@ -274,7 +274,9 @@ impl<V: View, L: Local> Router<V, L> {
         }
         if results.last().is_some_and(|last| is_loss(last.failure)) {
             self.reattachments.note_loss(id_of(epoch, session));
-            place.into_iter().for_each(Place::rejoin);
+            if let Some(place) = place {
+                place.rejoin();
+            }
         }
         results
     }
@@ -289,7 +291,11 @@ impl<V: View, L: Local> Router<V, L> {
     ) -> Batch<DeliveryResult> {
         let id = id_of(epoch, session);
         let is_cutover = place.is_some_and(Place::needs_cutover);
-        let entered = || place.into_iter().for_each(Place::leave);
+        let entered = || {
+            if let Some(place) = place {
+                place.leave();
+            }
+        };
 
         if let Some(stream) = self.local.carrier().and_then(|carrier| carrier.stream(id)) {
             let open = stream.enter(deliveries, terms.trace.map(Arc::as_ref), is_cutover);

@@ -103,7 +103,11 @@ impl<V: View, L: Local> Router<V, L> {
             place.wait().await;
             place.pace_local(deliveries).await;
         }
-        let entered = || place.into_iter().for_each(Place::leave);
+        let entered = || {
+            if let Some(place) = place {
+                place.leave();
+            }
+        };
 
         // The sockets keep the timeouts, so only a late attempt needs a further timer.
         if terms.deadline.left() > timeout_of(deliveries) {
@@ -137,7 +141,8 @@ impl<V: View, L: Local> Router<V, L> {
         place: &Place,
         terms: Terms<'_>,
     ) -> Batch<DeliveryResult> {
-        let (links, trace) = (&self.links, terms.trace);
+        let links = &self.links;
+        let trace = terms.trace;
         place.wait().await;
 
         let Some(keeps_order) = links.keeps_order(to.gateway, trace).await else {

@@ -158,7 +158,8 @@ impl MissedNotices {
         push: &Delivery,
         trace: Option<&Trace>,
     ) {
-        let (epoch, addresses) = (to.id.epoch, &to.session.addresses);
+        let epoch = to.id.epoch;
+        let addresses = &to.session.addresses;
         if addresses.peer.is_none() {
             let way = addresses.deliver_url.clone().map_or(Way::Stream, Way::Url);
             return self.add((epoch, way), push, trace, Failure::Unreachable);
