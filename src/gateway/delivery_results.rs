@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use smallvec::SmallVec;
@@ -48,6 +48,8 @@ pub(super) struct PendingResults {
     /// Replies of clients, by target. Few clients send one.
     replies: Mutex<BTreeMap<usize, ClientReply>>,
     complete: Notify,
+    /// Whether `complete` also announces each single result.
+    is_watched: AtomicBool,
 }
 
 impl PendingResults {
@@ -58,6 +60,7 @@ impl PendingResults {
             open: AtomicUsize::new(targets),
             replies: Mutex::default(),
             complete: Notify::new(),
+            is_watched: AtomicBool::new(false),
         })
     }
 
@@ -76,11 +79,14 @@ impl PendingResults {
         let is_first = self.statuses[target].compare_exchange(
             OPEN,
             status as u8,
-            Ordering::AcqRel,
+            Ordering::SeqCst,
             Ordering::Acquire,
         );
         if is_first.is_ok() && self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.complete.notify_one();
+        }
+        if self.is_watched.load(Ordering::SeqCst) {
+            self.complete.notify_waiters();
         }
         is_first.is_ok()
     }
@@ -94,12 +100,40 @@ impl PendingResults {
 
     /// Takes the replies of clients that have arrived by now, by target.
     pub(super) fn replies(&self) -> BTreeMap<usize, ClientReply> {
-        std::mem::take(
-            &mut *self
-                .replies
-                .lock()
-                .expect("no code panics while holding this lock"),
-        )
+        std::mem::take(&mut *self.locked_replies())
+    }
+
+    /// Takes the reply of one target.
+    pub(super) fn reply(&self, target: usize) -> Option<ClientReply> {
+        self.locked_replies().remove(&target)
+    }
+
+    fn locked_replies(&self) -> MutexGuard<'_, BTreeMap<usize, ClientReply>> {
+        self.replies
+            .lock()
+            .expect("no code panics while holding this lock")
+    }
+
+    /// Whether all of these targets are settled.
+    pub(super) fn are_settled(&self, targets: Range<usize>) -> bool {
+        let is_settled = |status: &AtomicU8| status.load(Ordering::SeqCst) != OPEN;
+        self.statuses[targets].iter().all(is_settled)
+    }
+
+    /// Waits for some of the targets, which expire at the deadline.
+    pub(super) async fn wait_for(&self, targets: Range<usize>, deadline: Deadline) {
+        // With `SeqCst`, either `settle` sees this flag, or the check below sees its status.
+        self.is_watched.store(true, Ordering::SeqCst);
+
+        loop {
+            let change = self.complete.notified();
+            if self.are_settled(targets.clone()) {
+                return;
+            }
+            if deadline.limit(change).await.is_err() {
+                return self.expire(targets);
+            }
+        }
     }
 
     /// Waits until all targets are settled. Returns `false` if the deadline comes first.
@@ -155,11 +189,7 @@ impl Ticket {
             if let Some(progress) = &self.progress {
                 progress.replied(reply.clone());
             }
-            self.answers
-                .replies
-                .lock()
-                .expect("no code panics while holding this lock")
-                .insert(self.target, reply);
+            self.answers.locked_replies().insert(self.target, reply);
         }
         self.settle(status);
     }

@@ -22,7 +22,7 @@ use switchboard_wire::delivery::{
 };
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
-use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::router::{GatewayBatch, Local, Router, Terms, in_time};
 use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, Need, TopicSessions, View};
 
 /// Gateway that may have recipients, with its part of the rate.
@@ -41,6 +41,18 @@ struct Gateway {
 #[derive(Debug, Default)]
 struct Progress(Vec<(Gateway, DeliveryResult)>);
 
+/// Broadcast on its way.
+#[derive(Debug)]
+pub(super) struct Attempt<'r> {
+    request: &'r PushRequest,
+    /// Revision of the resolution.
+    revision: Revision,
+    /// Whether a linearizable read came before the resolution.
+    is_confirmed: bool,
+    /// Gateways in the order of their epochs, each with its result once it has answered.
+    gateways: Vec<(Gateway, Option<DeliveryResult>)>,
+}
+
 impl<V: View, L: Local> Router<V, L> {
     /// Sends broadcasts in order, with one result for each request.
     pub(super) async fn broadcast(
@@ -48,6 +60,17 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &[PushRequest],
         terms: Terms<'_>,
     ) -> Batch<PushResult> {
+        let mut attempts = self.begin_broadcasts(requests, terms).await;
+        self.send_broadcasts(&mut attempts, terms).await;
+        self.finish_broadcasts(requests, attempts, terms).await
+    }
+
+    /// Prepares the first attempts.
+    pub(super) async fn begin_broadcasts<'r>(
+        &self,
+        requests: &'r [PushRequest],
+        terms: Terms<'_>,
+    ) -> Batch<Attempt<'r>> {
         let mut is_confirmed = terms.is_confirmed();
         let mut before = self.resolve_gateways(requests).await;
         let is_followed = terms.run.is_some() || requests.len() > 1;
@@ -56,22 +79,41 @@ impl<V: View, L: Local> Router<V, L> {
             before = self.resolve_gateways(requests).await;
         }
 
-        let mut known: Vec<Progress> = requests.iter().map(|_| Progress::default()).collect();
-        self.broadcast_to(
-            requests,
-            before.iter().map(|at| at.value.clone()),
-            &mut known,
-            terms,
-        )
-        .await;
-        let is_final =
-            |known: &Progress| known.is_settled() || (is_confirmed && known.0.is_empty());
-        if known.iter().all(is_final) {
-            let answers = requests.iter().zip(known).zip(before);
-            return answers
-                .map(|((request, known), at)| known.conclude(request, at.revision, Ok(())))
-                .collect();
+        let attempt = |(request, at): (_, AtRevision<_>)| {
+            Attempt::new(request, at.value, at.revision, is_confirmed)
+        };
+        requests.iter().zip(before).map(attempt).collect()
+    }
+
+    /// Concludes broadcasts after their first attempts, with second ones if these call for them.
+    pub(super) async fn finish_broadcasts(
+        &self,
+        requests: &[PushRequest],
+        mut attempts: Batch<Attempt<'_>>,
+        terms: Terms<'_>,
+    ) -> Batch<PushResult> {
+        let known: Batch<_> = attempts.iter_mut().map(Attempt::take_progress).collect();
+        let is_final = |(known, attempt): (&Progress, &Attempt<'_>)| {
+            known.is_settled() || (attempt.is_confirmed && known.0.is_empty())
+        };
+        if !known.iter().zip(&attempts).all(is_final) {
+            let retry = self.retry_broadcasts(requests, &attempts, known, terms);
+            return in_time(terms, requests.len(), retry).await;
         }
+
+        let all = known.into_iter().zip(attempts);
+        all.map(|(known, first)| known.conclude(first.request, first.revision, Ok(())))
+            .collect()
+    }
+
+    /// Reads linearizably, and sends the messages to the gateways that can't have them yet.
+    async fn retry_broadcasts(
+        &self,
+        requests: &[PushRequest],
+        firsts: &[Attempt<'_>],
+        mut known: Batch<Progress>,
+        terms: Terms<'_>,
+    ) -> Batch<PushResult> {
         self.count_reresolve(if known.iter().any(|known| known.0.is_empty()) {
             "miss"
         } else {
@@ -79,6 +121,7 @@ impl<V: View, L: Local> Router<V, L> {
         });
         let confirmed = self.view.refresh(LINEARIZE_MAX).await;
         let after = self.resolve_gateways(requests).await;
+
         if confirmed.is_ok() {
             let live = self
                 .view
@@ -87,13 +130,18 @@ impl<V: View, L: Local> Router<V, L> {
                 .into_iter()
                 .map(|(epoch, ..)| epoch)
                 .collect();
-            let attempts = known.iter_mut().zip(before.iter().zip(&after));
-            let again: Vec<_> = attempts
-                .map(|(known, (first, now))| known.retries(first.revision, &now.value, &live))
-                .collect();
-            self.broadcast_to(requests, again.into_iter(), &mut known, terms)
-                .await;
+            let mut again = Vec::new();
+            for ((known, first), now) in known.iter_mut().zip(firsts).zip(&after) {
+                let gateways = known.retries(first.revision, &now.value, &live);
+                again.push(Attempt::new(first.request, gateways, now.revision, true));
+            }
+
+            self.send_broadcasts(&mut again, terms).await;
+            for (known, second) in known.iter_mut().zip(&mut again) {
+                known.0.extend(second.take_progress().0);
+            }
         }
+
         let answers = requests.iter().zip(known).zip(after);
         answers
             .map(|((request, known), at)| known.conclude(request, at.revision, confirmed))
@@ -213,41 +261,69 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Sends each message to its gateways, and waits for all answers. Each gateway gets its
     /// messages in order.
-    async fn broadcast_to(
-        &self,
-        requests: &[PushRequest],
-        to: impl Iterator<Item = Vec<Gateway>>,
-        known: &mut [Progress],
-        terms: Terms<'_>,
-    ) {
-        let is_in_order = terms.may_reach(None);
-        let mut batches = Batch::new();
-        let mut sent = Vec::new();
-        for (position, (request, gateways)) in requests.iter().zip(to).enumerate() {
-            for gateway in gateways {
-                if !is_in_order {
-                    let failure = DeliveryFailure::NotSent.into();
-                    known[position].0.push((gateway, failure));
-                    continue;
-                }
-                let batch = GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session);
-                let first = batch.deliveries.len();
-                gateway.add_deliveries(request, &mut batch.deliveries);
-                sent.push((position, first..batch.deliveries.len(), gateway));
+    async fn send_broadcasts(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
+        if !terms.may_reach(None) {
+            return;
+        }
+
+        let mut batches = sort_by_gateway(attempts);
+        self.send_all(&mut batches, terms).await;
+
+        for batch in batches {
+            for (position, result) in batch.positions.into_iter().zip(batch.results) {
+                attempts[position].take(batch.epoch, result);
             }
         }
-        self.send_all(&mut batches, terms).await;
-        for (position, places, gateway) in sent {
-            let results = &mut GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session)
-                .results[places];
-            known[position].0.extend(
-                results
-                    .iter_mut()
-                    .map(std::mem::take)
-                    .reduce(merge)
-                    .map(|result| (gateway, result)),
-            );
+    }
+}
+
+/// Deliveries to all gateways of these attempts.
+pub(super) fn sort_by_gateway(attempts: &[Attempt<'_>]) -> Batch<GatewayBatch> {
+    let mut batches = Batch::new();
+    for (position, attempt) in attempts.iter().enumerate() {
+        for (gateway, _) in &attempt.gateways {
+            let batch = GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session);
+            gateway.add_deliveries(attempt.request, &mut batch.deliveries);
+            batch.positions.resize(batch.deliveries.len(), position);
         }
+    }
+    batches
+}
+
+impl<'r> Attempt<'r> {
+    fn new(
+        request: &'r PushRequest,
+        mut gateways: Vec<Gateway>,
+        revision: Revision,
+        is_confirmed: bool,
+    ) -> Self {
+        gateways.sort_unstable_by_key(|gateway| gateway.epoch);
+        Self {
+            request,
+            revision,
+            is_confirmed,
+            gateways: gateways.into_iter().map(|one| (one, None)).collect(),
+        }
+    }
+
+    /// Takes the result of one delivery to this session.
+    pub(super) fn take(&mut self, epoch: Epoch, result: DeliveryResult) {
+        let index = self.gateways.partition_point(|(of, _)| of.epoch < epoch);
+        let (_, known) = &mut self.gateways[index];
+        *known = Some(match known.take() {
+            Some(earlier) => merge(earlier, result),
+            None => result,
+        });
+    }
+
+    /// Takes the results. A gateway lacks one only if the order has forbidden the attempt.
+    fn take_progress(&mut self) -> Progress {
+        let not_sent = || DeliveryFailure::NotSent.into();
+        let all = std::mem::take(&mut self.gateways).into_iter();
+        Progress(
+            all.map(|(gateway, result)| (gateway, result.unwrap_or_else(not_sent)))
+                .collect(),
+        )
     }
 }
 

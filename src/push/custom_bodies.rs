@@ -5,7 +5,8 @@ use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeSeq;
+use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_wire::call::{Call, CallAnswer, CallOutcome, Interruption, Obstacle};
@@ -51,8 +52,8 @@ pub(crate) struct PushBody<'a> {
     #[serde(skip_serializing_if = "is_default")]
     keyed: bool,
     id: &'a str,
-    #[serde(skip_serializing_if = "is_default")]
-    connections: Vec<String>,
+    #[serde(skip_serializing_if = "is_default", serialize_with = "as_texts")]
+    connections: &'a [ConnectionId],
     #[serde(skip_serializing_if = "is_default")]
     topic: Option<&'a str>,
     #[serde(skip_serializing_if = "is_default")]
@@ -104,7 +105,7 @@ impl<'a> PushBody<'a> {
         let content = Self::content(message);
         let Recipients::Broadcast(filter) = &delivery.to else {
             return Self {
-                connections: ids(delivery.connections()),
+                connections: delivery.connections(),
                 granted: Some(delivery.granted),
                 ..content
             };
@@ -200,6 +201,15 @@ impl<'a> PushBody<'a> {
 /// Time for an answer, without its way back.
 fn answer_ms(timeout_ms: u32) -> u32 {
     timeout_ms - (timeout_ms / 10).min(100)
+}
+
+/// Writes ids as [`ids`] has them, without an allocation.
+fn as_texts<S: Serializer>(connections: &[ConnectionId], to: S) -> Result<S::Ok, S::Error> {
+    let mut list = to.serialize_seq(Some(connections.len()))?;
+    for id in connections {
+        list.serialize_element(&format_args!("{id}"))?;
+    }
+    list.end()
 }
 
 pub(crate) fn ids(connections: &[ConnectionId]) -> Vec<String> {

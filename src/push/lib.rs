@@ -8,7 +8,7 @@
 //! - `broadcast` sends broadcasts, for which each gateway knows its own connections
 //! - `processes` sends pushes to the processes behind topics
 //! - `order` keeps the order of a [`Sequence`] of pushes, and `runs` carries it out
-//! - `ways` chooses the way to each gateway
+//! - `ways` chooses the way to each gateway; [`early_results`] return before slower ones
 //! - `call` asks one connection, at most once, and waits for its answer
 //! - `recovery` sees to clients and custom gateways that have missed a message
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
@@ -27,6 +27,7 @@ mod call_links;
 pub mod carrier;
 mod custom_bodies;
 mod deliver_url;
+pub mod early_results;
 mod entered_bytes;
 pub mod hops;
 pub mod key;
@@ -65,5 +66,5 @@ pub use request::{
     Target,
 };
 pub use router::{Local, Router};
-pub use runs::{OnResults, RunResults};
+pub use runs::{FinishedPush, OnResults, RunResults};
 pub use tally::PushTally;

@@ -11,19 +11,20 @@ use arc_swap::{ArcSwap, ArcSwapOption};
 use siphasher::sip::SipHasher13;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AttachmentId, Epoch, GatewayAddresses, Session};
-use switchboard_peer::links::{PersistentLink, RequestLink, Routes, TaggedAnswer};
+use switchboard_peer::links::{PendingRequest, PersistentLink, RequestLink, Routes, TaggedAnswer};
 use switchboard_runtime::net::has_host_name;
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::random::{self, Hashing};
 use switchboard_wire::delivery::{
-    Batch, Delivery, DeliveryBatch, DeliveryFailure, DeliveryResult, Recipients,
+    Batch, Delivery, DeliveryBatch, DeliveryFailure, DeliveryResult, EarlyResults, Recipients,
 };
 use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Hello, Purpose};
 use switchboard_wire::tagged;
-use switchboard_wire::versions::SESSION_STREAMS;
+use switchboard_wire::versions::{EARLY_RESULTS, SESSION_STREAMS};
 use tokio::time::Instant;
 
+use crate::early_results::OnEarlyResults;
 use crate::trace::{Trace, log_traced};
 
 /// Connections that one frame names, so that their receipts fit into the answer. A batch with more
@@ -181,6 +182,12 @@ impl Links {
         Some(LinkRequest::keeps_order(link.version()))
     }
 
+    /// Whether a link to the gateway is open, and can bring early results.
+    pub(crate) fn has_early_results(&self, to: &GatewayPeer) -> bool {
+        self.lasting(to)
+            .is_some_and(|link| link.version() >= EARLY_RESULTS)
+    }
+
     /// Sends messages, and returns one result for each. Calls `entered` when all are in the link.
     pub(crate) async fn deliver(
         &self,
@@ -188,6 +195,7 @@ impl Links {
         mut deliveries: &[Delivery],
         trace: Option<&Arc<Trace>>,
         entered: impl FnOnce(),
+        on_early: OnEarlyResults<'_>,
     ) -> Batch<DeliveryResult> {
         let count = deliveries.len();
         let mut results = Batch::with_capacity(count);
@@ -202,7 +210,9 @@ impl Links {
             let (part, rest) = deliveries.split_at(fitting(deliveries));
             let end = results.len() + part.len();
             let entered = entered.take_if(|_| rest.is_empty());
-            self.deliver_part(to, part, trace, entered, &mut results)
+            // The indexes of early results are those of their frame.
+            let on_early = on_early.filter(|_| results.is_empty());
+            self.deliver_part(to, part, trace, entered, on_early, &mut results)
                 .await;
             results.resize(end, DeliveryFailure::NotSent.into());
             deliveries = rest;
@@ -220,6 +230,7 @@ impl Links {
         deliveries: &[Delivery],
         trace: Option<&Arc<Trace>>,
         entered: Option<impl FnOnce()>,
+        on_early: OnEarlyResults<'_>,
         results: &mut Batch<DeliveryResult>,
     ) {
         let timeout = timeout_of(deliveries);
@@ -237,7 +248,10 @@ impl Links {
 
         let mut frames = Batch::new();
         for part in LinkRequest::split(version, deliveries) {
-            let address = |batch: &mut DeliveryBatch| self.address(batch, to);
+            let address = |batch: &mut DeliveryBatch| {
+                self.address(batch, to);
+                batch.takes_early_results = on_early.is_some();
+            };
             let frame = |id| LinkRequest::new(version, id, part, trace).with(address);
             let Ok(sent) = room_by.limit(link.send(frame)).await else {
                 break;
@@ -250,15 +264,7 @@ impl Links {
 
         let answer_by = Deadline::after(timeout + ANSWER_GRACE);
         for (part, sent) in frames {
-            let end = results.len() + part.len();
-            match link.answer(sent, answer_by.left()).await {
-                Ok(answer) => results.extend(answer.into_results(part)),
-                Err(_) if to.stream.is_some() && !link.is_open() => {
-                    results.extend(part.iter().map(lost_with_carrier));
-                }
-                Err(_) => {}
-            }
-            results.resize(end, DeliveryFailure::NoAnswer.into());
+            results.extend(results_of(&link, sent, to, part, answer_by, on_early).await);
         }
     }
 
@@ -271,6 +277,41 @@ impl Links {
             batch.route = hasher.finish();
         }
     }
+}
+
+/// Waits for the answer to a frame, and returns one result for each of its deliveries.
+async fn results_of(
+    link: &RequestLink<LinkAnswer>,
+    sent: PendingRequest<LinkAnswer>,
+    to: Destination<'_>,
+    deliveries: &[Delivery],
+    deadline: Deadline,
+    on_early: OnEarlyResults<'_>,
+) -> Batch<DeliveryResult> {
+    let mut known = EarlyResults::new();
+    let pass_on = |answer: LinkAnswer| {
+        let mut early = answer.early_results().cloned().unwrap_or_default();
+        early.retain(|(index, _)| *index < deliveries.len());
+        known.extend_from_slice(&early);
+        if let Some(on_early) = on_early {
+            on_early(early);
+        }
+    };
+
+    let mut results = match link.last_answer(sent, deadline.left(), pass_on).await {
+        Ok(answer) => answer.into_results(deliveries),
+        Err(_) if to.stream.is_some() && !link.is_open() => {
+            deliveries.iter().map(lost_with_carrier).collect()
+        }
+        Err(_) => Batch::new(),
+    };
+    results.resize(deliveries.len(), DeliveryFailure::NoAnswer.into());
+
+    // Early results outlast their link, so their messages are neither repeated nor called missed.
+    for (index, result) in known {
+        results[index] = result;
+    }
+    results
 }
 
 /// Longest timeout of these messages.

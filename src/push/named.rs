@@ -16,7 +16,9 @@ use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use smallvec::smallvec;
 use switchboard_directory::ConnectionId;
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, Receipt, Recipients};
+use switchboard_wire::delivery::{
+    Batch, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients,
+};
 use switchboard_wire::legacy::CONNECTIONS_MAX;
 use switchboard_wire::peer::{TargetStatus, Who};
 
@@ -54,18 +56,38 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &[PushRequest],
         terms: Terms<'_>,
     ) -> Batch<PushResult> {
-        let mut attempts = self.first_attempts(requests, terms).await;
+        let mut attempts = self.begin_named(requests, terms).await;
+        self.attempt(&mut attempts, terms).await;
+        self.finish_named(requests, &mut attempts, terms).await
+    }
+
+    /// Prepares the first attempts. In a sequence, a linearizable read comes before any miss.
+    pub(super) async fn begin_named<'r>(
+        &self,
+        requests: &'r [PushRequest],
+        terms: Terms<'_>,
+    ) -> Batch<Attempt<'r>> {
+        let attempts = self.first_attempts(requests, terms).await;
         if terms.run.is_some()
             && attempts.iter().any(Attempt::needs_confirmation)
             && Box::pin(self.confirm_miss(terms)).await
         {
-            attempts = Box::pin(self.first_attempts(requests, terms)).await;
+            return Box::pin(self.first_attempts(requests, terms)).await;
+        }
+        attempts
+    }
+
+    /// Takes the further steps that the receipts of the first attempts call for.
+    pub(super) async fn finish_named(
+        &self,
+        requests: &[PushRequest],
+        attempts: &mut [Attempt<'_>],
+        terms: Terms<'_>,
+    ) -> Batch<PushResult> {
+        if attempts.iter().any(Attempt::needs_retry) {
+            Box::pin(self.retry(requests, attempts, terms)).await;
         }
 
-        self.attempt(&mut attempts, terms).await;
-        if attempts.iter().any(Attempt::needs_retry) {
-            Box::pin(self.retry(requests, &mut attempts, terms)).await;
-        }
         let mut results: Batch<_> = attempts.iter_mut().map(Attempt::conclude).collect();
         let may_miss =
             |position: &usize| self.may_miss_detached(&requests[*position], &results[*position]);
@@ -169,62 +191,29 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Sends each message to those of its targets that have no receipt, and adds their receipts.
     pub(super) async fn attempt(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
-        let mut batches = Batch::new();
         let mut overtaken = Vec::new();
-        for (position, attempt) in attempts.iter().enumerate() {
-            let Ok(AtRevision { value, revision }) = &attempt.resolution else {
-                continue;
-            };
-            let is_open = |found: &&Endpoint| {
-                attempt
-                    .receipts
-                    .iter()
-                    .all(|receipt| receipt.id != found.id)
-            };
-            for found in attempt.request.select(value).filter(is_open) {
-                if !terms.may_reach(Some(found.id)) {
-                    overtaken.push((position, found.clone()));
-                    continue;
-                }
-                let batch = GatewayBatch::of(&mut batches, found.id.epoch, &found.session);
-                add(&mut batch.deliveries, attempt.request, found, *revision);
-                batch.positions.push(position);
+        let mut batches = sort_by_gateway(attempts, |position, found| {
+            let is_in_order = terms.may_reach(Some(found.id));
+            if !is_in_order {
+                overtaken.push((position, found.clone()));
             }
-        }
+            is_in_order
+        });
         self.send_all(&mut batches, terms).await;
 
         for (position, found) in overtaken {
             Box::pin(self.give_up(&mut attempts[position], &found, terms)).await;
         }
-        for GatewayBatch {
-            session,
-            deliveries,
-            positions,
-            results,
-            ..
-        } in &mut batches
-        {
-            let mut positions = positions.iter();
-            for (delivery, result) in deliveries.iter().zip(results) {
+
+        for batch in &mut batches {
+            let mut positions = batch.positions.iter();
+            for (delivery, result) in batch.deliveries.iter().zip(&mut batch.results) {
                 let mut receipts = result.receipts.drain(..);
                 for (id, position) in delivery.connections().iter().zip(&mut positions) {
                     let attempt = &mut attempts[*position];
-                    let of = |status| Receipt {
-                        gateway: Arc::clone(&session.gateway),
-                        ..Receipt::new(*id, status)
-                    };
-                    match (receipts.next(), result.failure) {
-                        (Some(receipt), _) => attempt.receipts.push(receipt),
-                        (None, Some(DeliveryFailure::NotSent)) => {
-                            attempt.receipts.push(of(TargetStatus::Unreachable))
-                        }
-                        (None, Some(DeliveryFailure::KeyReused)) => {
-                            attempt.refusal = Some(PushRefused::KeyReused { partly: false });
-                        }
-                        (None, _) => {
-                            attempt.receipts.push(of(TargetStatus::Timeout));
-                            attempt.unanswered += 1;
-                        }
+                    match receipts.next() {
+                        Some(receipt) => attempt.receipts.push(receipt),
+                        None => attempt.note_failure(*id, &batch.session.gateway, result.failure),
                     }
                 }
             }
@@ -376,6 +365,31 @@ impl<V: View, L: Local> Router<V, L> {
     }
 }
 
+/// Deliveries to the targets that have no receipt, and that `admits` lets pass with their position.
+pub(super) fn sort_by_gateway(
+    attempts: &[Attempt<'_>],
+    mut admits: impl FnMut(usize, &Endpoint) -> bool,
+) -> Batch<GatewayBatch> {
+    let mut batches = Batch::new();
+    for (position, attempt) in attempts.iter().enumerate() {
+        let Ok(AtRevision { value, revision }) = &attempt.resolution else {
+            continue;
+        };
+
+        for found in attempt.request.select(value) {
+            let has_receipt = attempt.receipts.iter().any(|of| of.id == found.id);
+            if has_receipt || !admits(position, found) {
+                continue;
+            }
+
+            let batch = GatewayBatch::of(&mut batches, found.id.epoch, &found.session);
+            add(&mut batch.deliveries, attempt.request, found, *revision);
+            batch.positions.push(position);
+        }
+    }
+    batches
+}
+
 /// Adds a connection to the deliveries of its gateway. A list of users shares one delivery.
 fn add(deliveries: &mut Batch<Delivery>, request: &PushRequest, found: &Endpoint, revision: u64) {
     match deliveries.last_mut() {
@@ -452,6 +466,44 @@ impl<'r> Attempt<'r> {
             unanswered: 0,
             refusal: None,
         }
+    }
+
+    /// Takes the result of a delivery that serves only this push. The receipts get the order of
+    /// their sessions, whichever gateway answers first.
+    pub(super) fn take(&mut self, delivery: &Delivery, gateway: &Arc<str>, result: DeliveryResult) {
+        if result.receipts.is_empty() {
+            for id in delivery.connections() {
+                self.note_failure(*id, gateway, result.failure);
+            }
+        }
+
+        self.receipts.extend(result.receipts);
+        self.receipts.sort_by_key(|receipt| receipt.id.epoch);
+    }
+
+    /// Records why a connection has no receipt of its gateway.
+    fn note_failure(
+        &mut self,
+        id: ConnectionId,
+        gateway: &Arc<str>,
+        failure: Option<DeliveryFailure>,
+    ) {
+        let status = match failure {
+            Some(DeliveryFailure::KeyReused) => {
+                self.refusal = Some(PushRefused::KeyReused { partly: false });
+                return;
+            }
+            Some(DeliveryFailure::NotSent) => TargetStatus::Unreachable,
+            _ => {
+                self.unanswered += 1;
+                TargetStatus::Timeout
+            }
+        };
+
+        self.receipts.push(Receipt {
+            gateway: Arc::clone(gateway),
+            ..Receipt::new(id, status)
+        });
     }
 
     fn is_open(&self) -> bool {

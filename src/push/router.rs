@@ -21,6 +21,7 @@ use switchboard_wire::trace::Trace;
 
 use crate::call_links::CallLinks;
 use crate::carrier::Carrier;
+use crate::early_results::OnEarlyResults;
 use crate::links::Links;
 use crate::order::{Place, Run};
 use crate::reattachments::Reattachments;
@@ -50,6 +51,7 @@ pub trait Local: Send + Sync + 'static {
         &self,
         deliveries: &[Delivery],
         entered: impl FnOnce() + Send,
+        on_early: OnEarlyResults<'_>,
     ) -> impl Future<Output = Batch<DeliveryResult>> + Send;
 
     /// Writes a call to a client, and waits for its answer.
@@ -97,7 +99,7 @@ pub(super) struct GatewayBatch {
     pub(super) epoch: Epoch,
     pub(super) session: Arc<Session>,
     pub(super) deliveries: Batch<Delivery>,
-    /// Position of the push in the batch, for each named connection.
+    /// Position of the push in the batch, for each named connection and each broadcast.
     pub(super) positions: Batch<usize>,
     /// One result for each delivery, once they are sent.
     pub(super) results: Batch<DeliveryResult>,
@@ -151,6 +153,14 @@ impl<'a> Terms<'a> {
             trace: requests[0].trace.as_ref(),
             deadline: Deadline::after(timeout + RESOLVE_WITHIN),
             run,
+        }
+    }
+
+    /// The same terms for another run of a burst.
+    pub(super) fn with_run(self, run: &'a Run<'a>) -> Self {
+        Self {
+            run: Some(run),
+            ..self
         }
     }
 
@@ -265,11 +275,8 @@ impl<V: View, L: Local> Router<V, L> {
             Some(_) => self.push_to_named(requests, terms).await,
         };
 
-        for (request, report) in requests.iter().zip(&mut results) {
-            if let Ok(report) = report {
-                report.ack = request.message.ack;
-                report.is_stale |= is_stale;
-            }
+        for (request, result) in requests.iter().zip(&mut results) {
+            complete_report(result, request, is_stale);
         }
         results
     }
@@ -320,6 +327,14 @@ impl<V: View, L: Local> Router<V, L> {
             ("reason", reason.into()),
         ];
         metrics::counter!("switchboard_push_reresolve_total", &labels).increment(1);
+    }
+}
+
+/// Adds the facts to a report that no gateway knows.
+pub(super) fn complete_report(result: &mut PushResult, request: &PushRequest, is_stale: bool) {
+    if let Ok(report) = result {
+        report.ack = request.message.ack;
+        report.is_stale |= is_stale;
     }
 }
 

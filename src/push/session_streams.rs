@@ -10,17 +10,18 @@ use std::time::Duration;
 use smallvec::smallvec;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AttachmentId, ConnectionId, Epoch, Session};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
+use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult, EarlyResults};
 use tokio::time::{Instant, sleep};
 
+use crate::carrier::CarriedStream;
 use crate::deliver_url::Failure;
 use crate::links::{Destination, GatewayPeer};
 use crate::order::Place;
 use crate::reattachments::Loss;
 use crate::recovery::backlog::Way;
-use crate::router::{Local, Router, Terms};
+use crate::router::{Local, Router};
 use crate::view::View;
-use crate::ways::{all_fail, probe};
+use crate::ways::{Dispatch, all_fail, probe};
 
 /// Receiver of a probe. No session has this epoch, so every process answers `gone`.
 const NOBODY: ConnectionId = ConnectionId {
@@ -69,15 +70,14 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         epoch: Epoch,
         deliveries: &[Delivery],
-        place: Option<&Place>,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
-        let sending = self.send_until_taken(epoch, deliveries, place, terms);
-        let results = terms.deadline.limit(sending).await;
+        let sending = self.send_until_taken(epoch, deliveries, dispatch);
+        let results = dispatch.deadline.limit(sending).await;
         let mut results =
             results.unwrap_or_else(|_| all_fail(deliveries, DeliveryFailure::NoAnswer));
 
-        let trace = terms.trace.map(Arc::as_ref);
+        let trace = dispatch.trace.map(Arc::as_ref);
         for (delivery, result) in deliveries.iter().zip(&mut results) {
             let (failure, cause) = match result.failure {
                 None => continue,
@@ -97,20 +97,17 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         epoch: Epoch,
         deliveries: &[Delivery],
-        place: Option<&Place>,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
         let began = Instant::now();
-        let Some(session) = self.wait_for_turn(epoch, place, terms).await else {
+        let Some(session) = self.wait_for_turn(epoch, dispatch).await else {
             return all_fail(deliveries, DeliveryFailure::NotSent);
         };
 
-        let mut results = self
-            .send_once(epoch, &session, deliveries, place, terms)
-            .await;
+        let mut results = self.send_once(epoch, &session, deliveries, dispatch).await;
         if results.last().is_some_and(|last| is_loss(last.failure)) {
             let lost = id_of(epoch, &session);
-            let again = self.send_again(lost, deliveries, &mut results, began, place, terms);
+            let again = self.send_again(lost, deliveries, &mut results, began, dispatch);
             Box::pin(again).await;
         }
         results
@@ -123,8 +120,7 @@ impl<V: View, L: Local> Router<V, L> {
         deliveries: &[Delivery],
         results: &mut [DeliveryResult],
         began: Instant,
-        place: Option<&Place>,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) {
         let epoch = lost.epoch;
         loop {
@@ -132,17 +128,18 @@ impl<V: View, L: Local> Router<V, L> {
             if indexes.is_empty() || !self.may_return(lost) {
                 return;
             }
-            if let Some(place) = place
+            if let Some(place) = dispatch.place
                 && place.is_overtaken().await
             {
                 return;
             }
-            let Some(session) = self.wait_for_turn(epoch, place, terms).await else {
+            let Some(session) = self.wait_for_turn(epoch, dispatch).await else {
                 return;
             };
 
-            let again: Vec<_> = indexes.iter().map(|at| deliveries[*at].clone()).collect();
-            let later = self.send_once(epoch, &session, &again, place, terms).await;
+            let later = self
+                .send_some(epoch, &session, deliveries, &indexes, dispatch)
+                .await;
             for (index, result) in indexes.into_iter().zip(later) {
                 // The process may have the message from an earlier attempt.
                 let is_in_doubt = results[index].failure == Some(DeliveryFailure::StreamLost);
@@ -156,6 +153,33 @@ impl<V: View, L: Local> Router<V, L> {
         }
     }
 
+    /// Makes one attempt for the deliveries with these indexes.
+    async fn send_some(
+        &self,
+        epoch: Epoch,
+        session: &Session,
+        deliveries: &[Delivery],
+        indexes: &[usize],
+        dispatch: &Dispatch<'_>,
+    ) -> Batch<DeliveryResult> {
+        let some: Vec<_> = indexes.iter().map(|at| deliveries[*at].clone()).collect();
+        let Some(on_early) = dispatch.on_early else {
+            return self.send_once(epoch, session, &some, dispatch).await;
+        };
+
+        let renumber = |mut early: EarlyResults| {
+            for (index, _) in &mut early {
+                *index = indexes[*index];
+            }
+            on_early(early);
+        };
+        let dispatch = Dispatch {
+            on_early: Some(&renumber),
+            ..*dispatch
+        };
+        self.send_once(epoch, session, &some, &dispatch).await
+    }
+
     /// Whether the session has a later attachment than the lost one, or still has time for one.
     fn may_return(&self, lost: AttachmentId) -> bool {
         self.view.session(lost.epoch).value.is_some_and(|session| {
@@ -165,22 +189,17 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Waits until a part may enter a stream. Returns the session with the attachment of that
     /// stream, or `None` if the session is over.
-    async fn wait_for_turn(
-        &self,
-        epoch: Epoch,
-        place: Option<&Place>,
-        terms: Terms<'_>,
-    ) -> Option<Arc<Session>> {
-        let Some(place) = place else {
-            return self.attached_session(epoch, terms).await;
+    async fn wait_for_turn(&self, epoch: Epoch, dispatch: &Dispatch<'_>) -> Option<Arc<Session>> {
+        let Some(place) = dispatch.place else {
+            return self.attached_session(epoch, dispatch).await;
         };
         let ask = |session: Arc<Session>| async move {
-            self.probe(epoch, &session, terms).await.is_none()
+            self.probe(epoch, &session, dispatch).await.is_none()
         };
 
         loop {
             place.wait().await;
-            let session = self.attached_session(epoch, terms).await?;
+            let session = self.attached_session(epoch, dispatch).await?;
             place.attach(&session, ask).await;
             place.make_room(|| ask(Arc::clone(&session))).await;
 
@@ -192,20 +211,30 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// The session, after a wait for its next stream if it has just lost one.
-    async fn attached_session(&self, epoch: Epoch, terms: Terms<'_>) -> Option<Arc<Session>> {
+    async fn attached_session(
+        &self,
+        epoch: Epoch,
+        dispatch: &Dispatch<'_>,
+    ) -> Option<Arc<Session>> {
         loop {
             let session = self.view.session(epoch).value?;
             let Some(loss) = self.reattachments.awaited(id_of(epoch, &session)) else {
                 return Some(session);
             };
             // The next round sees that the time is over.
-            let search = self.search_stream(epoch, &session, &loss, terms);
+            let search = self.search_stream(epoch, &session, &loss, dispatch);
             let _ = Box::pin(loss.deadline.limit(search)).await;
         }
     }
 
     /// Waits until the session has another attachment, or the lost one can be reached again.
-    async fn search_stream(&self, epoch: Epoch, session: &Session, loss: &Loss, terms: Terms<'_>) {
+    async fn search_stream(
+        &self,
+        epoch: Epoch,
+        session: &Session,
+        loss: &Loss,
+        dispatch: &Dispatch<'_>,
+    ) {
         let lost = id_of(epoch, session);
         let _searching = loss.search.lock().await;
         if self.reattachments.awaited(lost).is_none() {
@@ -225,7 +254,7 @@ impl<V: View, L: Local> Router<V, L> {
             }
         };
         let returned = async {
-            while is_loss(self.probe(epoch, session, terms).await) {
+            while is_loss(self.probe(epoch, session, dispatch).await) {
                 sleep(PROBE_EVERY).await;
             }
             self.reattachments.note_return(lost);
@@ -243,14 +272,16 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         epoch: Epoch,
         session: &Session,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Option<DeliveryFailure> {
-        let probe = probe(smallvec![NOBODY], terms);
-        let untraced = Terms {
+        let probe = probe(smallvec![NOBODY], dispatch.place);
+        let bare = Dispatch {
             trace: None,
-            ..terms
+            deadline: dispatch.deadline,
+            place: None,
+            on_early: None,
         };
-        let results = self.send_to_carrier(epoch, session, &probe, None, untraced);
+        let results = self.send_to_carrier(epoch, session, &probe, &bare);
         results.await[0].failure
     }
 
@@ -260,12 +291,11 @@ impl<V: View, L: Local> Router<V, L> {
         epoch: Epoch,
         session: &Session,
         deliveries: &[Delivery],
-        place: Option<&Place>,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
-        let open = place.map(|place| place.enter(deliveries.len()));
+        let open = dispatch.place.map(|place| place.enter(deliveries.len()));
         let results = self
-            .send_to_carrier(epoch, session, deliveries, place, terms)
+            .send_to_carrier(epoch, session, deliveries, dispatch)
             .await;
 
         let last_answer = results.iter().rposition(|result| result.failure.is_none());
@@ -274,7 +304,7 @@ impl<V: View, L: Local> Router<V, L> {
         }
         if results.last().is_some_and(|last| is_loss(last.failure)) {
             self.reattachments.note_loss(id_of(epoch, session));
-            if let Some(place) = place {
+            if let Some(place) = dispatch.place {
                 place.rejoin();
             }
         }
@@ -286,21 +316,15 @@ impl<V: View, L: Local> Router<V, L> {
         epoch: Epoch,
         session: &Session,
         deliveries: &[Delivery],
-        place: Option<&Place>,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
-        let id = id_of(epoch, session);
-        let is_cutover = place.is_some_and(Place::needs_cutover);
-        let entered = || {
-            if let Some(place) = place {
-                place.leave();
-            }
-        };
+        let is_cutover = dispatch.place.is_some_and(Place::needs_cutover);
+        let entered = || dispatch.leave_line();
 
-        if let Some(stream) = self.local.carrier().and_then(|carrier| carrier.stream(id)) {
-            let open = stream.enter(deliveries, terms.trace.map(Arc::as_ref), is_cutover);
+        if let Some(stream) = self.local_stream(epoch, session) {
+            let open = stream.enter(deliveries, dispatch.trace.map(Arc::as_ref), is_cutover);
             entered();
-            return open.results(deliveries).await;
+            return open.results(deliveries, dispatch.on_early).await;
         }
 
         let Some(carrier) = GatewayPeer::carrier_of(session) else {
@@ -308,11 +332,20 @@ impl<V: View, L: Local> Router<V, L> {
         };
         let to = Destination {
             gateway: &carrier,
-            stream: Some(id),
+            stream: Some(id_of(epoch, session)),
             is_cutover,
         };
         self.links
-            .deliver(to, deliveries, terms.trace, entered)
+            .deliver(to, deliveries, dispatch.trace, entered, dispatch.on_early)
             .await
+    }
+
+    /// Stream of a session, if this process carries it.
+    pub(super) fn local_stream(
+        &self,
+        epoch: Epoch,
+        session: &Session,
+    ) -> Option<Arc<CarriedStream>> {
+        self.local.carrier()?.stream(id_of(epoch, session))
     }
 }

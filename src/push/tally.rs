@@ -8,6 +8,7 @@ mod outages;
 mod series;
 
 use std::collections::BTreeMap;
+use std::slice::from_ref;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -49,7 +50,7 @@ impl PushTally {
         requests: &[PushRequest],
     ) -> Batch<PushResult> {
         let results = router.push(requests).await;
-        self.note(&*router.view, requests, &results);
+        self.note(&*router.view, requests, &results, clock::wall_ms());
         results
     }
 
@@ -61,16 +62,23 @@ impl PushTally {
         on_results: &OnResults<'_>,
     ) {
         let counted = |run: RunResults<'_>| {
-            self.note(&*router.view, run.requests, &run.results);
+            let now_ms = clock::wall_ms();
+            for push in &run {
+                self.note(
+                    &*router.view,
+                    from_ref(push.request),
+                    from_ref(&push.result),
+                    now_ms,
+                );
+            }
             on_results(run);
         };
         router.push_sequence(sequence, &counted).await;
     }
 
-    fn note(&self, view: &dyn View, requests: &[PushRequest], results: &[PushResult]) {
+    fn note(&self, view: &dyn View, requests: &[PushRequest], results: &[PushResult], now_ms: u64) {
         hops::finished(requests, results);
 
-        let now_ms = clock::wall_ms();
         for (request, pushed) in requests.iter().zip(results) {
             self.count(view, &request.target, request.message.ack, pushed, now_ms);
         }

@@ -355,20 +355,30 @@ impl Local for Sockets {
         &self,
         deliveries: &[Delivery],
         entered: impl FnOnce() + Send,
+        on_early: early_results::OnEarlyResults<'_>,
     ) -> delivery::Batch<DeliveryResult> {
         self.frames.lock().unwrap().push(deliveries.len());
-        let results = deliveries.iter().map(|one| self.take(one)).collect();
+        let late = *self.late.lock().unwrap();
+        let late_until = switchboard_deadline::Deadline::after(Duration::from_secs(1));
+
+        let mut pending = Vec::new();
+        for delivery in deliveries {
+            let result = self.take(delivery);
+            let is_late = delivery
+                .connections()
+                .iter()
+                .any(|id| Some(id.serial) == late);
+            pending.push(async move {
+                if is_late {
+                    late_until.passed().await;
+                }
+                result
+            });
+        }
         entered();
 
-        let is_for =
-            |one: &Delivery, serial| one.connections().iter().any(|id| id.serial == serial);
-        let late = *self.late.lock().unwrap();
-        if late.is_some_and(|serial| deliveries.iter().any(|one| is_for(one, serial))) {
-            switchboard_deadline::Deadline::after(Duration::from_secs(1))
-                .passed()
-                .await;
-        }
-        results
+        let linger = switchboard_deadline::Deadline::after(early_results::LINGER);
+        early_results::collect(pending.into_iter(), linger, on_early).await
     }
 }
 

@@ -4,12 +4,15 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use smallvec::smallvec;
-use switchboard_directory::{ConnectionId, Epoch};
+use switchboard_deadline::Deadline;
+use switchboard_directory::{ConnectionId, Epoch, Session};
 use switchboard_wire::delivery::{
     Batch, Delivery, DeliveryFailure, DeliveryResult, Message, Recipients,
 };
+use switchboard_wire::trace::Trace;
 
 use crate::deliver_url::{Failure, Posts};
+use crate::early_results::OnEarlyResults;
 use crate::hops;
 use crate::links::{Destination, GatewayPeer, timeout_of};
 use crate::order::Place;
@@ -19,17 +22,37 @@ use crate::view::View;
 /// Longest wait for the answer to a probe, in ms.
 const PROBE_TIMEOUT_MS: u32 = 2000;
 
+/// Conditions under which deliveries take their way.
+#[derive(Clone, Copy)]
+pub(super) struct Dispatch<'a> {
+    pub(super) trace: Option<&'a Arc<Trace>>,
+    /// End of all waits that the timeouts of the messages do not limit.
+    pub(super) deadline: Deadline,
+    /// Place in the line of a sequence.
+    pub(super) place: Option<&'a Place>,
+    pub(super) on_early: OnEarlyResults<'a>,
+}
+
+impl Dispatch<'_> {
+    /// Lets the next part of the line enter the way.
+    pub(super) fn leave_line(&self) {
+        if let Some(place) = self.place {
+            place.leave();
+        }
+    }
+}
+
 /// The same failure for each delivery.
 pub(super) fn all_fail(deliveries: &[Delivery], failure: DeliveryFailure) -> Batch<DeliveryResult> {
     smallvec![failure.into(); deliveries.len()]
 }
 
 /// Delivery without a receiver. Its answer shows that the earlier deliveries on its way are read.
-pub(super) fn probe(nobody: Batch<ConnectionId>, terms: Terms<'_>) -> [Delivery; 1] {
+pub(super) fn probe(nobody: Batch<ConnectionId>, place: Option<&Place>) -> [Delivery; 1] {
     let message = Message {
         id: "m-probe".into(),
         timeout_ms: PROBE_TIMEOUT_MS,
-        order: terms.run.map(|run| run.order()),
+        order: place.map(|place| place.order),
         ..Message::default()
     };
     [Delivery {
@@ -58,65 +81,81 @@ impl<V: View, L: Local> Router<V, L> {
         }
     }
 
-    /// Sends a gateway its part by whichever way it has.
+    /// Whether the way to a session is known to bring early results.
+    pub(super) fn has_early_results(&self, epoch: Epoch, session: &Session) -> bool {
+        if self.local.epoch() == Some(epoch) || self.local_stream(epoch, session).is_some() {
+            return true;
+        }
+
+        let peer = GatewayPeer::of(session).or_else(|| GatewayPeer::carrier_of(session));
+        peer.is_some_and(|peer| self.links.has_early_results(&peer))
+    }
+
+    /// Sends a gateway its part, and waits for all results.
     async fn send(&self, batch: &mut GatewayBatch, terms: Terms<'_>) {
         let place = batch.place.take();
-        let place = place.as_ref();
-        let GatewayBatch {
-            epoch,
-            session,
-            deliveries,
-            ..
-        } = &*batch;
-
-        batch.results = if self.local.epoch() == Some(*epoch) {
-            let results = self.send_to_sockets(deliveries, place, terms).await;
-            hops::handled(terms.trace, None, deliveries, &results);
-            results
-        } else if let Some(to) = GatewayPeer::of(session) {
-            hops::sending(terms.trace, deliveries, &session.gateway, "link");
-            let sending = self.send_on_link(&to, deliveries, place, terms);
-            let results = terms.deadline.limit(sending).await;
-            results.unwrap_or_else(|_| all_fail(deliveries, DeliveryFailure::NoAnswer))
-        } else if session.attachment.is_some() {
-            hops::sending(terms.trace, deliveries, &session.gateway, "stream");
-            Box::pin(self.send_to_stream(*epoch, deliveries, place, terms)).await
-        } else if let Some(url) = &session.addresses.deliver_url {
-            hops::sending(terms.trace, deliveries, &session.gateway, "deliver_url");
-            Box::pin(self.send_to_url((*epoch, url), deliveries, place, terms)).await
-        } else {
-            all_fail(deliveries, DeliveryFailure::NotSent)
+        let dispatch = Dispatch {
+            trace: terms.trace,
+            deadline: terms.deadline,
+            place: place.as_ref(),
+            on_early: None,
         };
+        batch.results = self
+            .dispatch(batch.epoch, &batch.session, &batch.deliveries, &dispatch)
+            .await;
 
         for (delivery, result) in batch.deliveries.iter().zip(&mut batch.results) {
             complete(result, delivery, &batch.session.gateway);
         }
     }
 
+    /// Sends deliveries to a session by whichever way it has.
+    pub(super) async fn dispatch(
+        &self,
+        epoch: Epoch,
+        session: &Session,
+        deliveries: &[Delivery],
+        dispatch: &Dispatch<'_>,
+    ) -> Batch<DeliveryResult> {
+        if self.local.epoch() == Some(epoch) {
+            let results = self.send_to_sockets(deliveries, dispatch).await;
+            hops::handled(dispatch.trace, None, deliveries, &results);
+            results
+        } else if let Some(to) = GatewayPeer::of(session) {
+            hops::sending(dispatch.trace, deliveries, &session.gateway, "link");
+            let sending = self.send_on_link(&to, deliveries, dispatch);
+            let results = dispatch.deadline.limit(sending).await;
+            results.unwrap_or_else(|_| all_fail(deliveries, DeliveryFailure::NoAnswer))
+        } else if session.attachment.is_some() {
+            hops::sending(dispatch.trace, deliveries, &session.gateway, "stream");
+            Box::pin(self.send_to_stream(epoch, deliveries, dispatch)).await
+        } else if let Some(url) = &session.addresses.deliver_url {
+            hops::sending(dispatch.trace, deliveries, &session.gateway, "deliver_url");
+            Box::pin(self.send_to_url((epoch, url), deliveries, dispatch)).await
+        } else {
+            all_fail(deliveries, DeliveryFailure::NotSent)
+        }
+    }
+
     async fn send_to_sockets(
         &self,
         deliveries: &[Delivery],
-        place: Option<&Place>,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
-        if let Some(place) = place {
+        if let Some(place) = dispatch.place {
             place.wait().await;
             place.pace_local(deliveries).await;
         }
-        let entered = || {
-            if let Some(place) = place {
-                place.leave();
-            }
+        let deliver = || {
+            self.local
+                .deliver(deliveries, || dispatch.leave_line(), dispatch.on_early)
         };
 
         // The sockets keep the timeouts, so only a late attempt needs a further timer.
-        if terms.deadline.left() > timeout_of(deliveries) {
-            return self.local.deliver(deliveries, entered).await;
+        if dispatch.deadline.left() > timeout_of(deliveries) {
+            return deliver().await;
         }
-        let late = terms
-            .deadline
-            .limit(self.local.deliver(deliveries, entered));
-        let results = Box::pin(late).await;
+        let results = Box::pin(dispatch.deadline.limit(deliver())).await;
         results.unwrap_or_else(|_| all_fail(deliveries, DeliveryFailure::NoAnswer))
     }
 
@@ -124,14 +163,16 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         gateway: &GatewayPeer,
         deliveries: &[Delivery],
-        place: Option<&Place>,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
         let to = Destination::gateway(gateway);
-        let Some(place) = place else {
-            return self.links.deliver(to, deliveries, terms.trace, || ()).await;
+        let Some(place) = dispatch.place else {
+            return self
+                .links
+                .deliver(to, deliveries, dispatch.trace, || (), None)
+                .await;
         };
-        Box::pin(self.send_on_link_in_turn(to, deliveries, place, terms)).await
+        Box::pin(self.send_on_link_in_turn(to, deliveries, place, dispatch)).await
     }
 
     async fn send_on_link_in_turn(
@@ -139,47 +180,49 @@ impl<V: View, L: Local> Router<V, L> {
         to: Destination<'_>,
         deliveries: &[Delivery],
         place: &Place,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
         let links = &self.links;
-        let trace = terms.trace;
+        let trace = dispatch.trace;
         place.wait().await;
 
         let Some(keeps_order) = links.keeps_order(to.gateway, trace).await else {
             return all_fail(deliveries, DeliveryFailure::NotSent);
         };
         if !keeps_order {
-            let send =
-                |all: Vec<Delivery>| async move { links.deliver(to, &all, trace, || ()).await };
+            let send = |all: Vec<Delivery>| async move {
+                links.deliver(to, &all, trace, || (), None).await
+            };
             let results = Box::pin(place.send_in_request(deliveries, send)).await;
             return results.unwrap_or_else(|| all_fail(deliveries, DeliveryFailure::NoAnswer));
         }
 
         let ask = || async move {
-            let probe = probe(Batch::new(), terms);
-            links.deliver(to, &probe, None, || ()).await
+            let probe = probe(Batch::new(), Some(place));
+            links.deliver(to, &probe, None, || (), None).await
         };
         place.make_room(ask).await;
 
         let _open = place.enter(deliveries.len());
-        links.deliver(to, deliveries, trace, || place.leave()).await
+        links
+            .deliver(to, deliveries, trace, || place.leave(), dispatch.on_early)
+            .await
     }
 
     async fn send_to_url(
         &self,
         to: (Epoch, &str),
         deliveries: &[Delivery],
-        place: Option<&Place>,
-        terms: Terms<'_>,
+        dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
         let posts = &Posts {
             http: &self.http,
             notices: &self.notices,
             to,
-            trace: terms.trace.map(Arc::as_ref),
+            trace: dispatch.trace.map(Arc::as_ref),
         };
         let sending = async {
-            let Some(place) = place else {
+            let Some(place) = dispatch.place else {
                 return Some(posts.deliver(deliveries).await);
             };
             place.wait().await;
@@ -187,13 +230,13 @@ impl<V: View, L: Local> Router<V, L> {
             place.send_in_request(deliveries, send).await
         };
 
-        let results = terms.deadline.limit(sending).await.ok().flatten();
+        let results = dispatch.deadline.limit(sending).await.ok().flatten();
         results.unwrap_or_else(|| all_fail(deliveries, posts.fail(deliveries, Failure::Broken)))
     }
 }
 
 /// Turns a result that lacks a part into a failure, and adds the name of the gateway.
-fn complete(result: &mut DeliveryResult, delivery: &Delivery, gateway: &Arc<str>) {
+pub(super) fn complete(result: &mut DeliveryResult, delivery: &Delivery, gateway: &Arc<str>) {
     let is_whole = if delivery.is_broadcast() {
         result.totals.is_some()
     } else {

@@ -71,13 +71,26 @@ pub struct Message {
     pub order: Option<Order>,
 }
 
-/// Place of a message among those of its sender.
+/// Place of a message among those of its sender. It travels as a pair, which costs less than names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "(u64, u64)", into = "(u64, u64)")]
 pub struct Order {
     /// Random id of the sender.
     pub sender: u64,
-    /// Number that grows with the messages. Those that travel together share one.
+    /// Number that grows with the messages. Neighbours may share one.
     pub number: u64,
+}
+
+impl From<(u64, u64)> for Order {
+    fn from((sender, number): (u64, u64)) -> Self {
+        Self { sender, number }
+    }
+}
+
+impl From<Order> for (u64, u64) {
+    fn from(order: Order) -> Self {
+        (order.sender, order.number)
+    }
 }
 
 impl Order {
@@ -222,6 +235,9 @@ pub struct DeliveryBatch {
     /// dropped if a later one of them has brought one already.
     #[serde(skip_serializing_if = "is_default")]
     pub route: u64,
+    /// Whether the sender takes [early results](BatchResults::early).
+    #[serde(skip_serializing_if = "is_default")]
+    pub takes_early_results: bool,
 }
 
 impl DeliveryBatch {
@@ -320,7 +336,14 @@ pub struct BatchResults {
     pub id: u64,
     /// One result for each delivery, in order.
     pub results: Batch<DeliveryResult>,
+    /// Results that do not wait for slower ones. A further answer follows, and the last one has all
+    /// `results`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub early: Option<EarlyResults>,
 }
+
+/// Results of some deliveries of a frame, each with the index of its delivery.
+pub type EarlyResults = Vec<(usize, DeliveryResult)>;
 
 /// Result of a message at one gateway, whatever its recipients and its way.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

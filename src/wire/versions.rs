@@ -70,3 +70,6 @@ pub const ORDERED_SENDERS: u8 = 15;
 
 /// First version in which a binary payload travels without base64.
 pub const BINARY_PAYLOADS: u8 = 15;
+
+/// First version in which a gateway answers for some deliveries of a frame before the others.
+pub const EARLY_RESULTS: u8 = 15;

@@ -471,7 +471,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 31] = [
+const PUSH_ARROWS: [(&str, &[&str]); 32] = [
     ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
@@ -481,7 +481,8 @@ const PUSH_ARROWS: [(&str, &[&str]); 31] = [
     ("message_backup", &[]),
     ("trace", &[]),
     ("entered_bytes", &[]),
-    ("links", &["trace"]),
+    ("early_results", &[]),
+    ("links", &["early_results", "trace"]),
     ("call_links", &["links"]),
     ("request", &["view"]),
     ("order", &["entered_bytes", "request"]),
@@ -489,7 +490,10 @@ const PUSH_ARROWS: [(&str, &[&str]); 31] = [
     ("custom_bodies", &[]),
     ("reattachments", &[]),
     ("shares", &[]),
-    ("carrier", &["custom_bodies", "shares", "trace", "view"]),
+    (
+        "carrier",
+        &["custom_bodies", "early_results", "shares", "trace", "view"],
+    ),
     ("deliver_url", &["custom_bodies", "links", "trace", "view"]),
     ("gateway_search", &["links", "request", "view"]),
     (
@@ -498,6 +502,7 @@ const PUSH_ARROWS: [(&str, &[&str]); 31] = [
             "call_links",
             "carrier",
             "deliver_url",
+            "early_results",
             "gateway_search",
             "links",
             "order",
@@ -509,11 +514,20 @@ const PUSH_ARROWS: [(&str, &[&str]); 31] = [
     ),
     (
         "ways",
-        &["deliver_url", "hops", "links", "order", "router", "view"],
+        &[
+            "deliver_url",
+            "early_results",
+            "hops",
+            "links",
+            "order",
+            "router",
+            "view",
+        ],
     ),
     (
         "session_streams",
         &[
+            "carrier",
             "deliver_url",
             "links",
             "order",
@@ -543,7 +557,19 @@ const PUSH_ARROWS: [(&str, &[&str]); 31] = [
             "view",
         ],
     ),
-    ("runs", &["order", "request", "router", "storing", "view"]),
+    (
+        "runs",
+        &[
+            "broadcast",
+            "named",
+            "order",
+            "request",
+            "router",
+            "storing",
+            "view",
+            "ways",
+        ],
+    ),
     (
         "tally",
         &["hops", "order", "request", "router", "runs", "view"],

@@ -1,7 +1,6 @@
 //! Messages on the socket of a session stream, and the reasons for its end.
 
 use std::borrow::Cow;
-use std::io::Write;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -261,13 +260,12 @@ pub(super) fn response(api: &Api, id: u64, response: Result<Response, Error>) ->
 
 /// Frame with this status and body.
 pub(super) fn response_of(id: u64, status: StatusCode, body: &[u8]) -> Vec<u8> {
-    let status = status.as_u16();
     let mut frame = Vec::with_capacity(body.len() + 80);
-    write!(
-        frame,
-        r#"{{"type":"response","re":{id},"status":{status},"body":"#
-    )
-    .expect("a vector takes all bytes");
+    frame.extend_from_slice(br#"{"type":"response","re":"#);
+    frame.extend_from_slice(itoa::Buffer::new().format(id).as_bytes());
+    frame.extend_from_slice(br#","status":"#);
+    frame.extend_from_slice(status.as_str().as_bytes());
+    frame.extend_from_slice(br#","body":"#);
     frame.extend_from_slice(if body.is_empty() { b"null" } else { body });
     frame.push(b'}');
     frame

@@ -12,7 +12,7 @@ use slab::Slab;
 use switchboard_directory::Role;
 use switchboard_push::carrier::CarriedStream;
 use switchboard_push::shares::QueueShare;
-use switchboard_push::{PushRequest, RunResults, Sequence, Target};
+use switchboard_push::{FinishedPush, PushRequest, RunResults, Sequence, Target};
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::Ack;
@@ -231,7 +231,9 @@ impl<'a> Pushes<'a> {
 
         state.bytes += ticket.bytes;
         state.unchecked.push((state.open.insert(ticket), request));
-        self.added.notify_one();
+        if state.unchecked.len() == 1 {
+            self.added.notify_one();
+        }
         Ok(())
     }
 
@@ -279,13 +281,18 @@ impl<'a> Pushes<'a> {
     }
 
     fn conclude(&self, run: RunResults<'_>) {
-        let took = self.state.lock().open[run.tags[0]].arrived.elapsed();
-        let outcomes = run.results.iter().map(outcome_label);
+        let took = self.state.lock().open[run[0].tag].arrived.elapsed();
+        let outcomes = run.iter().map(|push| outcome_label(&push.result));
         self.peer.api.metrics.pushes("stream", took, outcomes);
 
-        for ((key, request), result) in run.tags.iter().zip(run.requests).zip(run.results) {
+        for FinishedPush {
+            tag,
+            request,
+            result,
+        } in run
+        {
             let response = result.map(|report| answers::single_body((request, &report)));
-            self.respond(*key, request, response.map_err(Error::from));
+            self.respond(tag, request, response.map_err(Error::from));
         }
     }
 

@@ -4,15 +4,16 @@
 
 pub(super) mod calls;
 pub(super) mod fanout;
+mod results;
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, scope};
 use switchboard_push::carrier::Carrier;
+use switchboard_push::early_results::OnEarlyResults;
 use switchboard_push::view::View;
 use switchboard_push::{self as push, EnteredBytes, Local};
 use switchboard_runtime::random::Hashing;
@@ -306,83 +307,6 @@ impl Deliveries {
         }
         entered
     }
-
-    /// Waits until every recipient is settled, or until the timeout of its message.
-    pub(super) async fn results(
-        &self,
-        deliveries: &[Delivery],
-        pending: PendingBatch,
-    ) -> Batch<DeliveryResult> {
-        let PendingBatch {
-            named,
-            deliveries: pending,
-            entered,
-        } = pending;
-        let deadline =
-            |timeout_ms: u32| Deadline::since(entered, Duration::from_millis(timeout_ms.into()));
-        let places = || {
-            deliveries
-                .iter()
-                .zip(&pending)
-                .filter_map(|(delivery, pending)| pending.place(delivery))
-        };
-        // Nearly always all messages have the same timeout, and this waits once.
-        let mut waited = None;
-        while let Some(timeout_ms) = places()
-            .map(|(ms, _)| ms)
-            .filter(|ms| Some(*ms) > waited)
-            .min()
-            && !named.is_complete_by(deadline(timeout_ms)).await
-        {
-            places()
-                .filter(|(ms, _)| *ms == timeout_ms)
-                .for_each(|(_, positions)| named.expire(positions));
-            waited = Some(timeout_ms);
-        }
-        let (mut results, mut replies) = (Batch::with_capacity(deliveries.len()), named.replies());
-        for (delivery, pending) in deliveries.iter().zip(pending) {
-            results.push(match pending {
-                PendingDelivery::Named(first) => {
-                    let receipt = |(position, id): (usize, &ConnectionId)| {
-                        let status = named.status(position);
-                        self.sockets.settled(&delivery.message, *id, status);
-                        // An acknowledgement can arrive right after the timeout.
-                        let reply = replies
-                            .remove(&position)
-                            .filter(|_| status == TargetStatus::Acked);
-                        Receipt {
-                            reply,
-                            ..Receipt::new(*id, status)
-                        }
-                    };
-                    (first..).zip(delivery.connections()).map(receipt).collect()
-                }
-                PendingDelivery::Broadcast(broadcast) => {
-                    Box::pin(fanout::result(
-                        &self.sockets,
-                        broadcast,
-                        deadline(delivery.message.timeout_ms),
-                    ))
-                    .await
-                }
-                PendingDelivery::Known(result) => *result,
-            });
-        }
-        results
-    }
-}
-
-impl PendingDelivery {
-    /// Timeout of a delivery to named connections, and the positions of its results.
-    fn place(&self, delivery: &Delivery) -> Option<(u32, std::ops::Range<usize>)> {
-        let Self::Named(first) = *self else {
-            return None;
-        };
-        Some((
-            delivery.message.timeout_ms,
-            first..first + delivery.connections().len(),
-        ))
-    }
 }
 
 /// Connections that a delivery names, without those of detached clients.
@@ -420,10 +344,11 @@ impl Local for Deliveries {
         &self,
         deliveries: &[Delivery],
         entered: impl FnOnce() + Send,
+        on_early: OnEarlyResults<'_>,
     ) -> Batch<DeliveryResult> {
         let pending = self.enter(deliveries).await;
         entered();
-        self.results(deliveries, pending).await
+        self.results(deliveries, pending, on_early).await
     }
 }
 

@@ -11,6 +11,7 @@ use std::pin::pin;
 use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_push::carrier::EnteredDeliveries;
+use switchboard_push::early_results::OnEarlyResults;
 use switchboard_push::{EnteredBytes, Local, hops};
 use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
@@ -85,8 +86,9 @@ pub(crate) async fn serve(
     claim: RouteClaim<'_>,
     open_max: usize,
 ) -> io::Result<()> {
-    let finish = |batch, progress| finish(deliveries, (from, version), batch, progress);
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
+    let early = &answers.downgrade();
+    let finish = |batch, progress| finish(deliveries, (from, version), batch, progress, early);
     let mut arrivals = Arrivals {
         deliveries,
         version,
@@ -161,12 +163,23 @@ async fn finish(
     (from, version): (&str, u8),
     batch: DeliveryBatch,
     progress: Progress,
+    answers: &mpsc::WeakSender<Encoded<LinkAnswer>>,
 ) -> (usize, Encoded<LinkAnswer>) {
-    let results = match progress {
-        Progress::Read => deliveries.deliver(&batch.deliveries, || ()).await,
-        Progress::InOutboxes(pending) => deliveries.results(&batch.deliveries, pending).await,
-        Progress::InStream(entered) => entered.results(&batch.deliveries).await,
+    let answer_early = |results| {
+        if let Some(answers) = answers.upgrade() {
+            // On a full link these results come with the last answer.
+            let _ = answers.try_send(framed::encode(&LinkAnswer::early(batch.id, results)));
+        }
     };
+    let on_early: OnEarlyResults<'_> = batch.takes_early_results.then_some(&answer_early);
+
+    let all = &batch.deliveries;
+    let results = match progress {
+        Progress::Read => deliveries.deliver(all, || (), on_early).await,
+        Progress::InOutboxes(pending) => deliveries.results(all, pending, on_early).await,
+        Progress::InStream(entered) => entered.results(all, on_early).await,
+    };
+
     hops::handled(
         batch.trace.as_ref(),
         Some(from),

@@ -80,9 +80,9 @@ impl ClientEvents {
 
     async fn run(self: Arc<Self>) {
         let conclude = |run: RunResults<'_>| {
-            for (key, result) in run.tags.iter().zip(run.results) {
-                let on_result = self.open.lock().remove(*key);
-                on_result(&self.sender, Some(result));
+            for push in run {
+                let on_result = self.open.lock().remove(push.tag);
+                on_result(&self.sender, Some(push.result));
             }
         };
         self.backend.push_sequence(&self.sequence, &conclude).await;

@@ -11,6 +11,7 @@ use switchboard_api::{
 };
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
 use switchboard_peer as client;
+use switchboard_push::early_results::OnEarlyResults;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{
@@ -71,6 +72,7 @@ impl Local for NoSockets {
         &self,
         deliveries: &[Delivery],
         _entered: impl FnOnce() + Send,
+        _on_early: OnEarlyResults<'_>,
     ) -> Batch<DeliveryResult> {
         Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len())
     }

@@ -109,7 +109,11 @@ fn deliveries_and_their_results_keep_their_form() {
         .collect();
     check_frame(
         "results-14.hex",
-        &LinkAnswer::Tagged(BatchResults { id: 1, results }),
+        &LinkAnswer::Tagged(BatchResults {
+            id: 1,
+            results,
+            early: None,
+        }),
     );
 }
 
@@ -139,8 +143,30 @@ fn ordered_and_binary_deliveries_keep_their_form() {
     check_frame("ordered-delivery-15.hex", &LinkRequest::Tagged(batch));
 
     let results = [DeliveryFailure::StreamLost.into()].into_iter().collect();
-    let results = LinkAnswer::Tagged(BatchResults { id: 1, results });
+    let results = LinkAnswer::Tagged(BatchResults {
+        id: 1,
+        results,
+        early: None,
+    });
     check_frame("lost-stream-15.hex", &results);
+}
+
+#[test]
+fn early_results_keep_their_form() {
+    let batch = DeliveryBatch {
+        id: 1,
+        takes_early_results: true,
+        ..DeliveryBatch::default()
+    };
+    check_frame("shared-frame-15.hex", &LinkRequest::Tagged(batch));
+
+    let result = [Receipt::new(ID, TargetStatus::Written)]
+        .into_iter()
+        .collect();
+    check_frame(
+        "early-results-15.hex",
+        &LinkAnswer::early(1, vec![(3, result)]),
+    );
 }
 
 #[test]

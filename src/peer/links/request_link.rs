@@ -41,6 +41,11 @@ pub trait TaggedAnswer: Frame + Send + 'static {
     /// Id of the request.
     fn id(&self) -> u64;
 
+    /// Whether a further answer to the same request follows.
+    fn is_interim(&self) -> bool {
+        false
+    }
+
     /// Whether the other side ends the link with this frame, and carries out no request that it
     /// has not answered.
     fn is_farewell(&self) -> bool {
@@ -61,6 +66,10 @@ impl TaggedAnswer for LinkAnswer {
 
     fn id(&self) -> u64 {
         self.id()
+    }
+
+    fn is_interim(&self) -> bool {
+        self.early_results().is_some()
     }
 }
 
@@ -120,7 +129,15 @@ pub struct RequestLink<A: TaggedAnswer> {
     _tasks: JoinSet<()>,
 }
 
-type Waiting<A> = HashMap<u64, oneshot::Sender<A>, Hashing>;
+type Waiting<A> = HashMap<u64, oneshot::Sender<Arrival<A>>, Hashing>;
+
+/// Answer on its way to the caller.
+#[derive(Debug)]
+struct Arrival<A> {
+    answer: A,
+    /// Receiver of the next answer, after an interim one.
+    next: Option<oneshot::Receiver<Self>>,
+}
 
 #[derive(Debug)]
 struct LinkState<A> {
@@ -135,7 +152,7 @@ struct LinkState<A> {
 /// Request that was sent. Dropping it gives up the answer.
 #[derive(Debug)]
 pub struct PendingRequest<A> {
-    answer: oneshot::Receiver<A>,
+    answer: oneshot::Receiver<Arrival<A>>,
     received_before: u64,
     id: u64,
 }
@@ -151,7 +168,18 @@ impl<A> PendingRequest<A> {
     /// # Errors
     /// If the link breaks.
     pub async fn answer(self) -> Result<A, BrokenLink> {
-        self.answer.await.map_err(|_| BrokenLink)
+        self.last_answer(drop).await
+    }
+
+    async fn last_answer(mut self, mut on_interim: impl FnMut(A)) -> Result<A, BrokenLink> {
+        loop {
+            let arrival = self.answer.await.map_err(|_| BrokenLink)?;
+            let Some(next) = arrival.next else {
+                return Ok(arrival.answer);
+            };
+            on_interim(arrival.answer);
+            self.answer = next;
+        }
     }
 }
 
@@ -276,20 +304,59 @@ impl<A: TaggedAnswer> RequestLink<A> {
     /// # Errors
     /// If there is no answer in time.
     pub async fn answer(&self, sent: PendingRequest<A>, within: Duration) -> Result<A, BrokenLink> {
-        match Deadline::after(within).limit(sent.answer).await {
-            Ok(answer) => answer.map_err(|_| BrokenLink),
-            Err(_) => {
-                self.shared.shard(sent.id).lock().remove(&sent.id);
-                if self.shared.received.load(Ordering::Acquire) == sent.received_before {
-                    self.shared.give_up();
-                }
-                Err(BrokenLink)
-            }
+        self.last_answer(sent, within, drop).await
+    }
+
+    /// Like [`Self::answer`], and passes each [interim answer](TaggedAnswer::is_interim) on.
+    ///
+    /// # Errors
+    /// If the last answer does not come in time.
+    pub async fn last_answer(
+        &self,
+        sent: PendingRequest<A>,
+        within: Duration,
+        on_interim: impl FnMut(A),
+    ) -> Result<A, BrokenLink> {
+        let PendingRequest {
+            id,
+            received_before,
+            ..
+        } = sent;
+        let deadline = Deadline::after(within);
+        if let Ok(answer) = deadline.limit(sent.last_answer(on_interim)).await {
+            return answer;
         }
+
+        self.shared.shard(id).lock().remove(&id);
+        if self.shared.received.load(Ordering::Acquire) == received_before {
+            self.shared.give_up();
+        }
+        Err(BrokenLink)
     }
 }
 
-impl<A> LinkState<A> {
+impl<A: TaggedAnswer> LinkState<A> {
+    /// Passes an answer to the caller that waits for it.
+    fn pass_on(&self, answer: A) {
+        self.received.fetch_add(1, Ordering::Release);
+
+        let id = answer.id();
+        let mut waiting = self.shard(id).lock();
+        let Some(caller) = waiting.remove(&id) else {
+            return;
+        };
+        let mut next = None;
+        if answer.is_interim() {
+            let (sender, receiver) = oneshot::channel();
+            waiting.insert(id, sender);
+            next = Some(receiver);
+        }
+        drop(waiting);
+
+        // The caller may have stopped waiting.
+        let _ = caller.send(Arrival { answer, next });
+    }
+
     /// Marks the link as broken. Dropping the senders ends the wait of all callers.
     fn give_up(&self) {
         self.broken.store(true, Ordering::Release);
@@ -301,7 +368,7 @@ impl<A> LinkState<A> {
     }
 }
 
-async fn write<Q, A>(
+async fn write<Q, A: TaggedAnswer>(
     to: WriteHalf,
     mut queue: mpsc::Receiver<Encoded<Q>>,
     shared: Arc<LinkState<A>>,
@@ -328,15 +395,7 @@ async fn read<A: TaggedAnswer>(
                 writing.abort();
                 break;
             }
-            Ok(Some(answer)) => {
-                shared.received.fetch_add(1, Ordering::Release);
-                let id = answer.id();
-                let teller = shared.shard(id).lock().remove(&id);
-                if let Some(teller) = teller {
-                    // The caller may have stopped waiting.
-                    let _ = teller.send(answer);
-                }
-            }
+            Ok(Some(answer)) => shared.pass_on(answer),
             Ok(None) => break,
             Err(error) => {
                 tracing::debug!(%error, "a stream of requests broke while reading");

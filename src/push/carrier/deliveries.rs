@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Release};
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::delivery::{
@@ -14,6 +15,7 @@ use switchboard_wire::trace::Trace;
 
 use super::stream::{CarriedStream, NoResult, OnStall, Request, SentFrame};
 use crate::custom_bodies::{CallBody, Kind, PushBody, WithKind, outcome_of, result_of};
+use crate::early_results::{self, LINGER, OnEarlyResults};
 use crate::trace::log_traced;
 
 /// Type of these frames.
@@ -28,23 +30,31 @@ pub struct EnteredDeliveries(Batch<Result<SentFrame, NoResult>>);
 
 impl EnteredDeliveries {
     /// Waits for one result for each delivery. Those that met no stream were not sent.
-    pub async fn results(self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
-        let mut results = Batch::with_capacity(deliveries.len());
-        for (sent, delivery) in self.0.into_iter().zip(deliveries) {
-            results.push(match async { sent?.result().await }.await {
-                Ok(body) if body == WRITTEN => all_written(delivery),
-                Ok(body) => result_of(delivery, &body).unwrap_or_else(|error| {
-                    log_traced!(DEBUG, None, %error, "a result on a session stream can't be read");
-                    DeliveryFailure::NoAnswer.into()
-                }),
-                Err(NoResult::Closed) => DeliveryFailure::NotSent.into(),
-                Err(NoResult::Full | NoResult::Stalled) => DeliveryFailure::Busy.into(),
-                Err(NoResult::Late | NoResult::Interrupted) => DeliveryFailure::NoAnswer.into(),
-                Err(NoResult::Lost) => DeliveryFailure::StreamLost.into(),
-            });
-        }
+    pub async fn results(
+        self,
+        deliveries: &[Delivery],
+        on_early: OnEarlyResults<'_>,
+    ) -> Batch<DeliveryResult> {
+        let frames = self.0.into_iter().enumerate();
+        let pending = frames.map(|(index, sent)| result_of_frame(sent, &deliveries[index]));
+
+        let mut results = early_results::collect(pending, Deadline::after(LINGER), on_early).await;
         results.resize(deliveries.len(), DeliveryFailure::NotSent.into());
         results
+    }
+}
+
+async fn result_of_frame(sent: Result<SentFrame, NoResult>, delivery: &Delivery) -> DeliveryResult {
+    match async { sent?.result().await }.await {
+        Ok(body) if body == WRITTEN => all_written(delivery),
+        Ok(body) => result_of(delivery, &body).unwrap_or_else(|error| {
+            log_traced!(DEBUG, None, %error, "a result on a session stream can't be read");
+            DeliveryFailure::NoAnswer.into()
+        }),
+        Err(NoResult::Closed) => DeliveryFailure::NotSent.into(),
+        Err(NoResult::Full | NoResult::Stalled) => DeliveryFailure::Busy.into(),
+        Err(NoResult::Late | NoResult::Interrupted) => DeliveryFailure::NoAnswer.into(),
+        Err(NoResult::Lost) => DeliveryFailure::StreamLost.into(),
     }
 }
 

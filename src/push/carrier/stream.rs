@@ -4,7 +4,6 @@
 //! timer of its own.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -109,7 +108,7 @@ impl Request {
         within: Duration,
         on_stall: OnStall,
     ) -> Self {
-        let mut fields = Vec::with_capacity(256);
+        let mut fields = Vec::with_capacity(512);
         let mut add = |name: &str, value: &dyn Fn(&mut Vec<u8>) -> serde_json::Result<()>| {
             fields.extend_from_slice(name.as_bytes());
             value(&mut fields).expect("bodies of ours have a JSON form");
@@ -147,8 +146,14 @@ impl Request {
             },
             0,
         );
-        write!(bytes, "{{\"type\":\"{}\",\"seq\":{seq}", self.kind)
-            .expect("a vector takes all bytes");
+        for text in [
+            r#"{"type":""#,
+            self.kind,
+            r#"","seq":"#,
+            itoa::Buffer::new().format(seq),
+        ] {
+            bytes.extend_from_slice(text.as_bytes());
+        }
         bytes.extend_from_slice(&self.fields);
         let Some(payload) = &self.payload else {
             return Frame::Text(bytes);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use switchboard_directory::Session;
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::delivery::Delivery;
+use switchboard_wire::delivery::{Delivery, Order};
 use tokio::sync::Notify;
 
 use super::Requests;
@@ -50,6 +50,8 @@ struct Progress {
 pub(crate) struct Place {
     line: Arc<Line>,
     claim: Claim,
+    /// Sender and number of the run.
+    pub(crate) order: Order,
 }
 
 /// Part that has entered its way. Dropping it ends the part.
@@ -62,11 +64,12 @@ pub(crate) struct OpenPart<'a> {
 }
 
 impl Line {
-    /// Takes a place for a part of the run with this number.
-    pub(super) fn join(self: &Arc<Self>, number: u64) -> Place {
+    /// Takes a place for a part of a run.
+    pub(super) fn join(self: &Arc<Self>, order: Order) -> Place {
         Place {
             line: Arc::clone(self),
-            claim: self.turns.join(number),
+            claim: self.turns.join(order.number),
+            order,
         }
     }
 

@@ -56,11 +56,13 @@ pub(crate) struct QueuedPush {
     pub(crate) stored: Option<StoredPush>,
 }
 
-/// Neighbouring pushes of a sequence that share their number and their frames.
+/// Neighbouring pushes of a sequence that share their number, and have their results together.
 #[derive(Debug)]
 pub(crate) struct Run<'a> {
     sequence: &'a Sequence,
-    start: Claim,
+    number: u64,
+    /// Turn to find receivers. The later runs of a burst use that of the first one.
+    start: Option<Claim>,
 }
 
 impl Default for Sequence {
@@ -87,7 +89,7 @@ impl Sequence {
         });
 
         let was_active = std::mem::replace(&mut state.is_active, true);
-        if was_active {
+        if was_active && state.waiting.len() == 1 {
             self.added.notify_one();
         }
         !was_active
@@ -128,6 +130,7 @@ impl Sequence {
         }
 
         state.is_active = false;
+        state.sent.clear();
         state.lines.retain(|_, line| line.is_in_doubt());
         true
     }
@@ -141,14 +144,16 @@ impl Sequence {
         }
     }
 
-    /// Begins the next run.
-    pub(crate) fn begin_run(&self) -> Run<'_> {
+    /// Begins this number of runs, and returns the first one.
+    pub(crate) fn begin_runs(&self, count: usize) -> Run<'_> {
         let state = &mut *self.state.lock();
-        state.latest_run += 1;
+        let number = state.latest_run + 1;
+        state.latest_run += count as u64;
 
         Run {
             sequence: self,
-            start: self.starts.join(state.latest_run),
+            number,
+            start: Some(self.starts.join(number)),
         }
     }
 
@@ -160,22 +165,33 @@ impl Sequence {
 }
 
 impl Run<'_> {
+    /// Run with this index among those that have begun together.
+    pub(crate) fn nth(&self, index: usize) -> Self {
+        Self {
+            sequence: self.sequence,
+            number: self.number + index as u64,
+            start: None,
+        }
+    }
+
     /// Place of the run among all runs of the cluster's senders.
     pub(crate) fn order(&self) -> Order {
         Order {
             sender: self.sequence.sender,
-            number: self.start.number,
+            number: self.number,
         }
     }
 
     /// Waits until all earlier runs have their places in their lines.
     pub(crate) async fn wait_for_start(&self) {
-        self.sequence.starts.wait(self.start).await;
+        if let Some(start) = self.start {
+            self.sequence.starts.wait(start).await;
+        }
     }
 
     /// Whether the view has been confirmed since the run began.
     pub(crate) fn is_confirmed(&self) -> bool {
-        self.start.number <= self.sequence.state.lock().confirmed_run
+        self.number <= self.sequence.state.lock().confirmed_run
     }
 
     /// Awaits a linearizable read, which serves all runs that have begun. Returns its success.
@@ -191,25 +207,24 @@ impl Run<'_> {
     /// See [`SentRuns::allows`]. A first attempt is always allowed.
     pub(crate) fn may_reach(&self, receiver: Option<ConnectionId>) -> bool {
         let sent = &self.sequence.state.lock().sent;
-        sent.allows(self.start.number, receiver)
+        sent.allows(self.number, receiver)
     }
 
-    /// Gives the part for one session a place in its line.
+    /// Gives the part for one session a place in its line. It may have deliveries of later runs.
     pub(crate) fn join_line(&self, epoch: Epoch, deliveries: &[Delivery]) -> Place {
         let state = &mut *self.sequence.state.lock();
         for delivery in deliveries {
-            state.sent.note(self.start.number, delivery);
+            let order = delivery.message.order.unwrap_or(self.order());
+            state.sent.note(order.number, delivery);
         }
-        state
-            .lines
-            .entry(epoch)
-            .or_default()
-            .join(self.start.number)
+        state.lines.entry(epoch).or_default().join(self.order())
     }
 
     /// Lets the next run start, because all parts of this one have their places.
     pub(crate) fn let_next_start(&self) {
-        self.sequence.starts.leave(self.start);
+        if let Some(start) = self.start {
+            self.sequence.starts.leave(start);
+        }
     }
 }
 

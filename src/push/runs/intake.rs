@@ -13,7 +13,7 @@ use smallvec::smallvec;
 use switchboard_deadline::Deadline;
 use switchboard_wire::delivery::Batch;
 
-use super::{OnResults, RunResults};
+use super::{FinishedPush, OnResults};
 use crate::order::{QueuedPush, Sequence};
 use crate::request::{PushRequest, Target};
 use crate::router::{Local, Router};
@@ -156,11 +156,11 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
         for mut push in pushes {
             match appended.next_if(|(tag, _)| *tag == push.tag) {
                 Some((_, Err(refused))) => {
-                    (self.on_results)(RunResults {
-                        tags: &[push.tag],
-                        requests: &[push.request],
-                        results: smallvec![Err(refused)],
-                    });
+                    (self.on_results)(smallvec![FinishedPush {
+                        tag: push.tag,
+                        request: &push.request,
+                        result: Err(refused),
+                    }]);
                     self.sequence.conclude(1);
                     continue;
                 }

@@ -1,6 +1,11 @@
-//! Runs of a sequence, which the router carries out side by side. `intake` supplies their pushes.
+//! Runs of a sequence, which the router carries out side by side.
+//!
+//! `intake` supplies their pushes, `burst` cuts them into runs, and `shared_attempt` sends
+//! neighbouring runs together.
 
+mod burst;
 mod intake;
+mod shared_attempt;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -11,32 +16,34 @@ use switchboard_runtime::lock::Lock;
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Ack;
 
+use self::burst::{Burst, Grouping};
 use self::intake::{Intake, ReadyBatch};
-use crate::order::{QueuedPush, Run, Sequence};
-use crate::request::{PushRefused, PushRequest, PushResult, StoredPush};
-use crate::router::{FRESH_WITHIN, Local, Router, Terms};
+use crate::order::{Run, Sequence};
+use crate::request::{PushRefused, PushRequest, PushResult};
+use crate::router::{FRESH_WITHIN, Local, Router, Terms, complete_report};
 use crate::storing;
 use crate::view::View;
 
-/// Most pushes of a run. A line takes several runs before it waits for room.
-const RUN_MAX: usize = 256;
+/// Most [shared bytes](Burst::shared_bytes) of a sender, which count against none of its own
+/// limits. Beyond them, each run goes alone.
+const SHARED_BYTES_MAX: usize = 4 << 20;
 
-/// Results of some pushes of a sequence.
+/// Push of a sequence, with its result.
 #[derive(Debug)]
-pub struct RunResults<'a> {
-    /// Tags with which the pushes were added.
-    pub tags: &'a [usize],
-    /// The pushes.
-    pub requests: &'a [PushRequest],
-    /// One result for each push.
-    pub results: Batch<PushResult>,
+pub struct FinishedPush<'a> {
+    /// Tag with which the push was added.
+    pub tag: usize,
+    /// The push.
+    pub request: &'a PushRequest,
+    /// Its result.
+    pub result: PushResult,
 }
+
+/// Results of at least one push of a sequence.
+pub type RunResults<'a> = Batch<FinishedPush<'a>>;
 
 /// Receiver of the results of a sequence, in any order.
 pub type OnResults<'a> = dyn Fn(RunResults<'_>) + Sync + 'a;
-
-/// Test whether a push joins the run of the push before it. A run has its results together.
-type Grouping = fn(&PushRequest, &PushRequest) -> bool;
 
 /// Grouping for a sender that takes each result by itself.
 fn has_same_target(one: &PushRequest, next: &PushRequest) -> bool {
@@ -90,8 +97,8 @@ impl<V: View, L: Local> Router<V, L> {
             Lock::new(smallvec![Err(PushRefused::Timeout); requests.len()]);
         let collect = |run: RunResults<'_>| {
             let all = &mut *all.lock();
-            for (position, result) in run.tags.iter().zip(run.results) {
-                all[*position] = result;
+            for push in run {
+                all[push.tag] = push.result;
             }
         };
         self.drive(&sequence, has_same_kind, &collect).await;
@@ -105,84 +112,66 @@ impl<V: View, L: Local> Router<V, L> {
             Some((batch, intake))
         });
         let mut batches = pin!(batches);
-        let mut runs = FuturesUnordered::new();
+        let mut bursts = FuturesUnordered::new();
+        let mut shared_bytes = 0;
 
         while !sequence.try_rest() {
             tokio::select! {
                 biased;
-                Some(count) = runs.next() => sequence.conclude(count),
+                Some(burst) = bursts.next() => {
+                    shared_bytes -= Burst::shared_bytes(&burst);
+                    sequence.conclude(burst.requests.len());
+                }
                 Some(ReadyBatch { pushes, is_stale }) = batches.next() => {
                     sequence.prune(|epoch| self.view.session(epoch).value.is_some());
-                    for pushes in split(pushes, grouping) {
-                        runs.push(self.carry_out(sequence.begin_run(), pushes, is_stale, on_results));
+
+                    let pushes = &mut pushes.into_iter().peekable();
+                    while let Some(burst) = Burst::take(pushes, grouping, shared_bytes < SHARED_BYTES_MAX) {
+                        shared_bytes += burst.shared_bytes();
+                        let first = sequence.begin_runs(burst.runs.len());
+                        bursts.push(self.carry_out(burst, first, is_stale, on_results));
                     }
                 }
             }
         }
     }
 
-    /// Carries out a run, and returns the number of its pushes.
+    /// Carries out a burst, and returns it.
     async fn carry_out(
         &self,
-        run: Run<'_>,
-        pushes: RunPushes,
+        mut burst: Burst,
+        first: Run<'_>,
         is_stale: bool,
         on_results: &OnResults<'_>,
-    ) -> usize {
-        let RunPushes {
-            tags,
-            mut requests,
-            stored,
-        } = pushes;
-        for request in &mut requests {
-            Arc::make_mut(&mut request.message).order = Some(run.order());
-        }
+    ) -> Burst {
+        burst.number(&first);
+        first.wait_for_start().await;
 
-        run.wait_for_start().await;
-        let terms = Terms::of(&requests, Some(&run));
-        let mut results = self.route(&requests, terms, is_stale).await;
-
-        for (index, stored) in stored {
-            let pushed = std::mem::replace(&mut results[index], Err(PushRefused::Timeout));
-            results[index] = Ok(storing::report(stored, pushed, self.view.revision()));
-        }
-        on_results(RunResults {
-            tags: &tags,
-            requests: &requests,
-            results,
-        });
-        tags.len()
-    }
-}
-
-/// Pushes of one run.
-#[derive(Default)]
-struct RunPushes {
-    tags: Batch<usize>,
-    requests: Batch<PushRequest>,
-    /// Places in the store, each with the index of its push.
-    stored: Vec<(usize, StoredPush)>,
-}
-
-/// Cuts a batch into runs.
-fn split(pushes: Vec<QueuedPush>, grouping: Grouping) -> impl Iterator<Item = RunPushes> {
-    let mut pushes = pushes.into_iter().peekable();
-    std::iter::from_fn(move || {
-        let mut run = RunPushes::default();
-        while let Some(push) = pushes.next_if(|next| run.takes(&next.request, grouping)) {
-            if let Some(stored) = push.stored {
-                run.stored.push((run.tags.len(), stored));
+        let finished = |(position, mut result): (usize, PushResult)| {
+            let request = &burst.requests[position];
+            complete_report(&mut result, request, is_stale);
+            if let Some(stored) = burst.stored(position) {
+                result = Ok(storing::report(
+                    stored.clone(),
+                    result,
+                    self.view.revision(),
+                ));
             }
-            run.tags.push(push.tag);
-            run.requests.push(push.request);
-        }
-        (!run.tags.is_empty()).then_some(run)
-    })
-}
+            FinishedPush {
+                tag: burst.tags[position],
+                request,
+                result,
+            }
+        };
 
-impl RunPushes {
-    fn takes(&self, next: &PushRequest, grouping: Grouping) -> bool {
-        let follows = |last| self.requests.len() < RUN_MAX && grouping(last, next);
-        self.requests.last().is_none_or(follows)
+        if burst.runs.len() == 1 {
+            let terms = Terms::of(&burst.requests, Some(&first));
+            let results = self.route(&burst.requests, terms, is_stale).await;
+            on_results(results.into_iter().enumerate().map(finished).collect());
+        } else {
+            let report = |results: Vec<_>| on_results(results.into_iter().map(finished).collect());
+            Box::pin(self.share_first_attempt(&burst, &first, &report)).await;
+        }
+        burst
     }
 }

@@ -12,8 +12,8 @@ use super::client_events::with_senders;
 use super::forms::{self, Deliver, DeliverFrame, Delivered, Pick, Reached, Targets, Whereabouts};
 use crate::delivery::{
     Batch, BatchResults, BroadcastFilter, BroadcastTotals, Delivery, DeliveryBatch,
-    DeliveryFailure, DeliveryResult, DetachedRecipients, Message, PusherOrigin, Receipt,
-    Recipients,
+    DeliveryFailure, DeliveryResult, DetachedRecipients, EarlyResults, Message, PusherOrigin,
+    Receipt, Recipients,
 };
 use crate::peer::FRAME_BYTES_MAX;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
@@ -235,7 +235,28 @@ impl LinkAnswer {
         fit(&mut results, tagged::FRAME_BYTES_MAX, OVERHEAD.1, |cut| {
             cut.reply = Some(Err(ReplyError::TooLarge))
         });
-        Self::Tagged(BatchResults { id, results })
+        Self::Tagged(BatchResults {
+            id,
+            results,
+            early: None,
+        })
+    }
+
+    /// Creates an answer that precedes the last one to its frame.
+    pub fn early(id: u64, results: EarlyResults) -> Self {
+        Self::Tagged(BatchResults {
+            id,
+            results: Batch::new(),
+            early: Some(results),
+        })
+    }
+
+    /// Results of such an answer; `None` for the last one.
+    pub fn early_results(&self) -> Option<&EarlyResults> {
+        match self {
+            Self::Tagged(answer) => answer.early.as_ref(),
+            Self::Positional(_) => None,
+        }
     }
 
     /// Number of the frame.

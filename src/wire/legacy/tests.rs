@@ -266,7 +266,11 @@ fn fields_of_a_later_release_are_skipped_and_missing_ones_have_defaults() {
     let results = smallvec![DeliveryFailure::NoAnswer.into(), acked];
     assert_eq!(
         decode(&frame),
-        Ok(LinkAnswer::Tagged(BatchResults { id: 1, results }))
+        Ok(LinkAnswer::Tagged(BatchResults {
+            id: 1,
+            results,
+            early: None
+        }))
     );
 
     let deep = [&[0, 0x81, 0xa1, b'x'][..], &vec![0x91; 1 << 20]].concat();

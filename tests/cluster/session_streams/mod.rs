@@ -10,6 +10,7 @@ mod order;
 pub mod process;
 mod processes;
 mod refusals;
+mod shared_frames;
 mod topics;
 
 use serde_json::Value;

@@ -158,6 +158,19 @@ impl Stream {
         self.last_id
     }
 
+    /// Sends pushes in one message, and returns their ids.
+    pub async fn push_together(&mut self, bodies: impl IntoIterator<Item = Value>) -> Vec<u64> {
+        let first = self.last_id + 1;
+        let mut frames = Vec::new();
+        for body in bodies {
+            self.last_id += 1;
+            frames.push(json!({ "type": "push", "id": self.last_id, "body": body }));
+        }
+
+        self.send(Message::text(json!(frames).to_string())).await;
+        (first..=self.last_id).collect()
+    }
+
     /// Sends a request. Returns whether the socket has taken it.
     pub async fn try_begin(&mut self, kind: &str, body: Value) -> bool {
         self.last_id += 1;

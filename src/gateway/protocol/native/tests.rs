@@ -180,7 +180,10 @@ impl Bench {
     }
 
     async fn result(&self, delivery: Delivery) -> DeliveryResult {
-        self.deliveries.deliver(&[delivery], || ()).await.remove(0)
+        self.deliveries
+            .deliver(&[delivery], || (), None)
+            .await
+            .remove(0)
     }
 
     /// Delivers a message to its targets and returns their statuses.

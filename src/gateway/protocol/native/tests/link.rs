@@ -182,7 +182,8 @@ async fn each_message_of_a_batch_has_its_own_timeout() {
         }
     };
     let batch = [within(Ack::Written, HOUR_MS), within(Ack::Client, 10)];
-    let results = tokio::time::timeout(patience(), bench.deliveries.deliver(&batch, || ())).await;
+    let results =
+        tokio::time::timeout(patience(), bench.deliveries.deliver(&batch, || (), None)).await;
     let statuses: Vec<_> = results
         .unwrap()
         .iter()

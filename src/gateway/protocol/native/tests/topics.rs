@@ -367,7 +367,7 @@ async fn messages_of_one_batch_arrive_in_order_and_each_has_its_own_answer() {
         to_many(Some("a"), 6, Ack::Written, BroadcastFilter::default()),
     ];
     let mut reached = Vec::new();
-    for result in bench.deliveries.deliver(&together, || ()).await {
+    for result in bench.deliveries.deliver(&together, || (), None).await {
         reached.push(
             result
                 .totals
@@ -398,7 +398,7 @@ async fn a_batch_may_be_larger_than_the_outbox_of_a_client_that_reads() {
         Arc::make_mut(&mut delivery.message).data = Payload::Json(text.clone().into());
     }
     batch.extend((0..64).map(|_| deliver::delivery(&bench, "m-1", &text, Ack::Written, serial)));
-    let (answers, ()) = tokio::join!(bench.deliveries.deliver(&batch, || ()), async {
+    let (answers, ()) = tokio::join!(bench.deliveries.deliver(&batch, || (), None), async {
         for seq in 1..=128 {
             assert_eq!(client.expect("push").await["seq"], seq);
         }
