@@ -3,6 +3,7 @@
 pub(crate) mod answers;
 pub(crate) mod batch;
 pub(crate) mod body;
+mod result_lines;
 pub(crate) mod targets;
 pub(crate) mod users;
 

@@ -56,27 +56,19 @@ pub(super) fn batch<'a>(
     json.raw("{\"results\":[");
     for (index, item) in items.enumerate() {
         json.raw(if index == 0 { "" } else { "," });
-        match item {
-            Ok(pushed) => {
-                let status = json.push(pushed).as_u16();
-                if is_independent {
-                    json.flag(",\"stale\":", &pushed.1.is_stale)
-                        .field(",\"status\":", &status);
-                }
-                json.raw("}")
-            }
-            Err(error) if is_independent => json.field(
-                "",
-                &error
-                    .clone()
-                    .with("status", error.http_status().as_u16())
-                    .into_body(),
-            ),
-            Err(error) => json.field("", &error.into_body()),
-        };
+        json.item(item, is_independent).raw("}");
     }
     json.raw("]").flag(",\"stale\":", &is_stale).raw("}");
     answer::encoded(StatusCode::OK, json.0)
+}
+
+/// Adds the line for the independent push at this index of its batch.
+pub(super) fn add_line(lines: &mut Vec<u8>, index: usize, item: Result<Pushed<'_>, Error>) {
+    let mut json = Json(std::mem::take(lines));
+    json.item(item, true)
+        .field(",\"index\":", &index)
+        .raw("}\n");
+    *lines = json.0;
 }
 
 /// JSON text whose names and punctuation are literals. Serde would search each name for characters
@@ -102,6 +94,29 @@ impl Json {
         } else {
             self.field(before, value)
         }
+    }
+
+    /// Adds the result of an item of a batch without its closing brace.
+    fn item(&mut self, item: Result<Pushed<'_>, Error>, is_independent: bool) -> &mut Self {
+        let is_stale = item.as_ref().is_ok_and(|(_, report)| report.is_stale);
+        let status = match item {
+            Ok(pushed) => self.push(pushed),
+            Err(error) => self.error(error),
+        };
+
+        if is_independent {
+            self.flag(",\"stale\":", &is_stale)
+                .field(",\"status\":", &status.as_u16());
+        }
+        self
+    }
+
+    /// Adds an error without its closing brace, and returns its status.
+    fn error(&mut self, error: Error) -> StatusCode {
+        let status = error.http_status();
+        self.field("", &error.into_body());
+        self.0.pop();
+        status
     }
 
     /// Adds the answer to a push without its closing brace, and returns its status.

@@ -11,10 +11,12 @@ use switchboard_wire::http::PushBatchAnswer;
 use super::answers::{self, is_stale};
 use super::body::{PushBatch, PushBody, PushId, PushItem, key_of};
 use super::targets::{check_session, processes};
-use super::{IDEMPOTENCY, no_such_connection, send};
+use super::{IDEMPOTENCY, no_such_connection, result_lines, send};
+use crate::extract::body_budget::BodyShare;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query};
+use crate::extract::sse::{self, NDJSON};
 use crate::middleware::access;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
@@ -23,7 +25,8 @@ use crate::{Api, Error};
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Push, Reach::Request),
     description: "Each item has exactly one of `user`, `connection`, `topic` and `sessions_of`. The pushes to one \
-                  connection arrive in order.",
+                  connection arrive in order. With `independent` and `Accept: application/x-ndjson`, the \
+                  response has one line for each result, with its `index`, as soon as it is known.",
     parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
     body: Some(Content::borrowing::<PushBatch<'_>>(
         r#"{"items":[{"user":"alice","data":1},{"topic":"room:7","data":2}]}"#,
@@ -52,6 +55,9 @@ async fn batch(
         key_of(request.headers()).map(<[u8]>::to_vec),
         request::trace(&request),
     );
+    let takes_lines = sse::accepts(request.headers(), NDJSON);
+    let share = request.extensions().get::<BodyShare>().cloned();
+
     let body = request::json_text(request, api.limits.push_batch_bytes_max, &api.limits).await?;
     let (items, is_independent) = items_of(body.parse()?, key.is_some(), &api)?;
     if !is_independent && items.iter().any(|item| item.idempotency_key.is_some()) {
@@ -92,7 +98,12 @@ async fn batch(
             },
         );
     }
+
     fresh.prepare(api.backend.view(), &mut requests).await?;
+    if is_independent && takes_lines {
+        return Ok(Box::pin(result_lines::send(api, requests, checks, share)).await);
+    }
+
     let results = send(&api, "batch", &requests).await;
     let mut pushes = requests.iter().zip(&results);
     let item = |checked: Result<(), Error>| {
