@@ -40,6 +40,15 @@ test('the service reaches lists of topics, and a session', LIMIT, async (t) => {
   await untilOutcome('offline', () => service.pushToSession('s-999999999', { data: 1 }));
 });
 
+test('a push with ack none waits for no write', LIMIT, async (t) => {
+  const { registry } = openRegistry(t);
+  await connectClient(registry, 'stuck', ['stuck'], { client: { push: () => new Promise(() => {}) } });
+
+  const result = await untilOutcome('accepted', () => service.pushToTopic('stuck', { data: 1, ack: 'none' }));
+
+  assert.deepEqual([result.delivered, result.failed], [1, 0]);
+});
+
 test('no push and no answer of a client breaks the stream', LIMIT, async (t) => {
   const { registry, log } = openRegistry(t);
   const huge = 'x'.repeat(5 * 2 ** 20);

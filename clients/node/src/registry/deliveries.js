@@ -79,7 +79,11 @@ export class Deliveries {
       return fingerprint === undefined ? write() : this.#recent.once(id, fingerprint, target.serial, write);
     });
     const isOpen = outcomes.some((outcome) => outcome instanceof Promise);
-    return isOpen ? within(outcomes, timeout_ms, expiry) : /** @type {Receipt[]} */ (outcomes);
+    if (!isOpen) return /** @type {Receipt[]} */ (outcomes);
+
+    // Such a sender waits for no socket.
+    if (ack === 'none') return outcomes.map((outcome) => (outcome instanceof Promise ? WRITTEN : outcome));
+    return within(outcomes, timeout_ms, expiry);
   }
 
   /**
