@@ -30,6 +30,9 @@ const REFUSAL_MS = 60_000;
 /** `Retry-After` that the API sends with 429 and 503. The result of an item has no headers. */
 const RETRY_AFTER_MS = 1000;
 
+/** Headers that ask for each result as soon as it is known. */
+const HEADERS = { Accept: 'application/x-ndjson, application/json' };
+
 /** Idempotency key that HTTP passes on unchanged. */
 const PLAIN_KEY = /^(?! )[^\p{Cc}\p{Cs}]+(?<! )$/u;
 
@@ -73,18 +76,18 @@ class Batch {
    * @type {Set<Item>}
    */
   items = new Set();
+  /** Items of the request. @type {Item[]} */
+  sent = [];
   startedAt = Infinity;
   /** Whether the process has refused the request as malformed. */
   isMalformed = false;
   /** @type {AbortController | undefined} */
   request;
-  /** @type {(results: Promise<Map<Item, any> | undefined>) => void} */
-  settle = () => {};
   /**
-   * Result of each item, or nothing if each call has to send its own request.
-   * @type {Promise<Map<Item, any> | undefined>}
+   * Calls without a result.
+   * @type {Map<Item, { resolve: (result?: any) => void, reject: (error: unknown) => void }>}
    */
-  results = new Promise((resolve) => (this.settle = resolve));
+  unanswered = new Map();
 
   /**
    * @param {string} query
@@ -93,6 +96,43 @@ class Batch {
   constructor(query, withinMs) {
     this.query = query;
     this.endsAt = performance.now() + withinMs;
+  }
+
+  get lacksResults() {
+    return this.sent.some((item) => this.unanswered.has(item));
+  }
+
+  /**
+   * Adds an item. Resolves with its result, or without one if the call has to go alone.
+   * @param {Item} item
+   * @returns {Promise<any>}
+   */
+  add(item) {
+    this.items.add(item);
+    return new Promise((resolve, reject) => this.unanswered.set(item, { resolve, reject }));
+  }
+
+  /**
+   * Takes a line of the response: one result, or from a process of 0.4.0 all of them.
+   * @param {any} line
+   */
+  takeLine(line) {
+    const { sent } = this;
+    const item = sent[line.index];
+    if (item) {
+      this.#answer(item, line);
+    } else if (line.results?.length === sent.length) {
+      for (const [index, each] of sent.entries()) this.#answer(each, line.results[index]);
+    }
+  }
+
+  /**
+   * @param {Item} item
+   * @param {any} result
+   */
+  #answer(item, result) {
+    this.unanswered.get(item)?.resolve(result);
+    this.unanswered.delete(item);
   }
 }
 
@@ -129,12 +169,12 @@ export class Gatherer {
     if (!(withinMs >= item.timeoutMs + MARGIN_MS) || this.#itemsMax() < 2) return sendAlone();
     const lane = this.#lane(`${withinMs} ${item.group}`);
     const batch = (lane.open ??= new Batch(item.query, withinMs));
-    batch.items.add(item);
+    const answered = batch.add(item);
     if (batch.items.size >= this.#itemsMax()) this.#start(lane, batch);
     else this.#review(lane);
     try {
-      const results = await unlessAborted(batch.results, item.signal);
-      return results ? answerOf(results.get(item)) : await sendAlone();
+      const result = await unlessAborted(answered, item.signal);
+      return result ? answerOf(result) : await sendAlone();
     } catch (error) {
       // This push explains the refusal, so the process may well take gathered requests.
       if (batch.isMalformed && error instanceof SwitchboardError && error.status === 400) this.#lowered.until = 0;
@@ -181,7 +221,11 @@ export class Gatherer {
     close(lane);
     lane.started.add(batch);
     batch.startedAt = performance.now();
-    batch.settle(this.#request(batch));
+
+    this.#request(batch).then(
+      () => batch.unanswered.forEach(({ resolve }) => resolve()),
+      (error) => batch.unanswered.forEach(({ reject }) => reject(error)),
+    );
   }
 
   /**
@@ -192,7 +236,8 @@ export class Gatherer {
   #leave(lane, batch, item) {
     batch.items.delete(item);
     if (batch.items.size > 0) return;
-    batch.request?.abort();
+    // A response with all results is about to end, and its connection can be used again.
+    if (batch.lacksResults) batch.request?.abort();
     lane.started.delete(batch);
     if (lane.open === batch) close(lane);
     if (lane.open) this.#review(lane);
@@ -202,21 +247,24 @@ export class Gatherer {
   /** @param {Batch} batch */
   async #request(batch) {
     const items = [...batch.items].filter(({ signal }) => !signal?.aborted);
-    if (items.length < 2) return undefined;
+    if (items.length < 2) return;
+
+    batch.sent = items;
     const { signal } = (batch.request = new AbortController());
     const body = Buffer.from(`{"independent":[${items.map(({ text }) => text).join(',')}]}`);
-    const request = { method: 'POST', path: `/v1/push:batch${batch.query}`, body, changes: true, signal };
+    const path = `/v1/push:batch${batch.query}`;
+    const onLine = batch.takeLine.bind(batch);
+    const request = { method: 'POST', path, headers: HEADERS, body, changes: true, onLine, signal };
+
     try {
-      const results = (await this.#post(request, Math.max(1, batch.endsAt - performance.now())))?.results;
-      if (results?.length !== items.length) throw new SwitchboardError('unknown', 'the response lacks results');
-      return new Map(items.map((item, index) => [item, results[index]]));
+      await this.#post(request, Math.max(1, batch.endsAt - performance.now()));
+      if (batch.lacksResults) throw new SwitchboardError('unknown', 'the response lacks results');
     } catch (error) {
       if (!(error instanceof SwitchboardError) || isTransient(error)) throw error;
       // Nothing was pushed. The cause is an earlier release, a limit, a proxy or a malformed item.
       const itemsMax = Math.min(this.#itemsMax(), error.status === 413 ? Math.floor(items.length / 2) : 1);
       this.#lowered = { itemsMax, until: performance.now() + REFUSAL_MS };
       batch.isMalformed = error.status === 400;
-      return undefined;
     }
   }
 }
@@ -246,6 +294,7 @@ function holdMs(started) {
  * @param {any} result
  */
 function answerOf({ status, ...body }) {
+  delete body.index;
   if (!body.error) return body;
   throw errorOf(body, true, { status, retryAfterMs: status === 429 || status === 503 ? RETRY_AFTER_MS : undefined });
 }

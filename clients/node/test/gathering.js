@@ -292,7 +292,8 @@ test('an item beyond the rate limit is repeated alone, after the pause of the AP
   const { service, sizes } = await proxied(t, async ({ size, forward }) => {
     const answer = await forward();
     if (size === 1) return answer;
-    const [, ...others] = JSON.parse(answer.body).results;
+    // The response gets the form of 0.4.0.
+    const [, ...others] = answer.body.trim().split('\n').map((line) => JSON.parse(line));
     return { status: 200, body: JSON.stringify({ results: [{ error, status: 429 }, ...others] }) };
   });
   const began = performance.now();
@@ -383,3 +384,23 @@ test(
   },
   !RELEASED_API,
 );
+
+test('a call returns before the others have their results, and only those go again', async (t) => {
+  const { service, arrivals, seen, sizes } = await proxied(t, ({ size, forward }) =>
+    size > 1 ? new Promise(() => {}) : forward(),
+  );
+  const client = await connect(t);
+  const calls = range(3).map((data) => service.pushToUser(client.user, { data }, CACHED));
+  const [response] = await once(arrivals, 'request');
+  const lines = (await seen[0]?.forward())?.body.split('\n') ?? [];
+
+  response.write(`${lines[2]}\n${lines[0]?.slice(0, 9)}`);
+  assert.equal((await calls[2])?.outcome, 'delivered');
+  response.write(`${lines[0]?.slice(9)}\n`);
+  assert.equal((await calls[0])?.outcome, 'delivered');
+  response.destroy();
+
+  assert.equal((await calls[1])?.outcome, 'delivered');
+  assert.deepEqual(sizes(), [3, 1]);
+  await assertOnce(client, 3);
+});

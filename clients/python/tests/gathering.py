@@ -15,7 +15,7 @@ import threading
 import time
 import unittest
 import uuid
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -32,7 +32,8 @@ CLIENTS, LIMITED_API, RELEASED_API = os.environ["CLIENTS"], os.environ["LIMITED_
 
 TIMES: dict[str, Any] = {"deadline": 2 * PATIENCE, "attempt": PATIENCE}
 
-Answer = tuple[int, bytes]
+Answer = tuple[int, Any]
+"""Status, and the body or its parts."""
 
 Push = Callable[[Any], Any]
 """Call to a service of either kind."""
@@ -85,7 +86,11 @@ class Handler(BaseHTTPRequestHandler):
         self.server.arrivals.release()
         status, body = self.server.answer(request)
         with suppress(OSError):
-            self.wfile.write(b"HTTP/1.0 %d -\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body))
+            if isinstance(body, bytes):
+                self.wfile.write(b"HTTP/1.0 %d -\r\nContent-Length: %d\r\n\r\n%s" % (status, len(body), body))
+            else:
+                self.wfile.write(b"HTTP/1.0 %d -\r\n\r\n" % status)
+                self.wfile.writelines(body)
 
 
 class Client:
@@ -140,6 +145,29 @@ def in_threads(service: Service, pushes: list[Push]) -> list[Any]:
     return [call.exception() or call.result() for call in calls]
 
 
+class LineByLine:
+    """Proxy's answer in which each result follows the return of the call before it."""
+
+    def __init__(self) -> None:
+        self.returns = threading.Semaphore(0)
+        self.lines = 0
+
+    def __call__(self, request: Seen) -> Answer:
+        status, body = request.forward()
+        return status, self._parts(body)
+
+    def _parts(self, body: bytes) -> Iterator[bytes]:
+        for line in body.splitlines(keepends=True):
+            if self.lines > 0 and not self.returns.acquire(timeout=PATIENCE):
+                return
+            self.lines += 1
+            yield from (line[:9], line[9:])
+
+    def returned(self, result: Any) -> Any:
+        self.returns.release()
+        return result
+
+
 class Case(unittest.TestCase):
     def proxy(self, answer: Callable[[Seen], Answer] = Seen.forward) -> Proxy:
         proxy = self.enterContext(Proxy(answer))
@@ -177,6 +205,16 @@ class Tasks(Case):
         self.assertEqual((proxy.sizes(), outcomes(results)), ([64], {"delivered"}))
         arrived = [(frame["data"], frame["id"]) for frame in client.pushes()]
         self.assertEqual(arrived, list(enumerate(result.id for result in results)))
+
+    def test_a_call_returns_before_the_others_have_their_results(self) -> None:
+        answer = LineByLine()
+        proxy = self.serve(answer)
+
+        async def push(service: AsyncService) -> Any:
+            return answer.returned(await to("nobody")(service))
+
+        self.assertEqual(outcomes(self.together([push] * 8)), {"offline"})
+        self.assertEqual((proxy.sizes(), answer.lines), ([8], 8))
 
     def test_a_burst_is_split_and_callers_in_a_loop_keep_sharing_requests(self) -> None:
         proxy = self.serve()
@@ -292,6 +330,8 @@ class Tasks(Case):
 
     def test_an_item_beyond_the_rate_limit_is_repeated_alone_after_the_pause_of_the_api(self) -> None:
         def limit(request: Seen) -> Answer:
+            # Without this header the response has the form of 0.4.0.
+            request.headers.pop("Accept", None)
             status, body = request.forward()
             answer = json.loads(body)
             if request.size > 1:
@@ -390,6 +430,14 @@ class Threads(Case):
         self.assertEqual(sorted((frame["data"], frame["id"]) for frame in client.pushes()), list(enumerate(ids)))
         self.assertLess(len(proxy.seen), 640)
 
+    def test_a_thread_with_its_result_leaves_the_response_to_the_others(self) -> None:
+        answer = LineByLine()
+        service, proxy = self.behind_two(8, answer)
+
+        results = in_threads(service, [lambda service: answer.returned(to("nobody")(service))] * 8)
+
+        self.assertEqual((outcomes(results), proxy.sizes(), answer.lines), ({"offline"}, [8], 8))
+
     def test_one_caller_never_waits(self) -> None:
         proxy = self.proxy()
         service, began = Service(proxy.url, **TIMES), time.monotonic()
@@ -424,7 +472,7 @@ class Threads(Case):
 
     def test_the_others_go_on_if_the_sending_thread_is_interrupted(self) -> None:
         (service, _), client = self.behind_two(3), self.client()
-        with patch.object(_gathering.Gatherer, "answered", side_effect=KeyboardInterrupt):
+        with patch.object(_gathering.Batch, "read", side_effect=KeyboardInterrupt):
             results = in_threads(service, burst(client.user, 3))
         kinds = sorted(getattr(result, "outcome", "interrupted") for result in results)
         self.assertEqual((kinds, client.data()), (["delivered", "delivered", "interrupted"], [0, 1, 2]))

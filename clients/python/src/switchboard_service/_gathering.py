@@ -9,13 +9,14 @@ import copy
 import math
 import threading
 import time
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Generator, Hashable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, Generic, Literal, TypeVar
 
 from ._encoding import Json, encode
 from ._errors import SwitchboardError, error_of, is_transient
+from ._reading import read_json
 
 HOLD = 0.005
 """Time for which a request can hold later calls back, in seconds."""
@@ -39,6 +40,9 @@ RETRY_AFTER = 1.0
 """`Retry-After` that the API sends with 429 and 503. The result of an item has no headers."""
 
 Receiver = tuple[Literal["user", "connection", "topic"], str]
+
+Sender = Generator[None, None, None]
+"""Blocking request of a batch, which pauses after each part of its response."""
 
 Event = TypeVar("Event", threading.Event, asyncio.Event)
 
@@ -82,28 +86,54 @@ class Batch(Generic[Event]):
     ends_at: float
     due: Event
     """End of the wait for further calls."""
-    done: Event
+    changed: Event
+    """Next arrival of results, or the end. Each change has a new event."""
     items: list[Item] = field(default_factory=list)
     """Items whose calls have not left, in the order of the calls."""
     started_at: float = math.inf
     sent: list[Item] = field(default_factory=list)
-    outcome: dict[Item, Json] | SwitchboardError | None = None
-    """Result of each item, or the failure of the request. Without both, each call goes alone."""
+    results: dict[Item, Json] = field(default_factory=dict)
+    unread: bytes = b""
+    """Beginning of the next line of the response."""
+    is_done: bool = False
+    failure: SwitchboardError | None = None
+    """Error for the calls without a result. Without one, these go alone."""
     is_malformed: bool = False
     """Whether the process has refused the request as malformed."""
     task: asyncio.Task[None] | None = None
     """With asyncio: sender of the request, which outlives the cancellation of single calls."""
+    sender: Sender | None = None
+    """With threads: the request, while no thread works on it. Any waiting call continues it."""
 
     def left(self) -> float:
         return max(self.ends_at - time.monotonic(), 0.001)
 
+    @property
+    def is_partly_answered(self) -> bool:
+        return 0 < len(self.results) < len(self.sent)
+
+    def has_answer(self, item: Item) -> bool:
+        # The last calls stay for the end of the response, which keeps the connection usable.
+        return self.is_done or (item in self.results and self.is_partly_answered)
+
+    def read(self, part: bytes) -> None:
+        """Takes a part of the response. A line has one result, or from 0.4.0 all of them."""
+        *lines, self.unread = (self.unread + part).split(b"\n")
+        for line in filter(None, lines):
+            match answer := read_json(line):
+                case {"index": int(index)} if 0 <= index < len(self.sent):
+                    del answer["index"]
+                    self.results[self.sent[index]] = answer
+                case {"results": list(results)} if len(results) == len(self.sent):
+                    self.results = dict(zip(self.sent, results, strict=True))
+
     def answer(self, item: Item) -> Json | None:
         """Answer of the single route, or `None` if the call has to send its own request."""
-        if self.outcome is None:
+        if (body := self.results.get(item)) is None:
+            if self.failure:
+                raise copy.copy(self.failure)
             return None
-        if isinstance(self.outcome, SwitchboardError):
-            raise copy.copy(self.outcome)
-        body = self.outcome[item]
+
         status = body.pop("status", None)
         if "error" in body:
             raise error_of(body, True, status, RETRY_AFTER if status in (429, 503) else None)
@@ -165,29 +195,47 @@ class Gatherer(Generic[Event]):
                 self._started.setdefault(batch.lane, []).append(batch)
             if len(batch.sent) < 2:
                 return None
-            # This outcome stays if the sender is interrupted.
-            batch.outcome = SwitchboardError("unknown", "no response to a gathered request")
+            # This failure stays if the sender is interrupted, or the response lacks results.
+            batch.failure = SwitchboardError("unknown", "no response to a gathered request")
         return b'{"independent":[' + b",".join(item.text for item in batch.sent) + b"]}"
-
-    def answered(self, batch: Batch[Event], answer: Any) -> None:
-        results = answer.get("results") if isinstance(answer, dict) else None
-        if isinstance(results, list) and len(results) == len(batch.sent):
-            batch.outcome = dict(zip(batch.sent, results, strict=True))
 
     def failed(self, batch: Batch[Event], error: SwitchboardError) -> None:
         if is_transient(error):
-            batch.outcome = error
+            batch.failure = error
             return
         # Nothing was pushed. The cause is an earlier release, a limit, a proxy or a malformed item.
         items_max = min(self._items_max(batch.url), len(batch.sent) // 2 if error.status == 413 else 1)
         self._lowered[batch.url] = items_max, time.monotonic() + REFUSAL
-        batch.outcome, batch.is_malformed = None, error.status == 400
+        batch.failure, batch.is_malformed = None, error.status == 400
 
     def finish(self, batch: Batch[Event]) -> None:
         """Wakes the calls of a batch, also if its sender was interrupted before the start."""
         with self._lock:
             self._close(batch)
-        batch.done.set()
+            batch.is_done = True
+        self.announce(batch)
+
+    def announce(self, batch: Batch[Event]) -> None:
+        """Wakes the calls of a batch, to look for their results."""
+        with self._lock:
+            changed = batch.changed
+            batch.changed = self._event()
+        changed.set()
+
+    def advance(self, batch: Batch[Event]) -> bool:
+        """Continues a blocking request by one step. Returns False if another thread is at it."""
+        with self._lock:
+            sender = batch.sender
+            batch.sender = None
+        if not sender:
+            return False
+
+        try:
+            next(sender, None)
+        finally:
+            batch.sender = sender
+            self.announce(batch)
+        return True
 
     def _items_max(self, url: str) -> int:
         items_max, until = self._lowered.get(url, (ITEMS_MAX, 0))
@@ -210,3 +258,5 @@ class Gatherer(Generic[Event]):
                 waiting.due.set()
         if batch.task:
             batch.task.cancel()
+        if batch.sender:
+            batch.sender.close()

@@ -4,15 +4,15 @@ import asyncio
 import copy
 import threading
 import time
-from contextlib import suppress
-from typing import Any, Self, TypeVar
+from contextlib import aclosing, closing, suppress
+from typing import Any, Self, TypeVar, cast
 
 import httpx
 
 from ._calls import CallResult, ClientCall
 from ._errors import SwitchboardError, no_answer, refusal
 from ._failover import Attempts, Call, Cluster, Endpoint
-from ._gathering import Batch, Gatherer
+from ._gathering import Batch, Gatherer, Sender
 from ._pools import AsyncPools, Pools
 from ._reading import read_json
 
@@ -66,20 +66,26 @@ class Transport:
             return self._send(call, attempts.request())
         with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
             if is_first:
-                self._send_batch(gatherer, batch, endpoint)
-            elif not batch.done.wait(PHASES * attempts.first_within):
-                raise SwitchboardError("unknown", "no response to a gathered request")
+                batch.sender = self._send_batch(gatherer, batch, endpoint)
+
+            # The event comes first, so that no change falls between the check and the wait.
+            changed = batch.changed
+            while not batch.has_answer(item):
+                if not gatherer.advance(batch) and not changed.wait(PHASES * attempts.first_within):
+                    raise SwitchboardError("unknown", "no response to a gathered request")
+                changed = batch.changed
             return batch.answer(item) or self._send(call, attempts.request())
 
     def _send_batch(
         self, gatherer: Gatherer[threading.Event], batch: Batch[threading.Event], endpoint: Endpoint
-    ) -> None:
+    ) -> Sender:
         try:
             if hold := gatherer.hold(batch):
                 batch.due.wait(hold)
             if body := gatherer.start(batch):
                 call = _batch_call(batch.query, body)
-                gatherer.answered(batch, self._send(call, endpoint.request(call, batch.left())))
+                response = self._send(call, endpoint.request(call, batch.left(), read=batch.left()))
+                yield from _read_results(batch, cast(httpx.Response, response))
         except SwitchboardError as error:
             gatherer.failed(batch, error)
         finally:
@@ -153,7 +159,8 @@ class AsyncTransport:
                 # The task begins after the tasks that are ready now, so their pushes join.
                 batch.task = asyncio.create_task(self._send_batch(gatherer, batch, endpoint))
                 batch.task.add_done_callback(lambda task: _ended(task, gatherer, batch))
-            await batch.done.wait()
+            while not batch.has_answer(item):
+                await batch.changed.wait()
             return batch.answer(item) or await self._send(call, attempts.request())
 
     async def _send_batch(
@@ -166,7 +173,8 @@ class AsyncTransport:
         if body := gatherer.start(batch):
             call = _batch_call(batch.query, body)
             try:
-                gatherer.answered(batch, await self._send(call, endpoint.request(call, batch.left())))
+                response = await self._send(call, endpoint.request(call, batch.left(), read=batch.left()))
+                await _await_results(gatherer, batch, cast(httpx.Response, response))
             except SwitchboardError as error:
                 gatherer.failed(batch, error)
 
@@ -181,7 +189,36 @@ class AsyncTransport:
 
 
 def _batch_call(query: str, body: bytes) -> Call[Any]:
-    return Call("POST", f"/v1/push:batch{query}", lambda answer, _: answer, body=body, changes=True)
+    """Request that asks for each result as soon as it is known."""
+    path = f"/v1/push:batch{query}"
+    headers = {"Accept": b"application/x-ndjson, application/json"}
+    return Call("POST", path, lambda answer, _: answer, body=body, headers=headers, changes=True, streams=True)
+
+
+def _read_results(batch: Batch[threading.Event], response: httpx.Response) -> Sender:
+    try:
+        with closing(response):
+            for part in response.iter_bytes():
+                batch.read(part)
+                if batch.is_partly_answered:
+                    yield
+        batch.read(b"\n")
+    except (httpx.RequestError, OSError, ValueError) as error:
+        raise no_answer(error, changes=True) from error
+
+
+async def _await_results(
+    gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event], response: httpx.Response
+) -> None:
+    try:
+        async with aclosing(response):
+            async for part in response.aiter_bytes():
+                batch.read(part)
+                if batch.is_partly_answered:
+                    gatherer.announce(batch)
+        batch.read(b"\n")
+    except (httpx.RequestError, OSError, ValueError) as error:
+        raise no_answer(error, changes=True) from error
 
 
 def _ended(task: asyncio.Task[None], gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event]) -> None:
