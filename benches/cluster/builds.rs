@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use super::gateways::{Audience, BURST};
 use super::processes::Cluster;
-use super::push::{BATCH, Receivers};
+use super::push::{Form, Receivers};
 use super::streams;
 use super::table::{Table, Target, median};
 
@@ -39,13 +39,18 @@ pub(crate) async fn run(table: &mut Table) {
         let [entrance, exit] = builds[build];
         let receivers = Receivers::gather(entrance, exit).await;
         [
-            receivers.cpu_us([entrance, exit], 1).await,
-            receivers.cpu_us([entrance, exit], BATCH).await,
+            receivers.cpu_us([entrance, exit], Form::Single).await,
+            receivers.cpu_us([entrance, exit], Form::Batch).await,
+            receivers.cpu_us([entrance, exit], Form::Gathered).await,
         ]
     });
     report(
         table,
-        ["CPU time of a push, 1 in a request", "... 100 in a request"],
+        [
+            "CPU time of a push, 1 in a request",
+            "... 100 in a request",
+            "... 100 gathered by a library",
+        ],
         &pushes.await,
     );
 
@@ -82,9 +87,9 @@ pub(crate) async fn run(table: &mut Table) {
     );
 }
 
-/// Measures two things with both builds. The builds take turns, so that other load on the machine
+/// Measures some things with both builds. The builds take turns, so that other load on the machine
 /// affects both. Returns the rounds of each build.
-async fn in_turns(measure: impl AsyncFn(usize) -> [f64; 2]) -> [Vec<[f64; 2]>; 2] {
+async fn in_turns<const N: usize>(measure: impl AsyncFn(usize) -> [f64; N]) -> [Vec<[f64; N]>; 2] {
     let mut rounds = [Vec::new(), Vec::new()];
     for build in [0, 1, 1, 0].into_iter().cycle().take(2 * ROUNDS) {
         rounds[build].push(measure(build).await);
@@ -92,7 +97,7 @@ async fn in_turns(measure: impl AsyncFn(usize) -> [f64; 2]) -> [Vec<[f64; 2]>; 2
     rounds
 }
 
-fn report(table: &mut Table, names: [&str; 2], rounds: &[Vec<[f64; 2]>; 2]) {
+fn report<const N: usize>(table: &mut Table, names: [&str; N], rounds: &[Vec<[f64; N]>; 2]) {
     for (position, name) in names.into_iter().enumerate() {
         let of = |build: usize| {
             median(

@@ -90,8 +90,8 @@ impl Receivers {
 
     /// Sends pushes in batches from the first gateway to clients at the second one. Returns the CPU
     /// time of both for each push, in microseconds.
-    pub(crate) async fn cpu_us(&self, gateways: [&Process; 2], batch: usize) -> f64 {
-        1e6 / flood(gateways, &self.clock, &self.next, batch).await.1
+    pub(crate) async fn cpu_us(&self, gateways: [&Process; 2], form: Form) -> f64 {
+        1e6 / flood(gateways, &self.clock, &self.next, form).await.1
     }
 
     /// Sends `rate` pushes per second, and returns the 99th percentile of their durations.
@@ -109,12 +109,31 @@ impl Receivers {
             &self.next,
             Load {
                 rate: Some(rate),
-                batch: 1,
+                form: Form::Single,
             },
             time,
         )
         .await;
         self.clock.taken()
+    }
+}
+
+/// Form of the requests.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Form {
+    Single,
+    /// [`BATCH`] pushes with one answer.
+    Batch,
+    /// [`BATCH`] independent pushes with a line for each result, as the libraries send them.
+    Gathered,
+}
+
+impl Form {
+    fn pushes(self) -> usize {
+        match self {
+            Self::Single => 1,
+            Self::Batch | Self::Gathered => BATCH,
+        }
     }
 }
 
@@ -124,8 +143,7 @@ struct Load {
     /// Pushes per second, regardless of the time for the answers. Without a rate, each caller sends
     /// its next request as soon as it has the answer.
     rate: Option<f64>,
-    /// Pushes per request.
-    batch: usize,
+    form: Form,
 }
 
 /// Time in nanoseconds at which each push left, or 0, and the durations until pushes arrived.
@@ -149,7 +167,7 @@ pub(crate) async fn run(table: &mut Table) {
     } = Receivers::gather(&entrance, &exit).await;
     let paced = Load {
         rate: Some(RATE),
-        batch: 1,
+        form: Form::Single,
     };
     let (mut p50s, mut p99s, mut answered, mut late) =
         (Vec::new(), Vec::new(), Times::default(), 0);
@@ -220,7 +238,7 @@ pub(crate) async fn run(table: &mut Table) {
         None,
     );
     let gateways = [&entrance, &exit];
-    let pushes = flood(gateways, &clock, &next, 1).await;
+    let pushes = flood(gateways, &clock, &next, Form::Single).await;
     let echoes = floors::ping_pong(&format!("{}:9001", cluster.host(99)), CALLERS, None, FLOOD)
         .await
         .len() as f64;
@@ -249,11 +267,11 @@ pub(crate) async fn run(table: &mut Table) {
         &next,
         Load {
             rate: Some(HALF_RATE),
-            batch: 1,
+            form: Form::Single,
         },
     )
     .await;
-    let pushes = flood(gateways, &clock, &next, BATCH).await;
+    let pushes = flood(gateways, &clock, &next, Form::Batch).await;
     table.line(
         "pushes by the same callers, 100 in a request",
         "1/s",
@@ -275,7 +293,7 @@ pub(crate) async fn run(table: &mut Table) {
         &next,
         Load {
             rate: Some(20_000.0),
-            batch: BATCH,
+            form: Form::Batch,
         },
     )
     .await;
@@ -287,7 +305,7 @@ async fn flood(
     gateways: [&Process; 2],
     clock: &Arc<PushTimes>,
     next: &Arc<AtomicU64>,
-    batch: usize,
+    form: Form,
 ) -> (f64, f64) {
     let cpu = || gateways.iter().map(|gateway| gateway.cpu()).sum::<f64>();
     let before = cpu();
@@ -295,14 +313,15 @@ async fn flood(
         &gateways[0].api,
         clock,
         next,
-        Load { rate: None, batch },
+        Load { rate: None, form },
         FLOOD,
     )
     .await;
     let (pushes, cpu) = (clock.taken().len() as f64, cpu() - before);
     let rate = pushes / FLOOD.as_secs_f64();
     println!(
-        "  {batch} in a request, as fast as they are answered: {rate:.0}/s, {:.1} us CPU each",
+        "  {} in a request, as fast as they are answered: {rate:.0}/s, {:.1} us CPU each",
+        form.pushes(),
         cpu * 1e6 / pushes
     );
     (rate, pushes / cpu)
@@ -324,7 +343,7 @@ async fn at_half(
     let rate = load.rate.unwrap_or_default();
     println!(
         "  {} in a request at {rate:.0}/s: p99 of each run {p99s:.2?} ms; {late} requests sent late",
-        load.batch
+        load.form.pushes()
     );
     table.line(
         &format!("... at {rate:.0}/s, p99"),
@@ -384,7 +403,10 @@ async fn round(
     load: Load,
     time: Duration,
 ) -> CallerStats {
-    let every = floors::every(CALLERS, load.rate.map(|rate| rate / load.batch as f64));
+    let every = floors::every(
+        CALLERS,
+        load.rate.map(|rate| rate / load.form.pushes() as f64),
+    );
     let begin = Instant::now() + Duration::from_millis(50);
     let callers: Vec<_> = (0..CALLERS)
         .map(|caller| {
@@ -403,8 +425,8 @@ async fn round(
                         break;
                     }
                     sent.late += usize::from(asked - due > LATE);
-                    let first = next.fetch_add(load.batch as u64, Ordering::Relaxed);
-                    push(&mut stream, &api, &clock, first, load.batch).await;
+                    let first = next.fetch_add(load.form.pushes() as u64, Ordering::Relaxed);
+                    push(&mut stream, &api, &clock, first, load.form).await;
                     sent.times.push(asked.elapsed());
                 }
                 sent
@@ -423,7 +445,13 @@ async fn round(
 }
 
 /// Sends pushes in one request, over a connection that stays open.
-async fn push(stream: &mut TcpStream, api: &str, clock: &PushTimes, first: u64, batch: usize) {
+async fn push(stream: &mut TcpStream, api: &str, clock: &PushTimes, first: u64, form: Form) {
+    let batch = form.pushes();
+    let (list, headers) = match form {
+        Form::Gathered => ("independent", "accept: application/x-ndjson\r\n"),
+        Form::Single | Form::Batch => ("items", ""),
+    };
+
     let text = format!("{:x>100}", "");
     let pushes: Vec<(u64, String)> = (first..first + batch as u64)
         .map(|n| {
@@ -443,7 +471,7 @@ async fn push(stream: &mut TcpStream, api: &str, clock: &PushTimes, first: u64, 
                 .collect();
             (
                 String::from("/v1/push:batch"),
-                format!("{{\"items\":[{}]}}", items.join(",")),
+                format!("{{\"{list}\":[{}]}}", items.join(",")),
             )
         }
     };
@@ -451,7 +479,9 @@ async fn push(stream: &mut TcpStream, api: &str, clock: &PushTimes, first: u64, 
     for n in first..first + batch as u64 {
         clock.left[(n % NUMBERS) as usize].store(now, Ordering::Release);
     }
-    deliver(stream, api, &path, &body, batch).await;
+
+    let answer = post_with(stream, api, &path, headers, &body).await;
+    assert_eq!(answer.matches(DELIVERED).count(), batch, "{answer}");
 }
 
 /// Posts pushes, and asserts that all of them are delivered.
@@ -468,8 +498,22 @@ pub(crate) async fn deliver(
 
 /// Posts over a connection that stays open, and returns the answer.
 pub(crate) async fn post(stream: &mut TcpStream, api: &str, path: &str, body: &str) -> String {
+    post_with(stream, api, path, "", body).await
+}
+
+/// Like [`post`], with further lines of headers.
+async fn post_with(
+    stream: &mut TcpStream,
+    api: &str,
+    path: &str,
+    headers: &str,
+    body: &str,
+) -> String {
     let head = format!("POST {path} HTTP/1.1\r\nhost: {api}\r\ncontent-type: application/json\r\n");
-    let request = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
+    let request = format!(
+        "{head}{headers}content-length: {}\r\n\r\n{body}",
+        body.len()
+    );
     stream
         .write_all(request.as_bytes())
         .await
