@@ -6,12 +6,17 @@ use std::time::Duration;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 use serde_json::Value;
 use switchboard_client::apis::{Failover, query};
 use switchboard_client::gathering::{
-    self, BATCH_PATH, Gatherer, Item, NoAnswer, Place, Reply, Route, Target,
+    self, BATCH_ACCEPT, BATCH_PATH, Gatherer, Item, NoAnswer, Place, Reply, ResultReader, Route,
+    Target,
 };
-use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream, without_secrets};
+use switchboard_runtime::net::http::{
+    Client, ClientError, PeerKind, Response, ResponseStream, without_secrets,
+};
 use switchboard_wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
 use switchboard_wire::peer::TargetStatus;
 
@@ -35,6 +40,15 @@ pub struct ApiTarget {
     pub url: String,
     /// Headers with the key.
     pub headers: HeaderMap,
+}
+
+impl ApiTarget {
+    /// Headers of a request with a JSON body.
+    fn json_headers(&self) -> HeaderMap {
+        let mut headers = self.headers.clone();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        headers
+    }
 }
 
 /// Client of all given APIs. It stays with one of them until that one fails.
@@ -174,17 +188,13 @@ impl Api {
     /// Attempts to push a message. Concurrent attempts may share a request.
     pub async fn push(self: &Arc<Self>, push: Push) -> Attempt {
         let api = Arc::clone(self);
-        let send = move |body| async move { api.post(BATCH_PATH, None, body).await };
+        let send = move |body, reader| async move { api.post_batch(body, &reader).await };
         let route = match item(&push) {
             Some(item) => self.gatherer.route(item, send).await,
             None => Route::Alone(Place::default()),
         };
         let Reply { api: turn, answer } = match route {
-            Route::Alone(place) => {
-                place
-                    .hold(self.post(&push.path, Some(&push.idempotency_key), push.body))
-                    .await
-            }
+            Route::Alone(place) => place.hold(self.post(&push)).await,
             Route::Gathered(reply) => reply,
         };
         let attempt = match answer {
@@ -195,6 +205,8 @@ impl Api {
             }) => {
                 let meaning = if push.path.starts_with("/goim/") {
                     goim_attempt
+                } else if push.counts_queues {
+                    attempt_by_queues
                 } else {
                     attempt
                 };
@@ -218,37 +230,46 @@ impl Api {
         attempt
     }
 
-    /// Posts to the target in use. The reply names the turn of that target.
-    async fn post(&self, path: &str, idempotency_key: Option<&str>, body: Bytes) -> Reply {
+    /// Posts one push to the target in use.
+    async fn post(&self, push: &Push) -> Reply {
         let (turn, target) = self.target();
-        let mut headers = target.headers.clone();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        if let Some(key) = idempotency_key {
-            let key = HeaderValue::try_from(key).expect("it has letters and digits");
-            headers.insert(HeaderName::from_static("idempotency-key"), key);
-        }
-        let url = format!("{}{path}", target.url);
-        let answer = match self
+        let url = format!("{}{}", target.url, push.path);
+        let key = HeaderValue::try_from(&push.idempotency_key).expect("it has letters and digits");
+        let mut headers = target.json_headers();
+        headers.insert(HeaderName::from_static("idempotency-key"), key);
+
+        let answer = self
             .client
-            .request(Method::POST, &url, headers, body, WITHIN)
-            .await
-        {
+            .request(Method::POST, &url, headers, push.body.clone(), WITHIN);
+        reply(turn, answer.await)
+    }
+
+    /// Posts a batch to the target in use. Its results go to `reader` as they arrive.
+    async fn post_batch(&self, body: Bytes, reader: &ResultReader) -> Reply {
+        let (turn, target) = self.target();
+        let url = format!("{}{BATCH_PATH}", target.url);
+        let mut headers = target.json_headers();
+        headers.insert(ACCEPT, BATCH_ACCEPT);
+
+        let request = self
+            .client
+            .request_stream(Method::POST, &url, headers, body, WITHIN, WITHIN);
+        let answer = async {
+            let mut stream = request.await?;
+            if !stream.status.is_success() {
+                return stream.refusal().await;
+            }
+
+            while let Some(part) = stream.chunk().await? {
+                reader.feed(turn, &part);
+            }
             Ok(Response {
-                status,
-                headers,
-                body,
-            }) => Ok(gathering::Response {
-                status,
-                headers,
-                body,
-            }),
-            // Every push has a key, so a retry is safe whether or not the request was sent.
-            Err(error) => Err(NoAnswer {
-                why: error.to_string(),
-                was_sent: true,
-            }),
+                status: stream.status,
+                headers: stream.headers,
+                body: Bytes::new(),
+            })
         };
-        Reply { api: turn, answer }
+        reply(turn, answer.await)
     }
 
     /// Asks for the identity and revision of the cluster.
@@ -308,6 +329,23 @@ impl Api {
         self.avoid(turn, &why);
         Err(WatchError::Unavailable(why))
     }
+}
+
+/// Reply of the target with this turn.
+fn reply(turn: usize, answer: Result<Response, ClientError>) -> Reply {
+    let answer = match answer {
+        Ok(answer) => Ok(gathering::Response {
+            status: answer.status,
+            headers: answer.headers,
+            body: answer.body,
+        }),
+        // Every push has a key, so a retry is safe whether or not the request was sent.
+        Err(error) => Err(NoAnswer {
+            why: error.to_string(),
+            was_sent: true,
+        }),
+    };
+    Reply { api: turn, answer }
 }
 
 /// Push as an item of a batch; `None` if it needs its own request.
@@ -380,6 +418,33 @@ fn attempt(answer: &Response) -> Attempt {
         ErrorCode::Forbidden if !more.contains_key("role") => Attempt::Refused(why),
         _ => Attempt::Unavailable(why),
     }
+}
+
+/// Meaning of the answer to a push that [counts queues](Push::counts_queues). The API calls each
+/// such push `accepted`, so its numbers decide.
+fn attempt_by_queues(answer: &Response) -> Attempt {
+    #[derive(Deserialize)]
+    struct Counts {
+        delivered: u64,
+        failed: u64,
+        #[serde(default)]
+        queued: u64,
+        position: Option<IgnoredAny>,
+    }
+
+    let counts = match serde_json::from_slice::<Counts>(&answer.body) {
+        Ok(counts) if answer.status == StatusCode::ACCEPTED => counts,
+        _ => return attempt(answer),
+    };
+
+    let waits_for_clients = counts.queued > 0 || counts.position.is_some();
+    Attempt::Done(if counts.delivered == 0 && waits_for_clients {
+        Outcome::Accepted
+    } else if counts.failed > 0 {
+        Outcome::Partial
+    } else {
+        Outcome::Delivered
+    })
 }
 
 /// Meaning of the answer of goim's routes.

@@ -22,10 +22,15 @@ use crate::backoff::Backoff;
 use crate::health::Health;
 use crate::message::Message;
 use crate::rules::{Push, Receiver, Rules};
-use crate::slow_topics::SlowTopics;
 
 /// Pushes in flight in each of the [`Lanes`] of one source. More would only queue in the API.
 const PARALLEL: usize = 128;
+
+/// Time after which a first attempt makes room for others. It probably waits for its client.
+const SLOW_AFTER: Duration = Duration::from_millis(50);
+
+/// Most such attempts of one source. Each may need a connection to the API.
+const SLOW_MAX: usize = 512;
 
 /// Time for which a push is repeated that reached none of the user's connections. A gateway that
 /// died leaves the directory sooner.
@@ -137,9 +142,7 @@ pub struct Deliveries<R> {
     /// Messages by the number of their arrival.
     open: HashMap<u64, OpenMessage<R>>,
     next: u64,
-    /// Pushes by their receiver, with the number of their message.
-    queue: KeyedQueue<Receiver, (u64, Push)>,
-    slow_topics: SlowTopics,
+    queue: KeyedQueue<Receiver, WaitingPush>,
     tasks: JoinSet<Progress>,
     bytes: usize,
 }
@@ -153,22 +156,40 @@ struct OpenMessage<R> {
     since: Instant,
 }
 
+struct WaitingPush {
+    /// Number of the message.
+    number: u64,
+    push: Push,
+    /// Whether the bridge needs its room, and so waits for no client.
+    is_given_up: bool,
+}
+
+/// Reason why a push becomes a dead letter.
+#[derive(Debug, thiserror::Error)]
+enum Undeliverable {
+    #[error("{0}")]
+    Refused(String),
+    #[error("{0}")]
+    Unreached(String),
+    #[error("pushed without confirmation, because this receiver is silent and the bridge fills up")]
+    GivenUp,
+}
+
 /// Completed step of the message with this number.
 enum Progress {
     Pushed {
         number: u64,
         receiver: Receiver,
-        /// The error is the reason for a dead letter.
-        outcome: Result<Outcome, String>,
-        began: Instant,
+        outcome: Result<Outcome, Undeliverable>,
     },
     Buried(u64),
 }
 
-/// Outlet with separate limits, so that retries and dead letters delay no new message.
+/// Outlet with separate limits, so that slow clients, retries and dead letters delay no new push.
 struct Lanes {
     outlet: Outlet,
     first: Semaphore,
+    slow: Semaphore,
     retries: Semaphore,
     burials: Semaphore,
 }
@@ -180,6 +201,7 @@ impl<R> Deliveries<R> {
         let lanes = Arc::new(Lanes {
             outlet,
             first,
+            slow: Semaphore::new(SLOW_MAX),
             retries,
             burials,
         });
@@ -189,7 +211,6 @@ impl<R> Deliveries<R> {
             open: HashMap::new(),
             next: 0,
             queue: KeyedQueue::default(),
-            slow_topics: SlowTopics::default(),
             tasks: JoinSet::new(),
             bytes: 0,
         }
@@ -197,8 +218,15 @@ impl<R> Deliveries<R> {
 
     /// Whether the source may take another message from its broker.
     pub fn has_room(&self) -> bool {
-        self.queue.item_count() + self.tasks.len() < self.limits.messages
-            && self.bytes < self.limits.bytes
+        self.push_count() < self.limits.messages && self.bytes < self.limits.bytes
+    }
+
+    fn is_half_full(&self) -> bool {
+        self.push_count() >= self.limits.messages / 2 || self.bytes >= self.limits.bytes / 2
+    }
+
+    fn push_count(&self) -> usize {
+        self.queue.item_count() + self.tasks.len()
     }
 
     /// Number of messages that are not settled.
@@ -228,31 +256,46 @@ impl<R> Deliveries<R> {
         (self.next, self.bytes) = (number + 1, self.bytes + bytes);
         gauge!("switchboard_bridge_waiting").increment(1);
         match pushes {
-            Ok(pushes) => pushes
-                .into_iter()
-                .for_each(|push| self.queue.push(push.receiver.clone(), (number, push))),
+            Ok(pushes) => {
+                for push in pushes {
+                    let waiting = WaitingPush {
+                        number,
+                        push,
+                        is_given_up: false,
+                    };
+                    self.queue.push(waiting.push.receiver.clone(), waiting);
+                }
+            }
             Err(reason) => self.bury(number, reason),
         }
         self.start();
     }
 
     fn start(&mut self) {
-        while let Some((receiver, (number, mut push))) = self.queue.pop() {
-            if self.slow_topics.contains(&receiver) {
-                push.skip_writes();
-            }
-
+        while let Some((receiver, waiting)) = self.queue.pop() {
             let lanes = Arc::clone(&self.lanes);
-            let began = Instant::now();
             self.tasks.spawn(async move {
-                let outcome = lanes.deliver(push).await;
+                let outcome = if waiting.is_given_up {
+                    lanes.hand_over(waiting.push).await
+                } else {
+                    lanes.deliver(waiting.push, UNREACHED_FOR).await
+                };
                 Progress::Pushed {
-                    number,
+                    number: waiting.number,
                     receiver,
                     outcome,
-                    began,
                 }
             });
+        }
+    }
+
+    /// Gives up the waiting pushes of a receiver that has its turn. Each would take
+    /// [`UNREACHED_FOR`], and together they would use up the room of all other receivers.
+    fn give_up(&mut self, receiver: &Receiver) {
+        let count = self.queue.items(receiver).len();
+        for mut waiting in self.queue.take_first(receiver, count) {
+            waiting.is_given_up = true;
+            self.queue.push(receiver.clone(), waiting);
         }
     }
 
@@ -277,25 +320,25 @@ impl<R> Deliveries<R> {
             let Some(progress) = self.tasks.join_next().await else {
                 return std::future::pending().await;
             };
-            let (number, outcome) =
-                match progress.expect("deliveries are only aborted with their source") {
-                    Progress::Buried(number) => (number, Ok(Outcome::Dead)),
-                    Progress::Pushed {
-                        number,
-                        receiver,
-                        outcome,
-                        began,
-                    } => {
-                        if outcome == Ok(Outcome::Partial) {
-                            self.slow_topics.note_partial(&receiver, began.elapsed());
-                        }
-
-                        let outcome = outcome.map_err(|reason| format!("{receiver}: {reason}"));
-                        self.queue.end_turn(receiver);
-                        self.start();
-                        (number, outcome)
+            let (number, outcome) = match progress
+                .expect("deliveries are only aborted with their source")
+            {
+                Progress::Buried(number) => (number, Ok(Outcome::Dead)),
+                Progress::Pushed {
+                    number,
+                    receiver,
+                    outcome,
+                } => {
+                    if matches!(outcome, Err(Undeliverable::Unreached(_))) && self.is_half_full() {
+                        self.give_up(&receiver);
                     }
-                };
+
+                    let outcome = outcome.map_err(|reason| format!("{receiver}: {reason}"));
+                    self.queue.end_turn(receiver);
+                    self.start();
+                    (number, outcome)
+                }
+            };
             match outcome.map(|outcome| self.complete(number, outcome)) {
                 Ok(Some(receipt)) => return receipt,
                 Ok(None) => {}
@@ -333,39 +376,67 @@ impl<R> Drop for Deliveries<R> {
 }
 
 impl Lanes {
-    /// Pushes until there is an outcome. The error is the reason for a dead letter.
-    async fn deliver(&self, mut push: Push) -> Result<Outcome, String> {
-        let (mut backoff, mut unreached) = (Backoff::default(), None);
-        let (mut permit, mut is_first, mut _obstacle) =
-            (self.first.acquire().await.ok(), true, None);
+    /// Pushes until there is an outcome, or no connection was reached for the time `patience`.
+    async fn deliver(&self, mut push: Push, patience: Duration) -> Result<Outcome, Undeliverable> {
+        let mut attempt = self.first_attempt(push.clone()).await;
+
+        // The push that has failed a batch must not fail the next one.
+        push.gathering = None;
+        let mut backoff = Backoff::default();
+        let mut unreached = None;
+        let mut permit = None;
+        let mut _obstacle;
         loop {
-            match (self.outlet.push)(push.clone()).await {
+            _obstacle = match attempt {
                 Attempt::Done(outcome) => return Ok(outcome),
-                Attempt::Refused(why) => return Err(why),
+                Attempt::Refused(why) => return Err(Undeliverable::Refused(why)),
                 Attempt::Unreached(why) => {
-                    if unreached
-                        .get_or_insert_with(|| Deadline::after(UNREACHED_FOR))
-                        .has_passed()
-                    {
-                        return Err(why);
+                    let deadline = unreached.get_or_insert_with(|| Deadline::after(patience));
+                    if deadline.has_passed() {
+                        return Err(Undeliverable::Unreached(why));
                     }
-                    (permit, _obstacle) = (None, None);
+                    permit = None;
+                    None
                 }
                 // A retry keeps its place, which limits the attempts during an outage.
-                Attempt::Unavailable(why) => {
-                    _obstacle = Some(self.outlet.health.obstacle("pushes wait", why))
-                }
-            }
-            if std::mem::take(&mut is_first) {
-                permit = None;
-            }
-            // A receiver that has failed once would delay the other pushes of a batch.
-            push.gathering = None;
+                Attempt::Unavailable(why) => Some(self.outlet.health.obstacle("pushes wait", why)),
+            };
+
             counter!("switchboard_bridge_retries_total").increment(1);
             backoff.pause().await;
             if permit.is_none() {
                 permit = self.retries.acquire().await.ok();
             }
+            attempt = (self.outlet.push)(push.clone()).await;
+        }
+    }
+
+    async fn first_attempt(&self, push: Push) -> Attempt {
+        let permit = self.first.acquire().await;
+        let mut attempt = (self.outlet.push)(push);
+        let room = async {
+            tokio::time::sleep(SLOW_AFTER).await;
+            self.slow.acquire().await
+        };
+
+        tokio::select! {
+            biased;
+            done = &mut attempt => done,
+            _room = room => {
+                drop(permit);
+                attempt.await
+            }
+        }
+    }
+
+    /// Leaves a push to the queues of its sockets.
+    async fn hand_over(&self, mut push: Push) -> Result<Outcome, Undeliverable> {
+        push.skip_clients();
+
+        match self.deliver(push, Duration::ZERO).await {
+            Ok(Outcome::Offline) => Ok(Outcome::Offline),
+            Err(Undeliverable::Refused(why)) => Err(Undeliverable::Refused(why)),
+            Ok(_) | Err(_) => Err(Undeliverable::GivenUp),
         }
     }
 

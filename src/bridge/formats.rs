@@ -85,6 +85,11 @@ pub(crate) struct GoimPushes {
     pub(crate) body: Vec<u8>,
 }
 
+/// Path of [`goim`] whose answer waits for no socket. A process of 0.4.0 waits nevertheless.
+pub(crate) fn goim_without_wait(path: &str) -> String {
+    path.replacen("?outcome=1&", "?outcome=queued&", 1)
+}
+
 pub(crate) fn goim(bytes: &[u8]) -> Result<GoimPushes, String> {
     let record =
         GoimRecord::decode(bytes).map_err(|error| format!("it is no PushMsg of goim: {error}"))?;

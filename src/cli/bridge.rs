@@ -14,7 +14,7 @@ use switchboard_bridge::message::Selector;
 use switchboard_bridge::redis::{RedisServer, RedisSettings};
 use switchboard_bridge::rules::{Format, Rules};
 use switchboard_bridge::{Bridge, Broker};
-use switchboard_runtime::clock;
+use switchboard_runtime::{clock, net};
 use switchboard_wire::peer::Ack;
 use tokio::task::JoinSet;
 
@@ -122,9 +122,9 @@ pub struct CommonArgs {
     /// Push all payloads as binary data
     #[arg(long, conflicts_with = "message_format")]
     pub binary: bool,
-    /// Condition for counting a push as delivered
-    #[arg(long, value_enum, default_value_t)]
-    pub ack: AckArg,
+    /// Condition for counting a push as delivered [default: written for users, none for topics]
+    #[arg(long, value_enum)]
+    pub ack: Option<AckArg>,
     /// Time for which a push waits for clients that lost their connection
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub ttl: Option<Duration>,
@@ -195,6 +195,10 @@ pub(super) async fn run(args: &BridgeArgs) -> Result<(), CommandError> {
         BrokerArgs::Redis(args) => (&args.common, redis(args)?),
         BrokerArgs::Kafka(args) => (&args.common, kafka(args)?),
     };
+
+    // Each push that waits for its client has a connection to the API.
+    net::open_as_many_as_allowed();
+
     let targets = ApiClient::new(&common.api)?.targets()?;
     let bridge = Bridge::new(targets, common.rules(), common.changes.request());
     let (shutdown, mut tasks) = (Shutdown::default(), JoinSet::new());
@@ -358,7 +362,7 @@ impl CommonArgs {
             data: self.data_from.clone().or_else(|| usual("data")),
             except: self.except_from.clone().or_else(|| usual("except")),
             format,
-            ack: Ack::from(self.ack),
+            ack: self.ack.map(Ack::from),
             ttl_ms: self.ttl.map(clock::millis),
             store: self.storing.store,
         }

@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::harness::{Cluster, Socket, eventually, in_time, patience};
 use crate::service_libraries::inbox::Inbox;
+use crate::session_streams::process::Stream;
 use crate::stored::services;
 
 const CALLS: usize = 64;
@@ -369,4 +370,25 @@ async fn calls_go_alone_to_every_release_before_0_4_0() {
         cluster.start_all(&[], 1).await;
         expect_fallback(&cluster, &cluster.gateway("gw-1").api(), 400).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_returns_while_another_one_of_its_batch_waits_for_a_client() {
+    let cluster = Cluster::start(1, 1).await;
+    let api = cluster.gateway("gw-1").api();
+    let _ann = cluster.connect("gw-1", "ann").await;
+    let mut server = Stream::start(&cluster, "gw-1", "server").await;
+    server.register(&["stalled"], &[]).await;
+    let client = client(&api);
+
+    let push = numbered(0);
+    let others = async {
+        let answers = join_all((0..8).map(|_| client.push(To::User("ann"), &push))).await;
+        assert!(answers.iter().all(Result::is_ok));
+        server.take().await;
+    };
+    let ((), stalled) = tokio::join!(others, client.push(To::User("stalled"), &push));
+
+    assert_eq!(stalled.unwrap().outcome, PushOutcome::Delivered);
+    assert!(cluster.batches(&api, 200).await > 0);
 }

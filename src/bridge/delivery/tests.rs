@@ -37,15 +37,15 @@ impl Api {
             panic!("no message has a topic")
         };
         self.may_gather.lock().push(push.gathering.is_some());
+        let body: Value = serde_json::from_slice(&push.body).unwrap();
         let planned = self
             .planned
             .lock()
             .get_mut(&**user)
-            .filter(|left| !left.is_empty())
+            .filter(|left| !left.is_empty() && body["ack"] != "none")
             .map(|left| left.remove(0));
         let attempt = planned.unwrap_or(Attempt::Done(Outcome::Delivered));
         if matches!(attempt, Attempt::Done(_)) {
-            let body: Value = serde_json::from_slice(&push.body).unwrap();
             let number = body["data"]["n"].as_u64().unwrap();
             self.pushed
                 .lock()
@@ -273,4 +273,54 @@ async fn a_message_for_several_users_is_settled_after_the_last() {
         ),
         (1, vec![1, 2], vec![1])
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_attempts_that_wait_for_their_clients_leave_room_for_others() {
+    let api = Arc::new(Api::default());
+    let mut deliveries = api.deliveries(MANY);
+    for n in 0..500 {
+        deliveries.add(numbered(&format!("slow-{n}"), 0), 0);
+    }
+    tokio::time::sleep(5 * SLOW_AFTER).await;
+
+    let began = Instant::now();
+    deliveries.add(numbered("ann", 1), 1);
+    while deliveries.settled().await != 1 {}
+
+    assert_eq!(began.elapsed(), Duration::from_secs(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_backlog_of_a_silent_user_is_given_up_only_if_others_need_its_room() {
+    for (backlog, given_up) in [(3, 0), (600, 599)] {
+        let api = Api::planning("mute", &vec![Attempt::Unreached(String::new()); 10_000]);
+        let mut deliveries = api.deliveries(MANY);
+        for n in 0..backlog {
+            deliveries.add(numbered("mute", n), n);
+        }
+
+        let began = Instant::now();
+        all_settled(&mut deliveries).await;
+
+        assert!(began.elapsed().as_secs() < 135 + given_up);
+        assert_eq!(api.pushed_to("mute"), Vec::from_iter(1..=given_up));
+        assert_eq!(api.buried.lock().len() as u64, backlog);
+    }
+}
+
+#[test]
+fn a_push_without_a_payload_keeps_its_null_when_it_skips_its_clients() {
+    let rules = Rules {
+        users: vec!["field:user".parse().unwrap()],
+        data: Some("field:absent".parse().unwrap()),
+        ..Rules::default()
+    };
+    let mut push = rules.pushes(&numbered("ann", 1)).unwrap().remove(0);
+
+    push.skip_clients();
+
+    let body: Value = serde_json::from_slice(&push.body).unwrap();
+    assert_eq!(body.get("data"), Some(&Value::Null));
+    assert_eq!(body["ack"], "none");
 }

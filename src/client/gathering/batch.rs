@@ -45,10 +45,8 @@ pub(super) fn body<'a>(items: impl Iterator<Item = &'a [u8]>) -> Bytes {
         .into()
 }
 
-/// Meaning of the answer to a batch.
+/// Meaning of the answer to a batch, for the pushes without a result.
 pub(super) enum Verdict {
-    /// Answer of each push, as from its own route.
-    Results(Vec<Response>),
     /// Nothing was pushed, and further batches would be refused, too.
     Refused,
     /// Nothing was pushed, and the key may still have room for some of the pushes.
@@ -59,20 +57,16 @@ pub(super) enum Verdict {
     Unreadable(NoAnswer),
 }
 
-pub(super) fn verdict(answer: Result<Response, NoAnswer>, count: usize) -> Verdict {
+pub(super) fn verdict(answer: Result<Response, NoAnswer>) -> Verdict {
     match &answer {
-        Ok(whole) if whole.status.is_success() => match results(&whole.body) {
-            Some(results) if results.len() == count => Verdict::Results(results),
-            _ => {
-                let why = String::from(
-                    "the answer to a batch can't be read; does the address belong to Switchboard?",
-                );
-                Verdict::Unreadable(NoAnswer {
-                    why,
-                    was_sent: true,
-                })
-            }
-        },
+        Ok(whole) if whole.status.is_success() => {
+            let why =
+                "the answer to a batch can't be read; does the address belong to Switchboard?";
+            Verdict::Unreadable(NoAnswer {
+                why: why.to_owned(),
+                was_sent: true,
+            })
+        }
         Ok(whole) if whole.status == StatusCode::TOO_MANY_REQUESTS => Verdict::RateLimited,
         Ok(whole) if !whole.status.is_server_error() => Verdict::Refused,
         _ => Verdict::Failed(answer),
@@ -86,22 +80,30 @@ struct Results<'a> {
 }
 
 #[derive(Deserialize)]
-struct Status {
+struct Head {
     status: u16,
+    index: Option<usize>,
 }
 
-fn results(body: &Bytes) -> Option<Vec<Response>> {
+/// Reads a line with the result of one push.
+pub(super) fn indexed_result(line: &Bytes) -> Option<(usize, Response)> {
+    let head: Head = serde_json::from_slice(line).ok()?;
+    Some((head.index?, single(line.clone(), head.status)?))
+}
+
+/// Reads the results of all pushes, as a process of 0.4.0 sends them.
+pub(super) fn results(body: &Bytes) -> Option<Vec<Response>> {
     let Results { results } = serde_json::from_slice(body).ok()?;
-    results
-        .into_iter()
-        .map(|result| single(body.slice_ref(result.get().as_bytes())))
-        .collect()
+    let read = |result: &RawValue| {
+        let head: Head = serde_json::from_str(result.get()).ok()?;
+        single(body.slice_ref(result.get().as_bytes()), head.status)
+    };
+    results.into_iter().map(read).collect()
 }
 
 /// Answer of the single route, from a result of a batch.
-fn single(result: Bytes) -> Option<Response> {
-    let status =
-        StatusCode::from_u16(serde_json::from_slice::<Status>(&result).ok()?.status).ok()?;
+fn single(result: Bytes, status: u16) -> Option<Response> {
+    let status = StatusCode::from_u16(status).ok()?;
     let mut headers = HeaderMap::new();
     if status.is_success() {
         return Some(Response {
@@ -119,6 +121,7 @@ fn single(result: Bytes) -> Option<Response> {
     // Callers see all fields of an error.
     let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&result).ok()?;
     fields.remove("status");
+    fields.remove("index");
     Some(Response {
         status,
         headers,

@@ -9,6 +9,7 @@
 //! as any of them waits.
 
 mod batch;
+mod results;
 #[cfg(test)]
 mod tests;
 
@@ -20,7 +21,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Shared, WeakShared};
+use futures_util::future::{BoxFuture, Either, Shared, WeakShared, select};
+use hyper::header::HeaderValue;
 use hyper::{HeaderMap, StatusCode};
 use switchboard_deadline::Deadline;
 use switchboard_wire::http::Ack;
@@ -28,9 +30,14 @@ use tokio::runtime::{self, Handle};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use batch::Verdict;
+pub use results::ResultReader;
 
 /// Route of a batch.
 pub const BATCH_PATH: &str = "/v1/push:batch";
+
+/// Header `Accept` of a batch, which asks for each result as soon as it is known.
+pub const BATCH_ACCEPT: HeaderValue =
+    HeaderValue::from_static("application/x-ndjson, application/json");
 
 /// Requests of a lane that hold further pushes back. Two callers never wait for each other, and 64
 /// callers need about three requests for a round.
@@ -48,11 +55,11 @@ const ITEM_BYTES_MAX: usize = 16 << 10;
 /// Maximum size of all items of a batch, in bytes: a quarter of the default limit of nginx.
 const BATCH_BYTES_MAX: usize = 256 << 10;
 
-/// Time after which a batch counts as stalled: half the default timeout of a push.
+/// Time after which a batch without any result counts as stalled: half the timeout of a push.
 const STALL: Duration = Duration::from_secs(1);
 
-/// Time without batches after one has stalled. A batch is as slow as its slowest push, so one
-/// frozen gateway would delay the pushes to all others.
+/// Time without batches after one has stalled. At a process of 0.4.0, or behind a proxy that
+/// buffers, a batch is as slow as its slowest push.
 const PAUSE_AFTER_STALL: Duration = Duration::from_secs(10);
 
 /// Time without batches after one was refused, as by an earlier release or a proxy.
@@ -196,12 +203,13 @@ impl fmt::Debug for Gatherer {
 
 impl Gatherer {
     /// Sends a push in a batch, or leaves it to the caller. If the push begins a batch, `send` gets
-    /// the body for [`BATCH_PATH`], and makes one attempt at one API.
+    /// the body for [`BATCH_PATH`], and makes one attempt at one API. The body of a success goes to
+    /// the reader, and not into the reply.
     ///
     /// Dropping the future affects no other push. Before the batch leaves, it withdraws the push.
     pub async fn route<S, F>(&self, item: Item<'_>, send: S) -> Route
     where
-        S: FnOnce(Bytes) -> F + Send + 'static,
+        S: FnOnce(Bytes, ResultReader) -> F + Send + 'static,
         F: Future<Output = Reply> + Send + 'static,
     {
         let Some(kind) = item.kind() else {
@@ -211,8 +219,11 @@ impl Gatherer {
         match lane.enter(&item, send) {
             Entry::Alone(place) => Route::Alone(place),
             Entry::InBatch(request, route) => {
-                request.await;
-                route.await.expect("a batch answers each of its members")
+                let route = match select(request, route).await {
+                    Either::Left(((), route)) => route.await,
+                    Either::Right((route, _)) => route,
+                };
+                route.expect("a batch answers each of its members")
             }
         }
     }
@@ -283,7 +294,7 @@ impl Lane {
     /// Takes a free place, or joins the latest batch, or begins another one.
     fn enter<S, F>(self: &Arc<Self>, item: &Item<'_>, send: S) -> Entry
     where
-        S: FnOnce(Bytes) -> F + Send + 'static,
+        S: FnOnce(Bytes, ResultReader) -> F + Send + 'static,
         F: Future<Output = Reply> + Send + 'static,
     {
         // The semaphore is fair, so no place is free while a batch waits for one.
@@ -325,7 +336,7 @@ impl Lane {
     async fn depart<F>(
         self: Arc<Self>,
         mut waiting: mpsc::Receiver<Member>,
-        send: impl FnOnce(Bytes) -> F,
+        send: impl FnOnce(Bytes, ResultReader) -> F,
     ) where
         F: Future<Output = Reply>,
     {
@@ -337,35 +348,45 @@ impl Lane {
         waiting.close();
         while waiting.recv_many(&mut members, ITEMS_MAX).await > 0 {}
         members.retain(|member| !member.caller.is_closed());
-        let routes = match members.len() {
-            0 | 1 => vec![Route::Alone(place)],
-            count => {
-                let request = send(batch::body(members.iter().map(|member| &*member.json)));
-                let reply =
-                    if_slower(STALL, place.hold(request), || self.pause(PAUSE_AFTER_STALL)).await;
-                self.routes(reply, count)
+        if members.len() < 2 {
+            if let Some(lone) = members.pop() {
+                // The caller may be gone.
+                drop(lone.caller.send(Route::Alone(place)));
+            }
+            return;
+        }
+
+        let body = batch::body(members.iter().map(|member| &*member.json));
+        let reader = ResultReader::new(members.into_iter().map(|member| member.caller));
+        let note_stall = || {
+            if !reader.has_results() {
+                self.pause(PAUSE_AFTER_STALL);
             }
         };
-        for (member, route) in members.into_iter().zip(routes) {
-            // The caller may be gone.
-            drop(member.caller.send(route));
+        let request = place.hold(send(body, reader.clone()));
+        let reply = if_slower(STALL, request, note_stall).await;
+
+        let unanswered = reader.finish(reply.api);
+        if !unanswered.is_empty() {
+            self.fail(unanswered, reply);
         }
     }
 
-    /// Route of each member after the reply to its batch.
-    fn routes(&self, Reply { api, answer }: Reply, count: usize) -> Vec<Route> {
-        let gathered = |answer| Route::Gathered(Reply { api, answer });
-        let verdict = batch::verdict(answer, count);
+    /// Answers the callers for which the reply to their batch has no result.
+    fn fail(&self, callers: Vec<oneshot::Sender<Route>>, Reply { api, answer }: Reply) {
+        let verdict = batch::verdict(answer);
         if matches!(verdict, Verdict::Refused | Verdict::Unreadable(_)) {
             self.pause(PAUSE_AFTER_REFUSAL);
         }
-        match verdict {
-            Verdict::Results(results) => results.into_iter().map(Ok).map(gathered).collect(),
-            Verdict::Refused | Verdict::RateLimited => {
-                (0..count).map(|_| Route::Alone(Place::default())).collect()
-            }
-            Verdict::Failed(answer) => vec![answer; count].into_iter().map(gathered).collect(),
-            Verdict::Unreadable(lost) => vec![Err(lost); count].into_iter().map(gathered).collect(),
+
+        let gathered = |answer| Route::Gathered(Reply { api, answer });
+        for caller in callers {
+            let route = match &verdict {
+                Verdict::Refused | Verdict::RateLimited => Route::Alone(Place::default()),
+                Verdict::Failed(answer) => gathered(answer.clone()),
+                Verdict::Unreadable(lost) => gathered(Err(lost.clone())),
+            };
+            drop(caller.send(route));
         }
     }
 

@@ -54,7 +54,7 @@ impl Rig {
             },
         ) = (Arc::clone(&self.requests), self);
         let (began, latency, status, text) = (*began, *latency, *status, *text);
-        let send = move |body: Bytes| async move {
+        let send = move |body: Bytes, reader: ResultReader| async move {
             let mut items = serde_json::from_slice::<Value>(&body).unwrap()["independent"]
                 .as_array()
                 .unwrap()
@@ -64,10 +64,15 @@ impl Rig {
             items
                 .iter_mut()
                 .for_each(|item| item["status"] = json!(200));
-            let body = text
+            let body: Bytes = text
                 .map_or_else(|| json!({ "results": items }).to_string(), str::to_owned)
                 .into();
             let status = StatusCode::from_u16(status).unwrap();
+            if status.is_success() {
+                for part in body.chunks(7) {
+                    reader.feed(0, part);
+                }
+            }
             Reply {
                 api: 0,
                 answer: Ok(Response {
@@ -311,6 +316,25 @@ async fn a_batch_that_may_have_been_pushed_is_not_sent_again() {
         (offline.headers.len(), &offline.body[..]),
         (0, &br#"{"error":{},"queued":1}"#[..])
     );
+}
+
+#[tokio::test(start_paused = true)]
+async fn lines_reach_their_callers_in_any_order_and_a_lacking_one_is_unknown() {
+    let lines = r#"{"error":{},"status":404,"index":2}
+{"status":200,"index":9}
+{"status":202,"index":0}
+{"status":200,"ind"#;
+    let rig = Rig {
+        answer: (200, Some(lines)),
+        ..Rig::new(QUICK)
+    };
+
+    let answers = join_all([to("ann"); PLACES + 3].map(|item| rig.push(item))).await;
+    let answers: Vec<_> = answers.into_iter().flatten().collect();
+
+    assert_eq!(answers[0].as_ref().unwrap().status, 202);
+    assert!(answers[1].as_ref().unwrap_err().was_sent);
+    assert_eq!(answers[2].as_ref().unwrap().body, r#"{"error":{}}"#);
 }
 
 #[test]

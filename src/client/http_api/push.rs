@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use hyper::header::ACCEPT;
 use hyper::{HeaderMap, Method};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 
 use super::{ApiRequest, Client, Error, Response, encoded, header, json, query, read};
-use crate::gathering::{BATCH_PATH, Item, Route, Target, Waits};
+use crate::gathering::{BATCH_ACCEPT, BATCH_PATH, Item, Route, Target, Waits};
 use crate::random;
 use switchboard_wire::http::storing::{PushBody, UsersPushBody};
 use switchboard_wire::http::{Ack, PushAnswer, ReplyError, UserPushed, UsersPushAnswer};
@@ -504,18 +505,17 @@ impl Client {
             },
         ) = (Arc::clone(&self.apis), call);
         let path = self.with_freshness(BATCH_PATH);
-        let send = move |body| async move {
-            let (method, headers) = (Method::POST, HeaderMap::new());
-            apis.send_once(&ApiRequest {
-                method,
+        let send = move |body, reader| async move {
+            let batch = ApiRequest {
+                method: Method::POST,
                 path,
                 body,
-                headers,
+                headers: HeaderMap::from_iter([(ACCEPT, BATCH_ACCEPT)]),
                 within,
                 last_chance,
                 is_repeatable,
-            })
-            .await
+            };
+            apis.send_batch(&batch, &reader).await
         };
         match self
             .gatherer

@@ -17,7 +17,7 @@ use switchboard_deadline::Deadline;
 use super::Error;
 use super::endpoint::Endpoint;
 use crate::apis::Failover;
-use crate::gathering::{NoAnswer, Reply, Response};
+use crate::gathering::{NoAnswer, Reply, Response, ResultReader};
 
 /// Maximum size of an answer, in bytes. The largest one is a look-up of 10,000 users.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -32,6 +32,8 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 const SILENCE_MAX: Duration = Duration::from_secs(20);
 
 const SENDER: &str = concat!("switchboard-client/", env!("CARGO_PKG_VERSION"));
+
+const LATE: &str = "the answer did not arrive in time";
 
 const NDJSON: &str = "application/x-ndjson";
 
@@ -115,9 +117,10 @@ impl Apis {
         self.send_after(call, None).await
     }
 
-    /// Makes only the first attempt of a request, and reads its answer of any status.
-    pub(super) async fn send_once(&self, call: &ApiRequest) -> Reply {
-        self.attempt(self.endpoints.first(), call).await
+    /// Makes one attempt of a batch, whose results go to `reader` as they arrive.
+    pub(super) async fn send_batch(&self, call: &ApiRequest, reader: &ResultReader) -> Reply {
+        self.attempt(self.endpoints.first(), call, Some(reader))
+            .await
     }
 
     /// Turns of all APIs, from the one that answered last.
@@ -131,26 +134,26 @@ impl Apis {
         api: usize,
         request: &ApiRequest,
     ) -> Result<Response, Error> {
-        let result = self.result(request, self.attempt(api, request).await);
+        let result = self.result(request, self.attempt(api, request, None).await);
         result.inspect(|_| self.endpoints.prefer(api))
     }
 
-    async fn attempt(&self, api: usize, call: &ApiRequest) -> Reply {
+    async fn attempt(&self, api: usize, call: &ApiRequest, reader: Option<&ResultReader>) -> Reply {
         let within = call.wait(self.endpoints.all().len());
         let deadline = Deadline::after(within);
         let answer = match self.ask(self.endpoints.at(api), call, within).await {
             Ok(answer) => {
-                let limit = if answer.status().is_success() {
-                    ANSWER_BYTES_MAX
+                let read = if !answer.status().is_success() {
+                    read_all(answer, ERROR_BYTES_MAX, deadline).await
+                } else if let Some(reader) = reader {
+                    read_parts(answer, deadline, |part| reader.feed(api, part)).await
                 } else {
-                    ERROR_BYTES_MAX
+                    read_all(answer, ANSWER_BYTES_MAX, deadline).await
                 };
-                read_all(answer, limit, deadline)
-                    .await
-                    .map_err(|why| NoAnswer {
-                        why,
-                        was_sent: true,
-                    })
+                read.map_err(|why| NoAnswer {
+                    why,
+                    was_sent: true,
+                })
             }
             Err(missing) => Err(missing),
         };
@@ -337,7 +340,7 @@ async fn read_all(
 ) -> Result<Response, String> {
     let (head, body) = answer.into_parts();
     let collected = deadline.limit(Limited::new(body, limit).collect()).await;
-    match collected.map_err(|_| "the answer did not arrive in time".to_owned())? {
+    match collected.map_err(|_| LATE)? {
         Ok(body) => Ok(Response {
             status: head.status,
             headers: head.headers,
@@ -348,6 +351,27 @@ async fn read_all(
         }
         Err(error) => Err(format!("the connection broke: {error}")),
     }
+}
+
+/// Passes each part of a body on, and returns the answer without it.
+async fn read_parts(
+    answer: hyper::Response<Incoming>,
+    deadline: Deadline,
+    on_part: impl Fn(&[u8]),
+) -> Result<Response, String> {
+    let (head, mut body) = answer.into_parts();
+    while let Some(frame) = deadline.limit(body.frame()).await.map_err(|_| LATE)? {
+        let frame = frame.map_err(|error| format!("the connection broke: {error}"))?;
+        if let Some(part) = frame.data_ref() {
+            on_part(part);
+        }
+    }
+
+    Ok(Response {
+        status: head.status,
+        headers: head.headers,
+        body: Bytes::new(),
+    })
 }
 
 /// Text of the innermost error, which names the reason.

@@ -4,6 +4,7 @@ mod failures;
 mod gathering;
 mod mishaps;
 mod servers;
+mod stalled;
 mod stored;
 
 use std::collections::BTreeMap;

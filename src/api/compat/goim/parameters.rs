@@ -16,8 +16,8 @@ fn texts() -> Value {
 const OPERATION: Parameter = query("operation", "Operation of the message.", |_| int32());
 const OUTCOME: Parameter = query(
     "outcome",
-    "`1` asks for the numbers of connections in `data`.",
-    |_| json!({"enum": ["1"]}),
+    "`1` asks for the numbers of connections in `data`; `queued` too, without a wait for sockets.",
+    |_| json!({"enum": ["1", "queued"]}),
 );
 const KIND: Parameter = query("type", "Type of the rooms, such as `live`.", |_| {
     text(1, NAME_BYTES_MAX)

@@ -43,8 +43,10 @@ struct Message {
     operation: i64,
     payload: Bytes,
     rate_per_s: u64,
-    /// Whether the service asks for the outcome. The answer then waits for the sockets.
+    /// Whether the service asks for the outcome.
     wants_outcome: bool,
+    /// Whether that outcome waits for the sockets.
+    awaits_writes: bool,
     trace: Option<Arc<Trace>>,
 }
 
@@ -277,6 +279,7 @@ async fn message(
         payload,
         rate_per_s: 0,
         wants_outcome,
+        awaits_writes: wants_outcome && text(query, OUTCOME) != "queued",
         trace,
     })
 }
@@ -293,7 +296,7 @@ impl Message {
         let body = PushBody {
             data_b64: Some(Text(STANDARD.encode(&self.payload).into())),
             event: Some(Text(self.operation.to_string().into())),
-            ack: if self.wants_outcome && self.rate_per_s == 0 {
+            ack: if self.awaits_writes && self.rate_per_s == 0 {
                 Ack::Written
             } else {
                 Ack::None

@@ -298,9 +298,23 @@ impl Client {
         within: Duration,
         idle: Duration,
     ) -> Result<ResponseStream, ClientError> {
+        self.request_stream(Method::GET, url, headers, Bytes::new(), within, idle)
+            .await
+    }
+
+    /// Like [`Self::stream`], for any request.
+    pub async fn request_stream(
+        &self,
+        method: Method,
+        url: &str,
+        headers: HeaderMap,
+        body: Bytes,
+        within: Duration,
+        idle: Duration,
+    ) -> Result<ResponseStream, ClientError> {
         let deadline = Deadline::after(within);
         let answer = self
-            .send(Method::GET, url, headers, Bytes::new(), deadline, within)
+            .send(method, url, headers, body, deadline, within)
             .await?;
         let (head, body) = answer.into_parts();
         let address = address_of(&parse(url)?);
