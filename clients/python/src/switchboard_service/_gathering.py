@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Generator, Hashable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeVar
+from typing import Generic, Literal, TypeVar
 
 from ._encoding import Json, encode
 from ._errors import SwitchboardError, error_of, is_transient
