@@ -316,6 +316,14 @@ impl<'r> Attempt<'r> {
         });
     }
 
+    /// Moves the attempt out of its list.
+    pub(super) fn extract(&mut self) -> Self {
+        Self {
+            gateways: std::mem::take(&mut self.gateways),
+            ..*self
+        }
+    }
+
     /// Takes the results. A gateway lacks one only if the order has forbidden the attempt.
     fn take_progress(&mut self) -> Progress {
         let not_sent = || DeliveryFailure::NotSent.into();

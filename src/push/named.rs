@@ -77,6 +77,15 @@ impl<V: View, L: Local> Router<V, L> {
         attempts
     }
 
+    /// Result of a push that all of its targets have taken, so that it needs no further step.
+    pub(super) fn conclude_at_once(&self, attempt: &mut Attempt<'_>) -> Option<PushResult> {
+        let revision = attempt.resolution.as_ref().ok()?.revision;
+        let is_final = !attempt.receipts.is_empty()
+            && attempt.receipts.iter().all(Receipt::has_arrived)
+            && !self.has_departed(attempt.request, revision);
+        is_final.then(|| attempt.conclude())
+    }
+
     /// Takes the further steps that the receipts of the first attempts call for.
     pub(super) async fn finish_named(
         &self,
@@ -477,8 +486,18 @@ impl<'r> Attempt<'r> {
             }
         }
 
-        self.receipts.extend(result.receipts);
-        self.receipts.sort_by_key(|receipt| receipt.id.epoch);
+        if self.receipts.is_empty() {
+            self.receipts = result.receipts;
+        } else {
+            self.receipts.extend(result.receipts);
+            self.receipts.sort_by_key(|receipt| receipt.id.epoch);
+        }
+    }
+
+    /// Moves the attempt out of its list.
+    pub(super) fn extract(&mut self) -> Self {
+        let empty = Self::new(self.request, Err(FreshnessError::Timeout));
+        std::mem::replace(self, empty)
     }
 
     /// Records why a connection has no receipt of its gateway.

@@ -14,6 +14,7 @@ use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
 use switchboard_push::carrier::Frame;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
+use tokio::time::Instant;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{self, Message};
@@ -89,6 +90,7 @@ pub(super) async fn socket(upgraded: Upgraded) -> Socket {
 pub(super) struct Incoming {
     pub(super) json: Bytes,
     pub(super) payload: Option<Bytes>,
+    pub(super) arrived: Instant,
 }
 
 /// Fields that frames of all types have.
@@ -116,6 +118,7 @@ impl Incoming {
         Ok(Self {
             json: bytes.split_to(length),
             payload: Some(bytes),
+            arrived: Instant::now(),
         })
     }
 
@@ -181,6 +184,7 @@ pub(super) async fn next(
             Some(Ok(Message::Text(text))) => Ok(Incoming {
                 json: text.into(),
                 payload: None,
+                arrived: Instant::now(),
             }),
             Some(Ok(Message::Binary(bytes))) => Incoming::of_binary(bytes),
             Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => continue,

@@ -135,7 +135,7 @@ impl<'a> Pushes<'a> {
             Ticket {
                 id,
                 bytes: request.bytes() + beside_payload,
-                arrived: Instant::now(),
+                arrived: frame.arrived,
             },
             request,
         ))
@@ -262,10 +262,8 @@ impl<'a> Pushes<'a> {
             }
 
             cache::remember(&*api.backend, &requests).await;
-            for (key, request) in keys.into_iter().zip(requests) {
-                if self.sequence.add(key, request) {
-                    self.admitted.notify_one();
-                }
+            if self.sequence.add_all(keys.into_iter().zip(requests)) {
+                self.admitted.notify_one();
             }
         }
     }

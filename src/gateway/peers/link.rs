@@ -5,6 +5,7 @@
 //! a session stream enter it at once, and its credit bounds them, so a stalled process never fills
 //! the link.
 
+use std::borrow::Cow;
 use std::io;
 use std::pin::pin;
 
@@ -208,10 +209,14 @@ async fn enter_in_order(
     let is_broadcast = |batch: &DeliveryBatch| batch.deliveries.iter().all(Delivery::is_broadcast);
     let (mut pending, mut bytes) = (Vec::with_capacity(batches.len()), EnteredBytes::default());
     for run in batches.chunk_by(|one, next| is_broadcast(one) && is_broadcast(next)) {
-        let all: Vec<_> = run
-            .iter()
-            .flat_map(|batch| batch.deliveries.iter().cloned())
-            .collect();
+        let all = match run {
+            [lone] => Cow::Borrowed(&lone.deliveries[..]),
+            _ => run
+                .iter()
+                .flat_map(|batch| &batch.deliveries)
+                .cloned()
+                .collect(),
+        };
         let mut entered = deliveries.enter(&all).await;
         pending.extend(
             run.iter()

@@ -219,6 +219,8 @@ pub struct CarriedStream {
 struct State {
     unwritten: Vec<Frame>,
     unwritten_bytes: usize,
+    /// Whether the writer has been woken for such frames.
+    is_announced: bool,
     /// Whether such frames wait for the next tick.
     has_unhurried: bool,
     /// Highest `seq` that the process has acknowledged.
@@ -333,7 +335,7 @@ impl CarriedStream {
         state.unacknowledged_bytes += request.bytes();
         let seq = state.acknowledged + state.unacknowledged.len() as u64;
         state.queue(request.numbered(seq));
-        self.unwritten.notify_one();
+        self.announce(state);
         if state.is_stalled() {
             return Err(NoResult::Late);
         }
@@ -376,8 +378,16 @@ impl CarriedStream {
 
     /// Queues a JSON object that has no `seq`.
     pub fn tell(&self, frame: Vec<u8>) {
-        self.state.lock().queue(Frame::Text(frame));
-        self.unwritten.notify_one();
+        let state = &mut *self.state.lock();
+        state.queue(Frame::Text(frame));
+        self.announce(state);
+    }
+
+    /// Wakes the writer, once for all frames that it will take together.
+    fn announce(&self, state: &mut State) {
+        if !std::mem::replace(&mut state.is_announced, true) {
+            self.unwritten.notify_one();
+        }
     }
 
     /// Like [`Self::tell`], but the frame waits for the next write, or for the next tick.
@@ -406,7 +416,9 @@ impl CarriedStream {
     /// Takes the frames that wait for the socket.
     pub fn take_unwritten(&self) -> Vec<Frame> {
         let state = &mut *self.state.lock();
-        (state.unwritten_bytes, state.has_unhurried) = (0, false);
+        state.unwritten_bytes = 0;
+        state.has_unhurried = false;
+        state.is_announced = false;
         state.update_share();
         std::mem::take(&mut state.unwritten)
     }

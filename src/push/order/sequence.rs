@@ -80,16 +80,23 @@ impl Sequence {
     /// Adds a push, whose result comes with this `tag`. Returns `true` if the sequence was idle, so
     /// that the caller must have it carried out.
     pub fn add(&self, tag: usize, request: PushRequest) -> bool {
-        let state = &mut *self.state.lock();
-        state.open += 1;
-        state.waiting.push_back(QueuedPush {
+        self.add_all([(tag, request)])
+    }
+
+    /// Like [`Self::add`], for any number of pushes with their tags.
+    pub fn add_all(&self, pushes: impl IntoIterator<Item = (usize, PushRequest)>) -> bool {
+        let queued = |(tag, request)| QueuedPush {
             tag,
             request,
             stored: None,
-        });
+        };
+        let state = &mut *self.state.lock();
+        let before = state.waiting.len();
+        state.waiting.extend(pushes.into_iter().map(queued));
+        state.open += state.waiting.len() - before;
 
         let was_active = std::mem::replace(&mut state.is_active, true);
-        if was_active && state.waiting.len() == 1 {
+        if was_active {
             self.added.notify_one();
         }
         !was_active

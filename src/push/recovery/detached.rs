@@ -74,7 +74,7 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Whether gateways of former connections have to hear of a request, resolved at this revision.
-    fn has_departed(&self, request: &PushRequest, resolved: Revision) -> bool {
+    pub(crate) fn has_departed(&self, request: &PushRequest, resolved: Revision) -> bool {
         !self.departed(request, resolved).is_empty()
             || (matches!(request.target, Target::User(_)) && self.has_candidates(request))
     }

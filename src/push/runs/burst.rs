@@ -88,6 +88,9 @@ impl Burst {
 
     /// Index of the run with the push at this position.
     pub(super) fn run_of(&self, position: usize) -> usize {
+        if self.runs.len() == self.requests.len() {
+            return position;
+        }
         self.runs.partition_point(|run| run.end <= position)
     }
 

@@ -82,9 +82,7 @@ impl<V: View, L: Local> Router<V, L> {
     /// Carries out a batch of several runs, with one result for each push.
     pub(crate) async fn push_in_runs(&self, requests: &[PushRequest]) -> Batch<PushResult> {
         let sequence = Sequence::default();
-        for (position, request) in requests.iter().enumerate() {
-            sequence.add(position, request.clone());
-        }
+        sequence.add_all(requests.iter().cloned().enumerate());
 
         // A broadcast rules out the second attempts before it. An exact view makes them needless.
         let needs_exact_view =

@@ -24,8 +24,8 @@ pub(super) type PositionedResults = Vec<(usize, PushResult)>;
 
 /// First attempts by position. A run takes its own along when it goes on.
 enum Attempts<'a> {
-    Named(Vec<Option<named::Attempt<'a>>>),
-    Broadcasts(Vec<Option<broadcast::Attempt<'a>>>),
+    Named(Vec<named::Attempt<'a>>),
+    Broadcasts(Vec<broadcast::Attempt<'a>>),
 }
 
 /// Deliveries to one gateway that travel together.
@@ -94,9 +94,16 @@ impl<V: View, L: Local> Router<V, L> {
             let mut results = Vec::with_capacity(progress.ready.len());
             for index in progress.take_ready() {
                 let positions = burst.runs[index].clone();
+                if let Attempts::Named(all) = &mut progress.attempts
+                    && let [lone] = &mut all[positions.clone()]
+                    && let Some(result) = self.conclude_at_once(lone)
+                {
+                    results.push((positions.start, result));
+                    continue;
+                }
+
                 let mut rest =
                     self.finish_run(&mut progress, positions.clone(), first.nth(index), terms);
-                // Nearly every run needs no further step.
                 match rest.poll_unpin(context) {
                     Poll::Ready(of_run) => results.extend(positions.zip(of_run)),
                     Poll::Pending => unfinished.push(rest.map(|of_run| positions.zip(of_run))),
@@ -128,13 +135,11 @@ impl<V: View, L: Local> Router<V, L> {
             let attempts = terms.deadline.limit(self.begin_broadcasts(requests, terms));
             let attempts = attempts.await.ok()?;
             let gateways = broadcast::sort_by_gateway(&attempts);
-            let attempts = attempts.into_iter().map(Some).collect();
-            Some((Attempts::Broadcasts(attempts), gateways))
+            Some((Attempts::Broadcasts(attempts.into_vec()), gateways))
         } else {
             let attempts = self.begin_named(requests, terms).await;
             let gateways = named::sort_by_gateway(&attempts, |_, _| true);
-            let attempts = attempts.into_iter().map(Some).collect();
-            Some((Attempts::Named(attempts), gateways))
+            Some((Attempts::Named(attempts.into_vec()), gateways))
         }
     }
 
@@ -206,14 +211,16 @@ impl<V: View, L: Local> Router<V, L> {
         let requests = &progress.burst.requests[positions.clone()];
         match &mut progress.attempts {
             Attempts::Named(all) => {
-                let mut own = take_all(&mut all[positions]);
+                let mut own =
+                    Batch::from_iter(all[positions].iter_mut().map(named::Attempt::extract));
                 Box::pin(async move {
                     self.finish_named(requests, &mut own, terms.with_run(&run))
                         .await
                 })
             }
             Attempts::Broadcasts(all) => {
-                let own = take_all(&mut all[positions]);
+                let own =
+                    Batch::from_iter(all[positions].iter_mut().map(broadcast::Attempt::extract));
                 Box::pin(async move {
                     self.finish_broadcasts(requests, own, terms.with_run(&run))
                         .await
@@ -251,16 +258,9 @@ impl<'a> Progress<'a> {
         let mut result = arrival.result;
         complete(&mut result, delivery, &from.session.gateway);
 
-        let waits = "a run waits for all of its deliveries";
         match &mut self.attempts {
-            Attempts::Named(all) => {
-                let attempt = all[position].as_mut().expect(waits);
-                attempt.take(delivery, &from.session.gateway, result);
-            }
-            Attempts::Broadcasts(all) => {
-                let attempt = all[position].as_mut().expect(waits);
-                attempt.take(from.epoch, result);
-            }
+            Attempts::Named(all) => all[position].take(delivery, &from.session.gateway, result),
+            Attempts::Broadcasts(all) => all[position].take(from.epoch, result),
         }
 
         let run = self.burst.run_of(position);
@@ -285,8 +285,4 @@ fn positions_of(batch: &GatewayBatch) -> impl Iterator<Item = usize> {
         next += delivery.connections().len().max(1);
         position
     })
-}
-
-fn take_all<T>(attempts: &mut [Option<T>]) -> Batch<T> {
-    attempts.iter_mut().filter_map(Option::take).collect()
 }

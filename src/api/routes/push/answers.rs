@@ -14,7 +14,7 @@ use crate::Error;
 use crate::answer::{self, RevisionHeaders};
 
 /// Usual size of the answer to one push, in bytes.
-const ANSWER_BYTES_USUAL: usize = 224;
+pub(super) const ANSWER_BYTES_USUAL: usize = 224;
 
 /// Result of a push, with its request.
 pub(crate) type Pushed<'a> = (&'a PushRequest, &'a PushReport);

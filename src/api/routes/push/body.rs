@@ -9,10 +9,11 @@ use axum::http::{HeaderMap, HeaderName};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use ring::digest::{SHA256, digest};
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
-use sha2::{Digest, Sha256};
+use smallvec::SmallVec;
 use switchboard_directory::scope;
 use switchboard_push::{PushRequest, Storage, Target};
 use switchboard_runtime::{clock, random};
@@ -410,15 +411,19 @@ impl PushId {
             );
             return Err(Error::bad_request(why));
         }
-        let mut hash = Sha256::new();
+
+        // Without SHA instructions in the processor, ring is faster than sha2.
+        let mut input = SmallVec::<[u8; 256]>::new();
         for part in target.iter().map(|part| part.as_bytes()).chain([key]) {
-            hash.update((part.len() as u64).to_be_bytes());
-            hash.update(part);
+            input.extend_from_slice(&(part.len() as u64).to_be_bytes());
+            input.extend_from_slice(part);
         }
+        let hash = digest(&SHA256, &input);
+
         let mut text = [0; KEYED_PREFIX.len() + 32];
         let (prefix, digits) = text.split_at_mut(KEYED_PREFIX.len());
         prefix.copy_from_slice(KEYED_PREFIX.as_bytes());
-        hex::encode_to_slice(&hash.finalize()[..16], digits).expect("a byte has two digits");
+        hex::encode_to_slice(&hash.as_ref()[..16], digits).expect("a byte has two digits");
         Ok(Self {
             text: str::from_utf8(&text).expect("digits follow a text").into(),
             is_keyed: true,
@@ -431,4 +436,17 @@ pub(super) fn key_of(headers: &HeaderMap) -> Option<&[u8]> {
     headers
         .get(const { HeaderName::from_static("idempotency-key") })
         .map(|key| key.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A repetition may go through a process of another release.
+    #[test]
+    fn the_id_for_a_key_never_changes() {
+        let id = PushId::new(Some(b"order-17"), &["user", "ann"]).unwrap();
+
+        assert_eq!(&*id.text, "m-k-d4a63704d4d645138dfebd99252012f3");
+    }
 }

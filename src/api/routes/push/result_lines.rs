@@ -15,7 +15,7 @@ use switchboard_runtime::lock::Lock;
 use switchboard_runtime::own_wakes;
 use tokio::time::Instant;
 
-use super::answers::{add_line, outcome_label};
+use super::answers::{ANSWER_BYTES_USUAL, add_line, outcome_label};
 use crate::extract::body_budget::BodyShare;
 use crate::extract::sse::NDJSON;
 use crate::pusher::cache;
@@ -39,18 +39,19 @@ pub(super) async fn send(
 ) -> Response {
     cache::remember(&*api.backend, &requests).await;
 
-    let sequence = Sequence::default();
-    let mut requests = requests.into_iter();
-    let mut refusals = Vec::new();
+    let mut lines = Vec::with_capacity(checks.len() * ANSWER_BYTES_USUAL);
+    let mut indexes = Vec::with_capacity(requests.len());
     for (index, check) in checks.into_iter().enumerate() {
-        if let Err(refused) = check {
-            add_line(&mut refusals, index, Err(refused));
-        } else {
-            sequence.add(index, requests.next().expect("a valid item has a request"));
+        match check {
+            Ok(()) => indexes.push(index),
+            Err(refused) => add_line(&mut lines, index, Err(refused)),
         }
     }
 
-    let unwritten = Arc::new(Lock::new(refusals));
+    let sequence = Sequence::default();
+    sequence.add_all(indexes.into_iter().zip(requests));
+
+    let unwritten = Arc::new(Lock::new(lines));
     let batch = OpenBatch {
         pushes: Some(carry_out(api, sequence, Arc::clone(&unwritten)).boxed()),
         unwritten,
@@ -100,9 +101,9 @@ impl OpenBatch {
         self.pushes
             .take_if(|pushes| pushes.poll_unpin(context).is_ready());
 
-        let lines = std::mem::take(&mut *self.unwritten.lock());
+        let lines = &mut *self.unwritten.lock();
         if !lines.is_empty() {
-            Poll::Ready(Some(lines))
+            Poll::Ready(Some(std::mem::take(lines)))
         } else if self.pushes.is_none() {
             Poll::Ready(None)
         } else {
