@@ -6,8 +6,6 @@ use std::time::Duration;
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
-use serde::Deserialize;
-use serde::de::IgnoredAny;
 use serde_json::Value;
 use switchboard_client::apis::{Failover, query};
 use switchboard_client::gathering::{
@@ -205,8 +203,6 @@ impl Api {
             }) => {
                 let meaning = if push.path.starts_with("/goim/") {
                     goim_attempt
-                } else if push.counts_queues {
-                    attempt_by_queues
                 } else {
                     attempt
                 };
@@ -418,33 +414,6 @@ fn attempt(answer: &Response) -> Attempt {
         ErrorCode::Forbidden if !more.contains_key("role") => Attempt::Refused(why),
         _ => Attempt::Unavailable(why),
     }
-}
-
-/// Meaning of the answer to a push that [counts queues](Push::counts_queues). The API calls each
-/// such push `accepted`, so its numbers decide.
-fn attempt_by_queues(answer: &Response) -> Attempt {
-    #[derive(Deserialize)]
-    struct Counts {
-        delivered: u64,
-        failed: u64,
-        #[serde(default)]
-        queued: u64,
-        position: Option<IgnoredAny>,
-    }
-
-    let counts = match serde_json::from_slice::<Counts>(&answer.body) {
-        Ok(counts) if answer.status == StatusCode::ACCEPTED => counts,
-        _ => return attempt(answer),
-    };
-
-    let waits_for_clients = counts.queued > 0 || counts.position.is_some();
-    Attempt::Done(if counts.delivered == 0 && waits_for_clients {
-        Outcome::Accepted
-    } else if counts.failed > 0 {
-        Outcome::Partial
-    } else {
-        Outcome::Delivered
-    })
 }
 
 /// Meaning of the answer of goim's routes.

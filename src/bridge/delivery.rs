@@ -22,6 +22,7 @@ use crate::backoff::Backoff;
 use crate::health::Health;
 use crate::message::Message;
 use crate::rules::{Push, Receiver, Rules};
+use crate::slow_topics::SlowTopics;
 
 /// Pushes in flight in each of the [`Lanes`] of one source. More would only queue in the API.
 const PARALLEL: usize = 128;
@@ -143,6 +144,7 @@ pub struct Deliveries<R> {
     open: HashMap<u64, OpenMessage<R>>,
     next: u64,
     queue: KeyedQueue<Receiver, WaitingPush>,
+    slow_topics: SlowTopics,
     tasks: JoinSet<Progress>,
     bytes: usize,
 }
@@ -181,6 +183,7 @@ enum Progress {
         number: u64,
         receiver: Receiver,
         outcome: Result<Outcome, Undeliverable>,
+        began: Instant,
     },
     Buried(u64),
 }
@@ -211,6 +214,7 @@ impl<R> Deliveries<R> {
             open: HashMap::new(),
             next: 0,
             queue: KeyedQueue::default(),
+            slow_topics: SlowTopics::default(),
             tasks: JoinSet::new(),
             bytes: 0,
         }
@@ -272,7 +276,12 @@ impl<R> Deliveries<R> {
     }
 
     fn start(&mut self) {
-        while let Some((receiver, waiting)) = self.queue.pop() {
+        while let Some((receiver, mut waiting)) = self.queue.pop() {
+            if self.slow_topics.contains(&receiver) {
+                waiting.push.skip_writes();
+            }
+
+            let began = Instant::now();
             let lanes = Arc::clone(&self.lanes);
             self.tasks.spawn(async move {
                 let outcome = if waiting.is_given_up {
@@ -284,6 +293,7 @@ impl<R> Deliveries<R> {
                     number: waiting.number,
                     receiver,
                     outcome,
+                    began,
                 }
             });
         }
@@ -328,7 +338,11 @@ impl<R> Deliveries<R> {
                     number,
                     receiver,
                     outcome,
+                    began,
                 } => {
+                    if matches!(outcome, Ok(Outcome::Partial)) {
+                        self.slow_topics.note_partial(&receiver, began.elapsed());
+                    }
                     if matches!(outcome, Err(Undeliverable::Unreached(_))) && self.is_half_full() {
                         self.give_up(&receiver);
                     }

@@ -21,6 +21,7 @@ pub mod listener;
 pub mod message;
 pub mod redis;
 pub mod rules;
+mod slow_topics;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -44,9 +44,6 @@ impl fmt::Display for Receiver {
     }
 }
 
-/// Receivers of a message, each with the path of its request: at least one, and all of one kind.
-type Paths = Vec<(Receiver, String)>;
-
 /// Form of the messages.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Format {
@@ -76,11 +73,16 @@ pub struct Push {
     pub idempotency_key: String,
     /// Fields that select the batch of this attempt; `None` if it needs its own request.
     pub gathering: Option<Waits>,
-    /// Whether the push counts as delivered once it is in the queues of its sockets.
-    pub counts_queues: bool,
 }
 
 impl Push {
+    /// Lets this push wait for no write. One that waits for acknowledgements stays as it is.
+    pub(crate) fn skip_writes(&mut self) {
+        if self.gathering.is_none_or(|waits| waits.ack == Ack::Written) {
+            self.skip_clients();
+        }
+    }
+
     /// Lets this push wait for no client.
     pub(crate) fn skip_clients(&mut self) {
         let Some(waits) = &mut self.gathering else {
@@ -112,8 +114,8 @@ pub struct Rules {
     pub except: Option<Selector>,
     /// Form of the messages.
     pub format: Format,
-    /// Condition for the answer to a push, if the operator has chosen one.
-    pub ack: Option<Ack>,
+    /// Condition for the answer to a push.
+    pub ack: Ack,
     /// Time for which a push waits for disconnected clients, in ms.
     pub ttl_ms: Option<u64>,
     /// Field `store` of the pushes.
@@ -128,13 +130,7 @@ impl Rules {
     pub fn pushes(&self, message: &Message) -> Result<Vec<Push>, String> {
         let (paths, body) = match self.format {
             Format::Goim => {
-                let mut pushes = formats::goim(envelope(message)?)?;
-                for (receiver, path) in &mut pushes.paths {
-                    if self.counts_queues(receiver) {
-                        *path = formats::goim_without_wait(path);
-                    }
-                }
-                (pushes.paths, pushes.body)
+                formats::goim(envelope(message)?).map(|pushes| (pushes.paths, pushes.body))?
             }
             Format::SocketIo => {
                 let content =
@@ -143,9 +139,9 @@ impl Rules {
                     content,
                     ..message.clone()
                 };
-                self.requests(&message)?
+                (self.paths(&message)?, self.body(&message)?)
             }
-            _ => self.requests(message)?,
+            _ => (self.paths(message)?, self.body(message)?),
         };
         if paths.len() > RECEIVERS_MAX {
             return Err(format!(
@@ -158,7 +154,7 @@ impl Rules {
         let (body, has_many) = (Bytes::from(body), paths.len() > 1);
         // A batch can't express the routes of goim.
         let gathering = (self.format != Format::Goim).then_some(Waits {
-            ack: self.ack_for(&paths[0].0),
+            ack: self.ack,
             store: self.store,
         });
         let push = |(n, (receiver, path))| {
@@ -168,7 +164,6 @@ impl Rules {
                 key.clone()
             };
             Push {
-                counts_queues: self.counts_queues(&receiver),
                 receiver,
                 path,
                 body: body.clone(),
@@ -179,28 +174,8 @@ impl Rules {
         Ok(paths.into_iter().enumerate().map(push).collect())
     }
 
-    /// A topic has one push in flight, so a wait for the writes would let its slowest subscriber
-    /// set the pace of all others.
-    fn counts_queues(&self, receiver: &Receiver) -> bool {
-        self.ack.is_none() && !matches!(receiver, Receiver::User(_))
-    }
-
-    fn ack_for(&self, receiver: &Receiver) -> Ack {
-        if self.counts_queues(receiver) {
-            Ack::None
-        } else {
-            self.ack.unwrap_or_default()
-        }
-    }
-
-    /// Paths of the requests for a message, and their common body.
-    fn requests(&self, message: &Message) -> Result<(Paths, Vec<u8>), String> {
-        let paths = self.paths(message)?;
-        let body = self.body(message, self.ack_for(&paths[0].0))?;
-        Ok((paths, body))
-    }
-
-    fn paths(&self, message: &Message) -> Result<Paths, String> {
+    /// Receivers, each with the path of its request.
+    fn paths(&self, message: &Message) -> Result<Vec<(Receiver, String)>, String> {
         let user: fn(Arc<str>) -> Receiver = Receiver::User;
         let kinds = [
             (&self.users, "users", user),
@@ -229,7 +204,7 @@ impl Rules {
         Err(format!("it names no receiver in {}", places.join(" or ")))
     }
 
-    fn body(&self, message: &Message, ack: Ack) -> Result<Vec<u8>, String> {
+    fn body(&self, message: &Message) -> Result<Vec<u8>, String> {
         let event = self
             .event
             .as_ref()
@@ -250,7 +225,9 @@ impl Rules {
             .map(|id| id.to_string())
             .collect();
         let (data, data_b64) = self.payload(message);
-        let Self { ttl_ms, store, .. } = *self;
+        let Self {
+            ack, ttl_ms, store, ..
+        } = *self;
         let body = PushBody {
             data,
             data_b64,

@@ -122,9 +122,9 @@ pub struct CommonArgs {
     /// Push all payloads as binary data
     #[arg(long, conflicts_with = "message_format")]
     pub binary: bool,
-    /// Condition for counting a push as delivered [default: written for users, none for topics]
-    #[arg(long, value_enum)]
-    pub ack: Option<AckArg>,
+    /// Condition for counting a push as delivered
+    #[arg(long, value_enum, default_value_t)]
+    pub ack: AckArg,
     /// Time for which a push waits for clients that lost their connection
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub ttl: Option<Duration>,
@@ -362,7 +362,7 @@ impl CommonArgs {
             data: self.data_from.clone().or_else(|| usual("data")),
             except: self.except_from.clone().or_else(|| usual("except")),
             format,
-            ack: self.ack.map(Ack::from),
+            ack: Ack::from(self.ack),
             ttl_ms: self.ttl.map(clock::millis),
             store: self.storing.store,
         }

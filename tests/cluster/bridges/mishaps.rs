@@ -1,11 +1,12 @@
-//! Streams that are lost, trimmed or shared, dead letters that are refused, and keys
-//! without rights.
+//! Streams that are lost, trimmed or shared, dead letters that are refused, subscribers that take
+//! no data, and keys without rights.
 
 use redis::{Value as Reply, cmd};
 use serde_json::json;
 
 use super::{ORDERS, Redis, expect_orders, metrics};
-use crate::harness::{Cluster, Process, eventually};
+use crate::harness::{Cluster, Process, Socket, eventually};
+use crate::session_streams::process::Stream;
 
 /// Flags of [`ORDERS`] without `--from-start`.
 const NEW_ORDERS: &[&str] = ORDERS.split_last().unwrap().1;
@@ -129,6 +130,41 @@ async fn a_refused_dead_letter_holds_up_nobody_and_shows_as_lag() {
         (1.0, 1)
     );
     cluster.http.wait_ready(&metrics(&bridge)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_subscriber_that_takes_no_data_does_not_set_the_pace_of_its_topic() {
+    let Some(redis) = Redis::start().await else {
+        return;
+    };
+    let cluster = Cluster::start(1, 1).await;
+    let mut ann = Socket::open(cluster.gateway("gw-1"), "/ws?user=ann&topics=room").await;
+    ann.welcome().await;
+    let mut server = Stream::start(&cluster, "gw-1", "server").await;
+    server.register(&[], &["room"]).await;
+
+    redis.append("orders", &["room"], 0..50).await;
+    let flags = ORDERS.map(|flag| flag.replace("--user-from", "--topic-from"));
+    let flags = flags.each_ref().map(String::as_str);
+    let _bridge = cluster.bridge(&redis, "bridge", &flags).await;
+
+    // The first push waits in vain for this write, and no later one waits.
+    let first = server.frame("deliver").await;
+    server.acknowledge(&first).await;
+    loop {
+        let frame = server.next_frame().await;
+        if frame["type"] == "cancel" {
+            continue;
+        }
+
+        let body = &frame["body"];
+        assert!(body["data"].is_null() || body["ack"] == "none", "{frame}");
+        server.answer(&frame, json!({ "delivered": 1 })).await;
+        if body["data"]["n"] == 49 {
+            break;
+        }
+    }
+    expect_orders(&mut ann, 0..50).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

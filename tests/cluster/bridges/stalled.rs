@@ -4,7 +4,7 @@ use redis::{Value as Reply, cmd};
 use serde_json::json;
 
 use super::{ORDERS, Redis, expect_orders, metrics};
-use crate::harness::{Cluster, Process, eventually};
+use crate::harness::{Cluster, Process, Socket, eventually};
 use crate::session_streams::process::Stream;
 
 async fn expect_outcomes(cluster: &Cluster, bridge: &Process, outcome: &str, count: f64) {
@@ -15,40 +15,39 @@ async fn expect_outcomes(cluster: &Cluster, bridge: &Process, outcome: &str, cou
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_waits_for_its_subscribers_only_if_the_operator_asks_for_that() {
+async fn a_room_of_goim_waits_for_a_stalled_subscriber_only_once() {
     let Some(redis) = Redis::start().await else {
         return;
     };
     let cluster = Cluster::start(1, 1).await;
     let mut server = Stream::start(&cluster, "gw-1", "server").await;
     server.register(&[], &["live://7"]).await;
-    let usual = ["--topic-from", "field:room"];
-    let written = ["--topic-from", "field:room", "--ack", "written"];
-    let goim = ["--message-format", "goim"];
-    let text = br#"{"room":"live://7"}"#;
-    let record = b"\x08\x01\x10\x07\x2a\x08live://7\x3a\x02hi";
+    let mut ann = Socket::open(
+        cluster.gateway("gw-1"),
+        "/ws?user=ann&topics=live%3A%2F%2F7",
+    )
+    .await;
+    ann.welcome().await;
+    let flags = ["--channel", "goim", "--message-format", "goim"];
+    let bridge = cluster.bridge(&redis, "bridge", &flags).await;
 
-    for (name, flags, message, ack) in [
-        ("usual", &usual[..], &text[..], json!("none")),
-        ("written", &written, text, json!(null)),
-        ("goim", &goim, record, json!("none")),
-    ] {
-        let flags = [&["--channel", name], flags].concat();
-        let bridge = cluster.bridge(&redis, name, &flags).await;
-
-        for (failed, outcome) in [(0, "delivered"), (1, "partial")] {
-            redis
-                .run::<Reply>(cmd("PUBLISH").arg(name).arg(message))
-                .await;
-            let frame = server.frame("deliver").await;
-            assert_eq!(frame["body"]["ack"], ack, "{name}");
-
-            server
-                .answer(&frame, json!({ "delivered": 1, "failed": failed }))
-                .await;
-            expect_outcomes(&cluster, &bridge, outcome, 1.0).await;
-        }
+    let record = &b"\x08\x01\x10\x07\x2a\x08live://7\x3a\x02hi"[..];
+    for _ in 0..2 {
+        redis
+            .run::<Reply>(cmd("PUBLISH").arg("goim").arg(record))
+            .await;
     }
+    let first = server.frame("deliver").await;
+    server.acknowledge(&first).await;
+    assert_eq!(first["body"]["ack"], json!(null));
+
+    // The notice of the missed push may come first.
+    let mut second = server.take().await;
+    while second["event"] != "7" {
+        second = server.take().await;
+    }
+    assert_eq!(second["ack"], "none");
+    expect_outcomes(&cluster, &bridge, "delivered", 1.0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
