@@ -22,7 +22,7 @@ use switchboard_wire::delivery::{
 };
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
-use crate::router::{GatewayBatch, Local, Router, Terms, in_time};
+use crate::router::{BatchContext, GatewayBatch, Local, Router, in_time};
 use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, Need, TopicSessions, View};
 
 /// Gateway that may have recipients, with its part of the rate.
@@ -39,7 +39,9 @@ struct Gateway {
 
 /// Results of one broadcast so far, by gateway.
 #[derive(Debug, Default)]
-struct Progress(Vec<(Gateway, DeliveryResult)>);
+struct Progress {
+    results: Vec<(Gateway, DeliveryResult)>,
+}
 
 /// Broadcast on its way.
 #[derive(Debug)]
@@ -58,24 +60,25 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) async fn broadcast(
         &self,
         requests: &[PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Batch<PushResult> {
-        let mut attempts = self.begin_broadcasts(requests, terms).await;
-        self.send_broadcasts(&mut attempts, terms).await;
-        self.finish_broadcasts(requests, attempts, terms).await
+        let mut attempts = self.begin_broadcasts(requests, context).await;
+        self.send_broadcasts(&mut attempts, context).await;
+        self.finish_broadcasts(requests, attempts, context).await
     }
 
     /// Prepares the first attempts.
     pub(super) async fn begin_broadcasts<'r>(
         &self,
         requests: &'r [PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Batch<Attempt<'r>> {
-        let mut is_confirmed = terms.is_confirmed();
+        let mut is_confirmed = context.is_confirmed();
         let mut before = self.resolve_gateways(requests).await;
-        let is_followed = terms.run.is_some() || requests.len() > 1;
+
+        let is_followed = context.run.is_some() || requests.len() > 1;
         if is_followed && !is_confirmed && before.iter().any(|at| at.value.is_empty()) {
-            is_confirmed = self.confirm_miss(terms).await;
+            is_confirmed = self.confirm_miss(context).await;
             before = self.resolve_gateways(requests).await;
         }
 
@@ -90,19 +93,19 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &[PushRequest],
         mut attempts: Batch<Attempt<'_>>,
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Batch<PushResult> {
-        let known: Batch<_> = attempts.iter_mut().map(Attempt::take_progress).collect();
-        let is_final = |(known, attempt): (&Progress, &Attempt<'_>)| {
-            known.is_settled() || (attempt.is_confirmed && known.0.is_empty())
+        let progress: Batch<_> = attempts.iter_mut().map(Attempt::take_progress).collect();
+        let is_final = |(progress, attempt): (&Progress, &Attempt<'_>)| {
+            progress.is_settled() || (attempt.is_confirmed && progress.results.is_empty())
         };
-        if !known.iter().zip(&attempts).all(is_final) {
-            let retry = self.retry_broadcasts(requests, &attempts, known, terms);
-            return in_time(terms, requests.len(), retry).await;
+        if !progress.iter().zip(&attempts).all(is_final) {
+            let retry = self.retry_broadcasts(requests, &attempts, progress, context);
+            return in_time(context, requests.len(), retry).await;
         }
 
-        let all = known.into_iter().zip(attempts);
-        all.map(|(known, first)| known.conclude(first.request, first.revision, Ok(())))
+        let all = progress.into_iter().zip(attempts);
+        all.map(|(progress, first)| progress.conclude(first.request, first.revision, Ok(())))
             .collect()
     }
 
@@ -111,14 +114,12 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &[PushRequest],
         firsts: &[Attempt<'_>],
-        mut known: Batch<Progress>,
-        terms: Terms<'_>,
+        mut progress: Batch<Progress>,
+        context: BatchContext<'_>,
     ) -> Batch<PushResult> {
-        self.count_reresolve(if known.iter().any(|known| known.0.is_empty()) {
-            "miss"
-        } else {
-            "unreachable"
-        });
+        let has_miss = progress.iter().any(|progress| progress.results.is_empty());
+        self.count_reresolve(if has_miss { "miss" } else { "unreachable" });
+
         let confirmed = self.view.refresh(LINEARIZE_MAX).await;
         let after = self.resolve_gateways(requests).await;
 
@@ -131,20 +132,20 @@ impl<V: View, L: Local> Router<V, L> {
                 .map(|(epoch, ..)| epoch)
                 .collect();
             let mut again = Vec::new();
-            for ((known, first), now) in known.iter_mut().zip(firsts).zip(&after) {
-                let gateways = known.retries(first.revision, &now.value, &live);
+            for ((progress, first), now) in progress.iter_mut().zip(firsts).zip(&after) {
+                let gateways = progress.retries(first.revision, &now.value, &live);
                 again.push(Attempt::new(first.request, gateways, now.revision, true));
             }
 
-            self.send_broadcasts(&mut again, terms).await;
-            for (known, second) in known.iter_mut().zip(&mut again) {
-                known.0.extend(second.take_progress().0);
+            self.send_broadcasts(&mut again, context).await;
+            for (progress, second) in progress.iter_mut().zip(&mut again) {
+                progress.results.extend(second.take_progress().results);
             }
         }
 
-        let answers = requests.iter().zip(known).zip(after);
+        let answers = requests.iter().zip(progress).zip(after);
         answers
-            .map(|((request, known), at)| known.conclude(request, at.revision, confirmed))
+            .map(|((request, progress), at)| progress.conclude(request, at.revision, confirmed))
             .collect()
     }
 
@@ -182,6 +183,7 @@ impl<V: View, L: Local> Router<V, L> {
         let mut found = TopicSessions::find_all(&*self.view, topics, Need::Recurring)
             .await
             .into_iter();
+
         let resolve = |request: &PushRequest| {
             self.gateways(request, found.by_ref().take(request.target.topics().len()))
         };
@@ -201,17 +203,16 @@ impl<V: View, L: Local> Router<V, L> {
                 .unwrap_or(u32::MAX)
                 .max(1),
         };
+
         match &request.target {
             Target::Topic(_) => {
                 let TopicSessions {
-                    sessions: value,
-                    revision,
-                    ..
+                    sessions, revision, ..
                 } = found.next().expect("the request has a topic");
-                let rate_per_s = part(1, value.len() as u64);
+                let rate_per_s = part(1, sessions.len() as u64);
                 let gateway = |(epoch, session)| Gateway::new(epoch, session, rate_per_s, revision);
                 AtRevision {
-                    value: value.into_iter().map(gateway).collect(),
+                    value: sessions.into_iter().map(gateway).collect(),
                     revision,
                 }
             }
@@ -221,21 +222,21 @@ impl<V: View, L: Local> Router<V, L> {
                 let value = value.filter(|session| {
                     session.attachment.is_some() && session.serves(app_of(request))
                 });
+                let gateway = value.map(|session| Gateway::new(*epoch, session, 0, revision));
                 AtRevision {
-                    value: value
-                        .map(|of| Gateway::new(*epoch, of, 0, revision))
-                        .into_iter()
-                        .collect(),
+                    value: Vec::from_iter(gateway),
                     revision,
                 }
             }
             _ => {
+                // A replica may change between full and partial during the read.
                 let held_all = self.view.holds_all();
                 let AtRevision {
                     mut value,
                     revision,
                 } = self.view.sessions();
                 let holds_all = held_all && self.view.holds_all();
+
                 value.retain(|(_, session, _)| session.serves(app_of(request)));
                 if holds_all {
                     // A gateway that can't be reached does not matter if it has no connections.
@@ -243,6 +244,7 @@ impl<V: View, L: Local> Router<V, L> {
                         *count > 0 || session.addresses.peer.is_some()
                     });
                 }
+
                 // Only a full view knows the number of connections of each gateway.
                 let counts = holds_all.then(|| value.iter().map(|(.., count)| count).sum::<u64>());
                 let everybody = value.len() as u64;
@@ -261,13 +263,13 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Sends each message to its gateways, and waits for all answers. Each gateway gets its
     /// messages in order.
-    async fn send_broadcasts(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
-        if !terms.may_reach(None) {
+    async fn send_broadcasts(&self, attempts: &mut [Attempt<'_>], context: BatchContext<'_>) {
+        if !context.may_reach(None) {
             return;
         }
 
         let mut batches = sort_by_gateway(attempts);
-        self.send_all(&mut batches, terms).await;
+        self.send_all(&mut batches, context).await;
 
         for batch in batches {
             for (position, result) in batch.positions.into_iter().zip(batch.results) {
@@ -309,8 +311,8 @@ impl<'r> Attempt<'r> {
     /// Takes the result of one delivery to this session.
     pub(super) fn take(&mut self, epoch: Epoch, result: DeliveryResult) {
         let index = self.gateways.partition_point(|(of, _)| of.epoch < epoch);
-        let (_, known) = &mut self.gateways[index];
-        *known = Some(match known.take() {
+        let (_, slot) = &mut self.gateways[index];
+        *slot = Some(match slot.take() {
             Some(earlier) => merge(earlier, result),
             None => result,
         });
@@ -328,23 +330,22 @@ impl<'r> Attempt<'r> {
     fn take_progress(&mut self) -> Progress {
         let not_sent = || DeliveryFailure::NotSent.into();
         let all = std::mem::take(&mut self.gateways).into_iter();
-        Progress(
-            all.map(|(gateway, result)| (gateway, result.unwrap_or_else(not_sent)))
-                .collect(),
-        )
+        let results = all
+            .map(|(gateway, result)| (gateway, result.unwrap_or_else(not_sent)))
+            .collect();
+        Progress { results }
     }
 }
 
 /// Gateways with subscribers of any of the topics, at the oldest revision of the reads.
 fn gateways_of_list(topics: Vec<TopicSessions>) -> AtRevision<Vec<Gateway>> {
-    let (revision, mut gateways) = (
-        topics
-            .iter()
-            .map(|of| of.revision)
-            .min()
-            .unwrap_or_default(),
-        BTreeMap::new(),
-    );
+    let revision = topics
+        .iter()
+        .map(|of| of.revision)
+        .min()
+        .unwrap_or_default();
+    let mut gateways = BTreeMap::new();
+
     for (position, topic) in topics.into_iter().enumerate() {
         for (epoch, session) in topic.sessions {
             gateways
@@ -354,6 +355,7 @@ fn gateways_of_list(topics: Vec<TopicSessions>) -> AtRevision<Vec<Gateway>> {
                 .push(position);
         }
     }
+
     AtRevision {
         value: gateways.into_values().collect(),
         revision,
@@ -377,17 +379,14 @@ impl Gateway {
     }
 
     /// Adds the deliveries of a broadcast for this gateway.
-    fn add_deliveries(
-        &self,
-        PushRequest {
+    fn add_deliveries(&self, request: &PushRequest, to: &mut Batch<Delivery>) {
+        let PushRequest {
             target,
             message,
             devices,
             except,
             ..
-        }: &PushRequest,
-        to: &mut Batch<Delivery>,
-    ) {
+        } = request;
         let mut add = |message, filter| {
             let filter = BroadcastFilter {
                 devices: Arc::clone(devices),
@@ -403,16 +402,16 @@ impl Gateway {
                 granted: 0,
             });
         };
+
         let Target::Topics(list) = target else {
-            let is_for_process = matches!(target, Target::Session(_));
-            return add(
-                Arc::clone(message),
-                BroadcastFilter {
-                    is_for_process,
-                    ..BroadcastFilter::default()
-                },
-            );
+            let filter = BroadcastFilter {
+                is_for_process: matches!(target, Target::Session(_)),
+                ..BroadcastFilter::default()
+            };
+            add(Arc::clone(message), filter);
+            return;
         };
+
         let topics: Vec<_> = self
             .topics
             .iter()
@@ -422,21 +421,25 @@ impl Gateway {
             topic: Some(Arc::clone(topic)),
             ..Message::clone(message)
         };
-        if let (Some(_), [first, more @ ..]) = (&self.session.attachment, &topics[..]) {
-            return add(
-                Arc::new(copy(first)),
-                BroadcastFilter {
-                    more_topics: more.to_vec(),
-                    ..BroadcastFilter::default()
-                },
-            );
+
+        if self.session.attachment.is_some()
+            && let [first, more @ ..] = &topics[..]
+        {
+            let filter = BroadcastFilter {
+                more_topics: more.to_vec(),
+                ..BroadcastFilter::default()
+            };
+            add(Arc::new(copy(first)), filter);
+            return;
         }
+
         for (count, (topic, position)) in topics.iter().zip(&self.topics).enumerate() {
             let mut message = copy(topic);
             let mut filter = BroadcastFilter {
                 except_topics: topics[..count].to_vec(),
                 ..BroadcastFilter::default()
             };
+
             // A gateway takes a broadcast with a known id for a repetition, unless it has a key.
             if *position > 0 && !message.is_keyed {
                 let own_id = format!("{}t{position}", &*message.id).into();
@@ -455,6 +458,7 @@ fn merge(mut one: DeliveryResult, other: DeliveryResult) -> DeliveryResult {
     if let Some(totals) = other.totals {
         add_totals(one.totals.get_or_insert_default(), &totals);
     }
+
     one.receipts.extend(other.receipts);
     one
 }
@@ -471,10 +475,11 @@ impl Progress {
     /// Sum of the totals of all gateways.
     fn totals(&self) -> BroadcastTotals {
         let mut sum = BroadcastTotals::default();
-        self.0
-            .iter()
-            .filter_map(|(_, result)| result.totals.as_deref())
-            .for_each(|totals| add_totals(&mut sum, totals));
+        for (_, result) in &self.results {
+            if let Some(totals) = &result.totals {
+                add_totals(&mut sum, totals);
+            }
+        }
         sum
     }
 
@@ -492,7 +497,7 @@ impl Progress {
     /// Name of a gateway with this failure.
     fn gateway_with(&self, failure: DeliveryFailure) -> Option<Arc<str>> {
         let (gateway, _) = self
-            .0
+            .results
             .iter()
             .find(|(_, result)| result.failure == Some(failure))?;
         Some(Arc::clone(&gateway.session.gateway))
@@ -520,12 +525,14 @@ impl Progress {
         if self.is_settled() {
             return Vec::new();
         }
+
         let missed: Vec<_> = self
-            .0
+            .results
             .extract_if(.., |(_, result)| {
                 result.failure == Some(DeliveryFailure::NotSent)
             })
             .collect();
+
         // Compared by process, because a gateway with a new session already has the message.
         let process = |gateway: &Gateway| {
             (
@@ -533,8 +540,13 @@ impl Progress {
                 Arc::clone(&gateway.session.nonce),
             )
         };
-        let asked: BTreeSet<_> = self.0.iter().map(|(gateway, _)| process(gateway)).collect();
-        let is_first = self.0.is_empty();
+        let asked: BTreeSet<_> = self
+            .results
+            .iter()
+            .map(|(gateway, _)| process(gateway))
+            .collect();
+
+        let is_first = self.results.is_empty();
         let again = |gateway: &Gateway| {
             let resolved = if is_first { gateway.resolved } else { first };
             Gateway {
@@ -542,15 +554,47 @@ impl Progress {
                 ..gateway.clone()
             }
         };
-        let known: BTreeSet<Epoch> = now.iter().map(|gateway| gateway.epoch).collect();
-        let left = missed.iter().map(|(gateway, _)| gateway);
-        let left =
-            left.filter(|gateway| !known.contains(&gateway.epoch) && live.contains(&gateway.epoch));
+
+        let current: BTreeSet<Epoch> = now.iter().map(|gateway| gateway.epoch).collect();
+        let without_subscribers = missed
+            .iter()
+            .map(|(gateway, _)| gateway)
+            .filter(|gateway| !current.contains(&gateway.epoch) && live.contains(&gateway.epoch));
+
         now.iter()
             .filter(|gateway| !asked.contains(&process(gateway)))
-            .chain(left)
+            .chain(without_subscribers)
             .map(again)
             .collect()
+    }
+
+    /// Reason why no connection has taken the message.
+    fn refusal(
+        &self,
+        totals: BroadcastTotals,
+        revision: Revision,
+        confirmed: Result<(), FreshnessError>,
+    ) -> PushRefused {
+        if let Some(gateway) = self.gateway_with(DeliveryFailure::Busy) {
+            return PushRefused::Busy { gateway };
+        }
+        if self.gateway_with(DeliveryFailure::NoAnswer).is_some() {
+            return PushRefused::Timeout;
+        }
+        if let Err(stale) = confirmed {
+            return PushRefused::Unavailable(stale);
+        }
+        if !totals.unanswered.is_empty() {
+            return PushRefused::Unreached {
+                gateways: totals.unanswered,
+            };
+        }
+
+        PushRefused::Offline {
+            as_of: revision,
+            queued: totals.queued,
+            is_stale: false,
+        }
     }
 
     fn conclude(
@@ -565,40 +609,33 @@ impl Progress {
                 partly: totals.delivered > 0,
             });
         }
-        let failed = self.0.iter().filter(|(_, result)| result.failure.is_some());
+
+        let failed = self
+            .results
+            .iter()
+            .filter(|(_, result)| result.failure.is_some());
         totals.unanswered = failed
             .map(|(gateway, _)| Arc::clone(&gateway.session.gateway))
             .collect();
         totals.unanswered.sort();
+
         let is_taken = self.has_found() || (request.may_wait && totals.queued > 0);
         if !is_taken {
-            return Err(
-                match (self.gateway_with(DeliveryFailure::Busy), confirmed) {
-                    (Some(gateway), _) => PushRefused::Busy { gateway },
-                    _ if self.gateway_with(DeliveryFailure::NoAnswer).is_some() => {
-                        PushRefused::Timeout
-                    }
-                    (None, Err(stale)) => PushRefused::Unavailable(stale),
-                    (None, Ok(())) if totals.unanswered.is_empty() => PushRefused::Offline {
-                        as_of: revision,
-                        queued: totals.queued,
-                        is_stale: false,
-                    },
-                    (None, Ok(())) => PushRefused::Unreached {
-                        gateways: totals.unanswered,
-                    },
-                },
-            );
+            return Err(self.refusal(totals, revision, confirmed));
         }
+
         // An unreachable gateway counts as one connection that did not get the message.
         totals.failed += totals.unanswered.len() as u64;
+
+        // The list is cut, so failures and replies come first.
         let mut results: Batch<_> = self
-            .0
+            .results
             .into_iter()
             .flat_map(|(_, result)| result.receipts)
             .collect();
         results.sort_by_key(|receipt| (receipt.has_arrived(), receipt.reply.is_none()));
         results.truncate(RESULTS_MAX);
+
         tracing::trace!(target = ?request.target, totals.delivered, totals.failed, "a broadcast was sent");
         Ok(PushReport {
             revision,

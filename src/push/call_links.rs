@@ -51,7 +51,7 @@ impl CallLinks {
     /// Creates links of their own for the process of `beside`.
     pub fn new<A: TaggedAnswer>(beside: &GatewayLinks<A>) -> Self {
         Self {
-            links: beside.another(),
+            links: beside.separate_query_links(),
             cancellations: TaskSet::new("cancellations of calls"),
         }
     }
@@ -64,13 +64,9 @@ impl CallLinks {
         topic: Arc<str>,
         known: Option<u64>,
     ) -> Option<GatewayAnswer> {
-        let link = self
-            .links
-            .open(
-                &GatewayPeer::carrier_of(session).or_else(|| GatewayPeer::of(session))?,
-                None,
-            )
-            .await?;
+        let peer = GatewayPeer::carrier_of(session).or_else(|| GatewayPeer::of(session))?;
+        let link = self.links.open(&peer, None).await?;
+
         let wait = match &session.attachment {
             _ if link.version() < CALLS => WAIT_AT_EARLIER_RELEASE,
             Some(_) => WAIT_AT_PROCESS,
@@ -82,22 +78,22 @@ impl CallLinks {
             known,
             timeout_ms: u32::try_from(millis(wait)).unwrap_or(u32::MAX),
         };
+
         if link.version() < CALLS {
             return self
                 .links
                 .ask_session(epoch, session, ask, wait + CHANGE_GRACE)
                 .await;
         }
+
         let ask = match &session.attachment {
-            Some(of) => GatewayAsk::Carried(
-                AttachmentId {
-                    epoch,
-                    number: of.number,
-                },
-                Box::new(ask),
-            ),
+            Some(attachment) => {
+                let number = attachment.number;
+                GatewayAsk::Carried(AttachmentId { epoch, number }, Box::new(ask))
+            }
             None => ask,
         };
+
         let answered = async {
             let pending = link
                 .send(|id| QueryRequest::new(link.version(), id, ask))
@@ -142,18 +138,16 @@ impl CallLinks {
             request: Some((link, pending.id())),
             cancellations: &self.cancellations,
         };
-        match deadline
-            .limit(pending.answer())
-            .await
-            .map(|answer| answer.map(GatewayAnswer::from))
-        {
-            Ok(Ok(GatewayAnswer::Called(outcome))) => {
-                sent.request = None;
-                outcome
-            }
-            Ok(_) => Interruption::GatewayLost.into(),
-            Err(_) => Interruption::Timeout.into(),
-        }
+
+        let Ok(answer) = deadline.limit(pending.answer()).await else {
+            return Interruption::Timeout.into();
+        };
+        let Ok(GatewayAnswer::Called(outcome)) = answer.map(GatewayAnswer::from) else {
+            return Interruption::GatewayLost.into();
+        };
+
+        sent.request = None;
+        outcome
     }
 }
 

@@ -103,6 +103,7 @@ impl<'a> PushBody<'a> {
     pub(crate) fn new(epoch: Epoch, delivery: &'a Delivery) -> Self {
         let message = &*delivery.message;
         let content = Self::content(message);
+
         let Recipients::Broadcast(filter) = &delivery.to else {
             return Self {
                 connections: delivery.connections(),
@@ -116,8 +117,10 @@ impl<'a> PushBody<'a> {
                 ..content
             };
         }
+
         let mut topics: Vec<_> = topics_of(message, filter).collect();
-        let (all, is_single) = (topics.is_empty(), topics.len() == 1);
+        let all = topics.is_empty();
+        let is_single = topics.len() == 1;
         Self {
             topic: topics.pop_if(|_| is_single),
             topics,
@@ -134,9 +137,9 @@ impl<'a> PushBody<'a> {
         }
     }
 
-    /// Adds the terms that a `deliver_url` gets only with `ack` `client`, unless they are the usual
-    /// ones. A process can then answer in time for the others when one client is slow.
-    pub(crate) fn with_terms(self, message: &Message) -> Self {
+    /// Adds `ack` and `timeout_ms`, which a `deliver_url` gets only with `ack` `client`, unless they
+    /// are the usual ones. A process can then answer in time for the others when one client is slow.
+    pub(crate) fn with_ack_and_timeout(self, message: &Message) -> Self {
         let timeout_ms =
             (message.timeout_ms != USUAL_TIMEOUT_MS).then(|| answer_ms(message.timeout_ms));
         Self {
@@ -159,6 +162,7 @@ impl<'a> PushBody<'a> {
         } else {
             Kind::Connections
         };
+
         Self {
             kind: Some(kind),
             keyed: message.is_keyed,
@@ -166,30 +170,21 @@ impl<'a> PushBody<'a> {
         }
     }
 
-    fn content(
-        message @ Message {
-            id,
-            event,
-            data,
-            ack,
-            timeout_ms,
-            ..
-        }: &'a Message,
-    ) -> Self {
+    fn content(message: &'a Message) -> Self {
         // The data was read from JSON, so this can't fail. If it did, no data is better than wrong
         // data.
-        let data = match data {
+        let data = match &message.data {
             Payload::Json(json) => serde_json::from_slice(json).ok(),
             Payload::Base64(_) | Payload::Binary(_) => None,
         };
-        let ack = Some(*ack).filter(|ack| *ack == Ack::Client);
-        let timeout_ms = ack.map(|_| answer_ms(*timeout_ms));
-        let (from, volatile) = (message.publisher(), message.is_volatile);
+        let ack = Some(message.ack).filter(|ack| *ack == Ack::Client);
+        let timeout_ms = ack.map(|_| answer_ms(message.timeout_ms));
+
         Self {
-            id,
-            event: event.as_deref(),
-            from,
-            volatile,
+            id: &message.id,
+            event: message.event.as_deref(),
+            from: message.publisher(),
+            volatile: message.is_volatile,
             data,
             ack,
             timeout_ms,
@@ -263,6 +258,26 @@ struct BroadcastAnswer {
     reply_errors: u64,
 }
 
+impl BroadcastAnswer {
+    fn totals(&self, ack: Ack) -> BroadcastTotals {
+        let cut = |count: u64| count.min(u32::MAX.into());
+        let written = cut(self.delivered);
+        let delivered = if ack == Ack::Client {
+            self.acked.min(written)
+        } else {
+            written
+        };
+
+        BroadcastTotals {
+            delivered,
+            failed: cut(self.failed) + written - delivered,
+            excepted: cut(self.excepted),
+            reply_errors: self.reply_errors.min(self.acked).min(delivered),
+            ..BroadcastTotals::default()
+        }
+    }
+}
+
 /// Answer to a push to connections.
 #[derive(Deserialize)]
 struct PushAnswer<'a> {
@@ -290,38 +305,16 @@ fn also_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<&'de Ra
 /// Reads the answer to a [`PushBody`]. A connection without a result counts as gone.
 pub(crate) fn result_of(delivery: &Delivery, answer: &[u8]) -> serde_json::Result<DeliveryResult> {
     if delivery.is_broadcast() {
-        let BroadcastAnswer {
-            delivered,
-            acked,
-            failed,
-            excepted,
-            reply_errors,
-        } = serde_json::from_slice(answer)?;
-        let [written, failed, excepted] =
-            [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
-        let delivered = if delivery.message.ack == Ack::Client {
-            acked.min(written)
-        } else {
-            written
-        };
-        let (failed, reply_errors) = (
-            failed + written - delivered,
-            reply_errors.min(acked).min(delivered),
-        );
-        return Ok(BroadcastTotals {
-            delivered,
-            failed,
-            excepted,
-            reply_errors,
-            ..BroadcastTotals::default()
-        }
-        .into());
+        let answer: BroadcastAnswer = serde_json::from_slice(answer)?;
+        return Ok(answer.totals(delivery.message.ack).into());
     }
+
     let PushAnswer { results } = serde_json::from_slice(answer)?;
     let results: HashMap<ConnectionId, _> = results
         .iter()
         .filter_map(|result| Some((result.connection.parse().ok()?, result)))
         .collect();
+
     let receipt = |id: &ConnectionId| match results.get(id) {
         Some(result) => Receipt {
             reply: reply_of(result),
@@ -335,15 +328,15 @@ pub(crate) fn result_of(delivery: &Delivery, answer: &[u8]) -> serde_json::Resul
 /// Reply in the result for one connection, or the reason why an acknowledgement lacks it.
 fn reply_of(result: &ConnectionResult<'_>) -> Option<ClientReply> {
     let reply = result.reply.map(RawValue::get);
-    match result
-        .reply_error
-        .filter(|_| result.status == TargetStatus::Acked)
+    if let Some(error) = result.reply_error
+        && result.status == TargetStatus::Acked
+        && reply.is_none_or(|reply| reply == "null")
     {
-        Some(error) if reply.is_none_or(|reply| reply == "null") => Some(Err(
-            serde_json::from_str(error.get()).unwrap_or(ReplyError::Missing),
-        )),
-        _ => reply.map(|reply| Ok(Arc::from(reply))),
+        let error = serde_json::from_str(error.get()).unwrap_or(ReplyError::Missing);
+        return Some(Err(error));
     }
+
+    reply.map(|reply| Ok(Arc::from(reply)))
 }
 
 /// Call to a connection.
@@ -364,6 +357,7 @@ impl<'a> CallBody<'a> {
             Payload::Json(json) => serde_json::from_slice(json).ok(),
             Payload::Base64(_) | Payload::Binary(_) => None,
         };
+
         Self {
             id: &message.id,
             connection: call.to.to_string(),
@@ -409,18 +403,15 @@ enum CallStatus {
 
 /// Reads the answer to a [`CallBody`]. One without `call` shows that nothing was written.
 pub(crate) fn outcome_of(answer: &[u8]) -> CallOutcome {
-    let CallAnswerFields {
-        status,
-        reply,
-        error,
-    } = match serde_json::from_slice(answer) {
+    let fields = match serde_json::from_slice(answer) {
         Ok(CallAnswerBody { call: Some(fields) }) => fields,
         Ok(CallAnswerBody { call: None }) => return Obstacle::UnsupportedGateway.into(),
         Err(_) if answer.trim_ascii().is_empty() => return Obstacle::UnsupportedGateway.into(),
         Err(_) => return Interruption::GatewayLost.into(),
     };
-    match status {
-        CallStatus::Answered => CallOutcome::Answered(CallAnswer::of(reply, error)),
+
+    match fields.status {
+        CallStatus::Answered => CallOutcome::Answered(CallAnswer::of(fields.reply, fields.error)),
         CallStatus::Gone => Obstacle::Gone.into(),
         CallStatus::Fenced => Obstacle::Fenced.into(),
         CallStatus::Unsupported => Obstacle::UnsupportedClient.into(),

@@ -21,12 +21,12 @@ use crate::trace::{self, Trace, log_traced};
 /// Header among the credentials of a `deliver_url` whose gateway takes batches.
 pub const TAKES_BATCHES: &str = "switchboard-batches";
 
-/// Most pushes in one request, and bytes of payloads after which it takes no further one. Web
-/// frameworks limit the size of a body.
-const BATCH_MAX: (usize, usize) = (1000, 1 << 20);
+/// Most pushes in one request.
+const BATCH_PUSHES_MAX: usize = 1000;
 
-/// Session and `deliver_url` of a custom gateway.
-type Destination<'a> = (Epoch, &'a str);
+/// Bytes of payloads after which a request takes no further push. Web frameworks limit the size of
+/// a body.
+const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// Reason why a request may not have reached its gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,26 +60,28 @@ struct BatchBody<T> {
 pub(super) struct Posts<'a> {
     pub(super) http: &'a Client,
     pub(super) notices: &'a MissedNotices,
-    pub(super) to: Destination<'a>,
+    /// Session of the gateway.
+    pub(super) epoch: Epoch,
+    pub(super) url: &'a str,
     pub(super) trace: Option<&'a Trace>,
 }
 
 impl Posts<'_> {
     /// Posts messages, and returns one result for each.
     pub(super) async fn deliver(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
-        match deliveries.len() > 1 && self.http.has_header(self.to.1, TAKES_BATCHES) {
-            true => self.deliver_together(deliveries).await,
-            false => self.deliver_each(deliveries).await,
+        if deliveries.len() > 1 && self.http.has_header(self.url, TAKES_BATCHES) {
+            self.deliver_together(deliveries).await
+        } else {
+            self.deliver_each(deliveries).await
         }
     }
 
     /// Requests may overtake each other, so a message waits for the answers to earlier ones with
     /// the same recipients. After a broadcast without an answer no further one is sent.
     async fn deliver_each(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
-        let (mut results, mut is_lost) = (
-            Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len()),
-            false,
-        );
+        let mut results = Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len());
+        let mut is_lost = false;
+
         for wave in waves(deliveries) {
             let posts = wave
                 .iter()
@@ -89,10 +91,11 @@ impl Posts<'_> {
                         return Err(self.fail(one, Failure::Unreachable));
                     }
                     let answer = self
-                        .post(one, &PushBody::for_url(self.to.0, &one[0]))
+                        .post(one, &PushBody::for_url(self.epoch, &one[0]))
                         .await?;
                     self.read(result_of(&one[0], &answer))
                 });
+
             for (position, result) in wave.iter().zip(join_all(posts).await) {
                 is_lost |= result.is_err();
                 results[*position] = result.unwrap_or_else(DeliveryResult::from);
@@ -103,7 +106,9 @@ impl Posts<'_> {
 
     /// Posts one request, or several in turn if the messages are too large for one.
     async fn deliver_together(&self, mut deliveries: &[Delivery]) -> Batch<DeliveryResult> {
-        let (mut results, mut is_lost) = (Batch::new(), false);
+        let mut results = Batch::new();
+        let mut is_lost = false;
+
         while let Some(part) = deliveries
             .split_off(..fitting(deliveries))
             .filter(|part| !part.is_empty())
@@ -126,10 +131,11 @@ impl Posts<'_> {
     ) -> Result<Batch<DeliveryResult>, DeliveryFailure> {
         let batch = deliveries
             .iter()
-            .map(|delivery| PushBody::for_url(self.to.0, delivery))
+            .map(|delivery| PushBody::for_url(self.epoch, delivery))
             .collect();
         let answer = self.post(deliveries, &BatchBody { batch }).await?;
         let BatchBody::<&RawValue> { batch } = self.read(serde_json::from_slice(&answer))?;
+
         let result = |(position, delivery)| {
             let answer = batch
                 .get(position)
@@ -150,18 +156,12 @@ impl Posts<'_> {
             .map(|delivery| delivery.message.timeout_ms)
             .max()
             .unwrap_or_default();
-        let answer = match self.notices.is_stalled(self.to.0).await {
-            true => Err(Failure::Unreachable),
-            false => {
-                post(
-                    self.http,
-                    self.to.1,
-                    body,
-                    self.trace,
-                    Duration::from_millis(timeout_ms.into()),
-                )
-                .await
-            }
+        let timeout = Duration::from_millis(timeout_ms.into());
+
+        let answer = if self.notices.is_stalled(self.epoch).await {
+            Err(Failure::Unreachable)
+        } else {
+            post(self.http, self.url, body, self.trace, timeout).await
         };
         answer
             .map_err(|failure| self.fail(deliveries, failure))?
@@ -170,22 +170,20 @@ impl Posts<'_> {
 
     fn read<T>(&self, answer: serde_json::Result<T>) -> Result<T, DeliveryFailure> {
         answer.map_err(|error| {
-            let url = without_secrets(self.to.1);
+            let url = without_secrets(self.url);
             log_traced!(DEBUG, self.trace, url, %error, "a deliver_url gave an answer that can't be read");
             DeliveryFailure::NoAnswer
         })
     }
 
-    /// Has the gateway told of messages that it may have missed.
+    /// Has the gateway notified of messages that it may have missed.
     pub(super) fn fail(&self, deliveries: &[Delivery], failure: Failure) -> DeliveryFailure {
         for delivery in deliveries {
-            self.notices.add(
-                (self.to.0, Way::Url(self.to.1.into())),
-                delivery,
-                self.trace,
-                failure,
-            );
+            let way = Way::Url(self.url.into());
+            self.notices
+                .add(self.epoch, way, delivery, self.trace, failure);
         }
+
         let is_unsent = matches!(
             failure,
             Failure::Unusable | Failure::Unreachable | Failure::Unaccepted
@@ -204,11 +202,11 @@ fn fitting(deliveries: &[Delivery]) -> usize {
     let has_room = |next: &&Delivery| {
         let before = bytes;
         bytes += next.message.data.bytes();
-        before < BATCH_MAX.1
+        before < BATCH_BYTES_MAX
     };
     deliveries
         .iter()
-        .take(BATCH_MAX.0)
+        .take(BATCH_PUSHES_MAX)
         .take_while(has_room)
         .count()
 }
@@ -216,15 +214,19 @@ fn fitting(deliveries: &[Delivery]) -> usize {
 /// Positions of deliveries in groups whose members share no recipient. Each recipient has its
 /// messages in the order of the groups.
 fn waves(deliveries: &[Delivery]) -> Vec<Vec<usize>> {
-    let (mut waves, mut next_of) = (Vec::<Vec<usize>>::new(), HashMap::new());
+    let mut waves: Vec<Vec<usize>> = Vec::new();
+    let mut next_wave_of = HashMap::new();
+
     for (position, delivery) in deliveries.iter().enumerate() {
         let after = delivery
             .connections()
             .iter()
-            .map(|id| next_of.get(id).copied().unwrap_or(0))
+            .map(|id| next_wave_of.get(id).copied().unwrap_or(0))
             .max();
+        // A broadcast names no connections, and follows all earlier deliveries.
         let wave = after.unwrap_or(waves.len());
-        next_of.extend(delivery.connections().iter().map(|id| (id, wave + 1)));
+
+        next_wave_of.extend(delivery.connections().iter().map(|id| (id, wave + 1)));
         waves.resize(waves.len().max(wave + 1), Vec::new());
         waves[wave].push(position);
     }
@@ -239,22 +241,22 @@ pub(crate) async fn post(
     trace: Option<&Trace>,
     within: Duration,
 ) -> Result<Option<Vec<u8>>, Failure> {
-    const OF_PROXIES: [StatusCode; 3] = [
+    const PROXY_STATUSES: [StatusCode; 3] = [
         StatusCode::BAD_GATEWAY,
         StatusCode::SERVICE_UNAVAILABLE,
         StatusCode::GATEWAY_TIMEOUT,
     ];
+
     let body = serde_json::to_vec(body).expect("the body has a JSON form");
     let deadline = Deadline::after(within);
-    match http
-        .request(Method::POST, url, json_headers(trace), body.into(), within)
-        .await
-    {
+    let request = http.request(Method::POST, url, json_headers(trace), body.into(), within);
+
+    match request.await {
         Ok(answer) if answer.status.is_success() => Ok(Some(answer.body.into())),
         Ok(answer) => {
             let url = without_secrets(url);
             log_traced!(DEBUG, trace, url, status = %answer.status, "a deliver_url refused a push");
-            if OF_PROXIES.contains(&answer.status) {
+            if PROXY_STATUSES.contains(&answer.status) {
                 Err(Failure::Broken)
             } else {
                 Ok(None)

@@ -11,7 +11,7 @@ use switchboard_wire::delivery::{
 };
 use switchboard_wire::peer::TargetStatus;
 
-use crate::request::{PushRequest, PushResult, Target};
+use crate::request::{PushReport, PushRequest, PushResult, Target};
 use crate::trace::{PUSH_LOG, Trace, log_hop};
 
 /// Logs an attempt to reach a gateway, by `link` or by `deliver_url`.
@@ -73,14 +73,11 @@ pub(super) fn finished(requests: &[PushRequest], mut results: &[PushResult]) {
     let Some(trace) = requests.first().and_then(|request| request.trace.as_ref()) else {
         return;
     };
+
     for list in requests.chunk_by(|one, next| Arc::ptr_eq(&one.message, &next.message)) {
-        let (
-            PushRequest {
-                target, message, ..
-            },
-            own,
-        ) = (&list[0], results.split_off(..list.len()));
-        let (app, to) = receivers(target, message, list.len());
+        let own = results.split_off(..list.len());
+        let message = &list[0].message;
+        let (app, to) = receivers(&list[0].target, message, list.len());
         let result = || Counts::of_results(own.unwrap_or_default()).text();
         log_hop!(
             PUSH_LOG,
@@ -140,15 +137,17 @@ impl Counts {
             }
             _ => status_word(receipt.status),
         };
+
         let mut counts = Self::default();
         match (result.failure, &result.totals) {
             (Some(DeliveryFailure::Busy), _) => counts.add("rate_limited", 1),
             (Some(_), _) => counts.add("key_reused", 1),
             (None, Some(totals)) => counts.add_broadcast(totals),
-            (None, None) => result
-                .receipts
-                .iter()
-                .for_each(|receipt| counts.add(word(receipt), 1)),
+            (None, None) => {
+                for receipt in &result.receipts {
+                    counts.add(word(receipt), 1);
+                }
+            }
         }
         counts
     }
@@ -156,14 +155,16 @@ impl Counts {
     fn of_results(results: &[PushResult]) -> Self {
         let mut counts = Self::default();
         for result in results {
-            match result
-                .as_ref()
-                .map(|report| (&report.totals, &report.results))
-            {
-                Ok((Some(totals), _)) => counts.add_broadcast(totals),
-                Ok((None, receipts)) => receipts
-                    .iter()
-                    .for_each(|receipt| counts.add(status_word(receipt.status), 1)),
+            match result {
+                Ok(PushReport {
+                    totals: Some(totals),
+                    ..
+                }) => counts.add_broadcast(totals),
+                Ok(report) => {
+                    for receipt in &report.results {
+                        counts.add(status_word(receipt.status), 1);
+                    }
+                }
                 Err(refused) => counts.add(refused.word(), 1),
             }
         }
@@ -176,18 +177,10 @@ impl Counts {
         }
     }
 
-    fn add_broadcast(
-        &mut self,
-        &BroadcastTotals {
-            delivered,
-            failed,
-            queued,
-            ..
-        }: &BroadcastTotals,
-    ) {
-        self.add("delivered", delivered);
-        self.add("failed", failed);
-        self.add("queued", queued);
+    fn add_broadcast(&mut self, totals: &BroadcastTotals) {
+        self.add("delivered", totals.delivered);
+        self.add("failed", totals.failed);
+        self.add("queued", totals.queued);
     }
 
     /// Text such as `1 gone, 2 written`.

@@ -24,6 +24,7 @@ pub fn digest(message: &Message) -> u64 {
         Payload::Base64(text) => JsonDigest::of_bytes("base64", text),
         binary @ Payload::Binary(_) => JsonDigest::of_bytes("base64", binary.text().as_bytes()),
     };
+
     let JsonDigest(digest) = match &message.event {
         None => JsonDigest::of_pair("message", data, 0),
         Some(event) => JsonDigest::of(
@@ -58,10 +59,11 @@ struct JsonDigest(u64);
 impl JsonDigest {
     fn of(kind: &str, parts: &[&[u8]]) -> Self {
         let mut hasher = SipHasher13::new_with_keys(0, 0);
-        [kind.as_bytes(), TEXT_END]
-            .iter()
-            .chain(parts)
-            .for_each(|part| hasher.write(part));
+        hasher.write(kind.as_bytes());
+        hasher.write(TEXT_END);
+        for part in parts {
+            hasher.write(part);
+        }
         Self(hasher.finish())
     }
 

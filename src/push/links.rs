@@ -154,9 +154,15 @@ impl<A: TaggedAnswer> Clone for GatewayLinks<A> {
 #[derive(Debug)]
 struct Slot<A: TaggedAnswer> {
     state: tokio::sync::Mutex<State<A>>,
-    /// Link that callers take without the lock, as long as it works and the credentials of this
-    /// process have that version.
-    lasting: ArcSwapOption<(Arc<RequestLink<A>>, u64)>,
+    cached: ArcSwapOption<CachedLink<A>>,
+}
+
+/// Link that callers take without the lock of its slot, as long as it works.
+#[derive(Debug)]
+struct CachedLink<A: TaggedAnswer> {
+    link: Arc<RequestLink<A>>,
+    /// Version of the credentials of this process. The link is valid only with that version.
+    credentials: u64,
 }
 
 #[derive(Debug)]
@@ -184,7 +190,7 @@ impl Links {
 
     /// Whether a link to the gateway is open, and can bring early results.
     pub(crate) fn has_early_results(&self, to: &GatewayPeer) -> bool {
-        self.lasting(to)
+        self.cached(to)
             .is_some_and(|link| link.version() >= EARLY_RESULTS)
     }
 
@@ -212,6 +218,7 @@ impl Links {
             let entered = entered.take_if(|_| rest.is_empty());
             // The indexes of early results are those of their frame.
             let on_early = on_early.filter(|_| results.is_empty());
+
             self.deliver_part(to, part, trace, entered, on_early, &mut results)
                 .await;
             results.resize(end, DeliveryFailure::NotSent.into());
@@ -239,6 +246,7 @@ impl Links {
         let Ok(Some(link)) = room_by.limit(opening).await else {
             return;
         };
+
         let version = link.version();
         if (to.stream.is_some() && version < SESSION_STREAMS)
             || !LinkRequest::fits(version, deliveries)
@@ -331,7 +339,8 @@ fn lost_with_carrier(delivery: &Delivery) -> DeliveryResult {
 
 /// Number of deliveries that the next frame takes, at least one.
 fn fitting(deliveries: &[Delivery]) -> usize {
-    let (mut connections, mut bytes) = (0, 0);
+    let mut connections = 0;
+    let mut bytes = 0;
     let has_room = |next: &&Delivery| {
         connections += next.connections().len();
         bytes += next.message.data.bytes() + MESSAGE_OVERHEAD;
@@ -368,16 +377,11 @@ impl QueryLinks {
         let Some(attachment) = &session.attachment else {
             return self.ask(&GatewayPeer::of(session)?, ask, within).await;
         };
-        let ask = GatewayAsk::Carried(
-            AttachmentId {
-                epoch,
-                number: attachment.number,
-            },
-            Box::new(ask),
-        );
-        let answer = self
-            .ask(&GatewayPeer::carrier_of(session)?, ask, within)
-            .await;
+
+        let carrier = GatewayPeer::carrier_of(session)?;
+        let number = attachment.number;
+        let ask = GatewayAsk::Carried(AttachmentId { epoch, number }, Box::new(ask));
+        let answer = self.ask(&carrier, ask, within).await;
         answer.filter(|answer| *answer != GatewayAnswer::Unanswered)
     }
 
@@ -393,6 +397,7 @@ impl QueryLinks {
             if link.version() < ask.since() {
                 return Err(QueryFailure::Unsupported);
             }
+
             let sent = link
                 .send(|id| QueryRequest::new(link.version(), id, ask))
                 .await;
@@ -400,11 +405,13 @@ impl QueryLinks {
                 .await
                 .map_err(|_| QueryFailure::Silent)
         };
-        Ok(Deadline::after(within + ANSWER_GRACE)
+
+        let deadline = Deadline::after(within + ANSWER_GRACE);
+        let answer = deadline
             .limit(asked)
             .await
-            .map_err(|_| QueryFailure::Silent)??
-            .into())
+            .unwrap_or(Err(QueryFailure::Silent))?;
+        Ok(answer.into())
     }
 }
 
@@ -419,14 +426,12 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
     }
 
     /// Creates query links of the same process, with links of their own.
-    pub(crate) fn another(&self) -> QueryLinks {
-        GatewayLinks::with(
-            Hello {
-                purpose: Purpose::Ask,
-                ..Hello::clone(&self.hello)
-            },
-            self.routes.clone(),
-        )
+    pub(crate) fn separate_query_links(&self) -> QueryLinks {
+        let hello = Hello {
+            purpose: Purpose::Ask,
+            ..Hello::clone(&self.hello)
+        };
+        GatewayLinks::with(hello, self.routes.clone())
     }
 
     /// Returns the link to a gateway, and opens one if necessary.
@@ -435,53 +440,60 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
         to: &GatewayPeer,
         trace: Option<&Trace>,
     ) -> Option<Arc<RequestLink<A>>> {
-        match self.lasting(to) {
+        match self.cached(to) {
             None => Box::pin(self.renew(to, trace)).await,
             link => link,
         }
     }
 
-    fn lasting(&self, to: &GatewayPeer) -> Option<Arc<RequestLink<A>>> {
-        let lasting = self.slots.load().get(to)?.lasting.load();
-        let (link, credentials) = lasting.as_deref()?;
+    fn cached(&self, to: &GatewayPeer) -> Option<Arc<RequestLink<A>>> {
+        let cached = self.slots.load().get(to)?.cached.load();
+        let CachedLink { link, credentials } = cached.as_deref()?;
         (link.is_open() && *credentials == self.routes.credentials()).then(|| Arc::clone(link))
     }
 
     async fn renew(&self, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
         let slot = self.slot(to);
         let state = &mut *slot.state.lock().await;
+
         let is_usable = match state {
-            State::Open(line) => line.calls().is_some(),
+            State::Open(persistent) => persistent.calls().is_some(),
             State::FailedAt(at) => at.elapsed() < FAILURE_REMEMBERED,
             State::None => false,
         };
         if !is_usable {
-            slot.lasting.store(None);
-            *state = self.connect(to).await.map(State::Open).unwrap_or_else(|error| {
-                log_traced!(DEBUG, trace, gateway = %to.address, %error, "a gateway can't be reached");
-                State::FailedAt(Instant::now())
-            });
+            slot.cached.store(None);
+            *state = match self.connect(to).await {
+                Ok(persistent) => State::Open(persistent),
+                Err(error) => {
+                    let gateway = &to.address;
+                    log_traced!(DEBUG, trace, %gateway, %error, "a gateway can't be reached");
+                    State::FailedAt(Instant::now())
+                }
+            };
         }
-        let State::Open(line) = state else {
+
+        let State::Open(persistent) = state else {
             return None;
         };
-        let link = Arc::clone(line.calls()?);
-        slot.lasting.store(
-            line.lasts_for()
-                .map(|credentials| Arc::new((Arc::clone(&link), credentials))),
-        );
+        let link = Arc::clone(persistent.calls()?);
+        let cached = persistent.lasts_for().map(|credentials| CachedLink {
+            link: Arc::clone(&link),
+            credentials,
+        });
+        slot.cached.store(cached.map(Arc::new));
         Some(link)
     }
 
     async fn connect(&self, to: &GatewayPeer) -> io::Result<PersistentLink<A>> {
-        let mut line =
+        let mut persistent =
             PersistentLink::<A>::open(&self.routes, &to.address, &self.hello, CONNECT_TIMEOUT)
                 .await?;
-        match line.calls() {
+        match persistent.calls() {
             Some(link) if to.is_mistaken_for(link.name()) => {
                 Err(io::Error::other(format!("{} answers there", link.name())))
             }
-            _ => Ok(line),
+            _ => Ok(persistent),
         }
     }
 
@@ -495,22 +507,24 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
                     .try_lock()
                     .is_ok_and(|s| matches!(&*s, State::Open(l) if l.is_open()))
         };
+
         loop {
             let slots = self.slots.load();
             if let Some(slot) = slots.get(to) {
                 return Arc::clone(slot);
             }
+
             let needed = slots.iter().filter(|(_, slot)| is_needed(slot));
             let mut next: Slots<A> = needed
                 .map(|(peer, slot)| (peer.clone(), Arc::clone(slot)))
                 .collect();
-            next.insert(
-                to.clone(),
-                Arc::new(Slot {
-                    state: State::None.into(),
-                    lasting: ArcSwapOption::empty(),
-                }),
-            );
+            let slot = Slot {
+                state: State::None.into(),
+                cached: ArcSwapOption::empty(),
+            };
+            next.insert(to.clone(), Arc::new(slot));
+
+            // If another caller was faster, the next round starts from its map.
             self.slots.compare_and_swap(&slots, Arc::new(next));
         }
     }

@@ -23,6 +23,7 @@ pub fn of_cluster<'a>(
     let gateways = sessions
         .iter()
         .flat_map(|(_, session, _)| of_gateway(&session.addresses));
+
     nodes
         .chain(gateways)
         .flatten()
@@ -34,6 +35,7 @@ fn of_gateway(addresses: &GatewayAddresses) -> [Option<String>; 3] {
     let Some(peer) = addresses.peer.as_deref() else {
         return [None, None, None];
     };
+
     let api = addresses
         .api
         .as_deref()
@@ -61,16 +63,15 @@ fn reachable(api: &str, peer: &str) -> Option<String> {
 fn of_clients(url: &str) -> Option<String> {
     let (scheme, rest) = url.split_once("://")?;
     let authority = rest.split(['/', '?', '#']).next()?;
-    let address = with_port(
-        authority,
-        if scheme.eq_ignore_ascii_case("wss") {
-            443
-        } else {
-            80
-        },
-    );
-    ip(split_address(&address).ok()?.0)?;
-    Some(address)
+    let default_port = if scheme.eq_ignore_ascii_case("wss") {
+        443
+    } else {
+        80
+    };
+    let address = with_port(authority, default_port);
+
+    let (host, _) = split_address(&address).ok()?;
+    ip(host).is_some().then_some(address)
 }
 
 fn ip(host: &str) -> Option<IpAddr> {

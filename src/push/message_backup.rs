@@ -52,15 +52,15 @@ pub struct SavedStream {
 impl SavedStream {
     fn is_valid(&self) -> bool {
         let StreamPart { head, entries } = &self.part;
-        is_user(&self.name)
-            && self
-                .app
-                .as_deref()
-                .is_none_or(|app| app.is_empty() || is_app_id(app))
-            && head.offset < NUMBER_LIMIT
-            && entries.iter().all(|entry| {
-                entry.link.position.offset <= head.offset && entry.at_ms < NUMBER_LIMIT
-            })
+        let has_valid_app = self
+            .app
+            .as_deref()
+            .is_none_or(|app| app.is_empty() || is_app_id(app));
+        let has_valid_entries = entries
+            .iter()
+            .all(|entry| entry.link.position.offset <= head.offset && entry.at_ms < NUMBER_LIMIT);
+
+        is_user(&self.name) && has_valid_app && head.offset < NUMBER_LIMIT && has_valid_entries
     }
 }
 
@@ -85,20 +85,12 @@ impl StreamNames {
     /// Names the streams of an exported page.
     pub fn saved(&self, parts: Vec<(Arc<str>, StreamPart)>) -> Vec<SavedStream> {
         let named = |(key, part): (Arc<str>, StreamPart)| {
-            let StreamName {
-                generation: app_generation,
-                kind,
-                name,
-            } = StreamName::parse(&key)?;
-            let (app, is_topic) = (
-                self.apps.get(&app_generation).cloned(),
-                kind == StreamKind::Topic,
-            );
+            let stream = StreamName::parse(&key)?;
             Some(SavedStream {
-                app,
-                app_generation,
-                is_topic,
-                name: name.into(),
+                app: self.apps.get(&stream.generation).cloned(),
+                app_generation: stream.generation,
+                is_topic: stream.kind == StreamKind::Topic,
+                name: stream.name.into(),
                 part,
             })
         };
@@ -116,10 +108,9 @@ impl StreamNames {
         } else {
             StreamKind::Inbox
         };
-        self.rules.stream(
-            kind,
-            &scope::stored(Some(&**app).filter(|app| !app.is_empty()), &saved.name),
-        )
+
+        let app = Some(&**app).filter(|app| !app.is_empty());
+        self.rules.stream(kind, &scope::stored(app, &saved.name))
     }
 }
 
@@ -131,24 +122,30 @@ pub struct BackupTotals {
     /// Messages.
     pub messages: u64,
     /// Latest stream, which may go on in the next frame.
-    latest: Option<(u64, bool, Arc<str>)>,
+    latest: Option<StreamIdentity>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+struct StreamIdentity {
+    app_generation: u64,
+    is_topic: bool,
+    name: Arc<str>,
 }
 
 impl BackupTotals {
     /// Counts a frame.
     pub fn add(&mut self, frame: &[SavedStream]) {
-        for SavedStream {
-            app_generation,
-            is_topic,
-            name,
-            part,
-            ..
-        } in frame
-        {
-            let stream = Some((*app_generation, *is_topic, Arc::clone(name)));
-            self.streams += u64::from(stream != self.latest);
-            self.messages += part.entries.len() as u64;
-            self.latest = stream;
+        for saved in frame {
+            let stream = StreamIdentity {
+                app_generation: saved.app_generation,
+                is_topic: saved.is_topic,
+                name: Arc::clone(&saved.name),
+            };
+            if self.latest.as_ref() != Some(&stream) {
+                self.streams += 1;
+                self.latest = Some(stream);
+            }
+            self.messages += saved.part.entries.len() as u64;
         }
     }
 }
@@ -180,8 +177,10 @@ impl BackupEncoder {
         } else {
             Vec::new()
         };
-        let (length, sum) = (payload.len() as u32, checksum(self.frames, payload));
+        let length = payload.len() as u32;
+        let sum = checksum(self.frames, payload);
         self.frames += 1;
+
         [
             &start,
             &length.to_le_bytes()[..],
@@ -246,6 +245,7 @@ impl<R: Read> BackupReader<R> {
             frames: 0,
             position: 0,
         };
+
         let start = reader.up_to(MAGIC.len() + 1)?;
         match start.strip_prefix(MAGIC) {
             Some([FORMAT]) => Ok(reader),
@@ -262,17 +262,20 @@ impl<R: Read> BackupReader<R> {
     /// # Errors
     /// If the backup is damaged or cut off, or goes on after its end.
     pub fn next_frame(&mut self) -> Result<Option<Vec<SavedStream>>, BackupError> {
-        let (start, head) = (self.position, self.exactly(FRAME_HEAD_BYTES)?);
+        let start = self.position;
+        let head = self.exactly(FRAME_HEAD_BYTES)?;
         let (length, sum) = head.split_first_chunk().expect("the head is complete");
         let length = u32::from_le_bytes(*length) as usize;
         if length > FRAME_BYTES_MAX {
             return Err(BackupError::Damaged(start));
         }
+
         let payload = self.exactly(length)?;
         if checksum(self.frames, &payload).to_le_bytes() != sum {
             return Err(BackupError::Damaged(start));
         }
         self.frames += 1;
+
         if payload.is_empty() {
             let end = self.position;
             return if self.up_to(1)?.is_empty() {
@@ -281,6 +284,7 @@ impl<R: Read> BackupReader<R> {
                 Err(BackupError::Trailing(end))
             };
         }
+
         match postcard::take_from_bytes::<Vec<SavedStream>>(&payload) {
             Ok((streams, [])) if streams.iter().all(SavedStream::is_valid) => Ok(Some(streams)),
             _ => Err(BackupError::Damaged(start)),
@@ -310,9 +314,12 @@ impl<R: Read> BackupReader<R> {
 
     fn up_to(&mut self, length: usize) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length);
-        self.position += (&mut self.from)
+        let count = self
+            .from
+            .by_ref()
             .take(length as u64)
-            .read_to_end(&mut bytes)? as u64;
+            .read_to_end(&mut bytes)?;
+        self.position += count as u64;
         Ok(bytes)
     }
 }

@@ -23,7 +23,7 @@ use switchboard_wire::legacy::CONNECTIONS_MAX;
 use switchboard_wire::peer::{TargetStatus, Who};
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
-use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::router::{BatchContext, GatewayBatch, Local, Router};
 use crate::view::{AtRevision, Endpoint, Endpoints, FreshnessError, LINEARIZE_MAX, View};
 
 /// Users of a list whose detached clients are looked for at the same time. Each gets a copy of the
@@ -54,25 +54,25 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) async fn push_to_named(
         &self,
         requests: &[PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Batch<PushResult> {
-        let mut attempts = self.begin_named(requests, terms).await;
-        self.attempt(&mut attempts, terms).await;
-        self.finish_named(requests, &mut attempts, terms).await
+        let mut attempts = self.begin_named(requests, context).await;
+        self.attempt(&mut attempts, context).await;
+        self.finish_named(requests, &mut attempts, context).await
     }
 
     /// Prepares the first attempts. In a sequence, a linearizable read comes before any miss.
     pub(super) async fn begin_named<'r>(
         &self,
         requests: &'r [PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Batch<Attempt<'r>> {
-        let attempts = self.first_attempts(requests, terms).await;
-        if terms.run.is_some()
+        let attempts = self.first_attempts(requests, context).await;
+        if context.run.is_some()
             && attempts.iter().any(Attempt::needs_confirmation)
-            && Box::pin(self.confirm_miss(terms)).await
+            && Box::pin(self.confirm_miss(context)).await
         {
-            return Box::pin(self.first_attempts(requests, terms)).await;
+            return Box::pin(self.first_attempts(requests, context)).await;
         }
         attempts
     }
@@ -91,18 +91,19 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &[PushRequest],
         attempts: &mut [Attempt<'_>],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Batch<PushResult> {
         if attempts.iter().any(Attempt::needs_retry) {
-            Box::pin(self.retry(requests, attempts, terms)).await;
+            Box::pin(self.retry(requests, attempts, context)).await;
         }
 
         let mut results: Batch<_> = attempts.iter_mut().map(Attempt::conclude).collect();
+
         let may_miss =
             |position: &usize| self.may_miss_detached(&requests[*position], &results[*position]);
         let unsettled: Vec<usize> = (0..requests.len()).filter(may_miss).collect();
         if !unsettled.is_empty() {
-            Box::pin(self.reach_all_detached(requests, unsettled, &mut results, terms)).await;
+            Box::pin(self.reach_all_detached(requests, unsettled, &mut results, context)).await;
         }
         results
     }
@@ -111,9 +112,9 @@ impl<V: View, L: Local> Router<V, L> {
     async fn first_attempts<'r>(
         &self,
         requests: &'r [PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Batch<Attempt<'r>> {
-        let is_confirmed = terms.is_confirmed();
+        let is_confirmed = context.is_confirmed();
         let attempt = |(request, resolution)| Attempt {
             is_confirmed,
             ..Attempt::new(request, resolution)
@@ -126,7 +127,7 @@ impl<V: View, L: Local> Router<V, L> {
         }
 
         let lookup = self.look_up(targets().collect(), is_confirmed);
-        let all = Box::pin(terms.deadline.limit(lookup)).await;
+        let all = Box::pin(context.deadline.limit(lookup)).await;
         let all = all.unwrap_or_else(|_| vec![Err(FreshnessError::Timeout); requests.len()]);
         requests.iter().zip(all).map(attempt).collect()
     }
@@ -134,22 +135,35 @@ impl<V: View, L: Local> Router<V, L> {
     /// Resolves targets of which some are not in memory, each once. Connections come first, so that
     /// no push to a user finds a connection that a push to the connection has missed.
     async fn look_up(&self, targets: Vec<&Target>, is_confirmed: bool) -> Vec<Resolution> {
-        let (mut users, mut found) = (Vec::new(), BTreeMap::new());
+        let mut users = Vec::new();
+        let mut found = BTreeMap::new();
         for target in &targets {
-            match target {
-                Target::User(user) => users.push(&**user),
-                _ => drop(found.insert(*target, Err(FreshnessError::Timeout))),
+            if let Target::User(user) = target {
+                users.push(&**user);
+            } else {
+                found.insert(*target, Err(FreshnessError::Timeout));
             }
         }
         users.sort_unstable();
         users.dedup();
+
         self.resolve_missing(&mut found).await;
         // A connection that was welcomed a moment ago may appear before the next lookup.
         let is_exact = is_confirmed || users.is_empty() || found.values().all(has_endpoints);
         if !is_exact && self.view.refresh(LINEARIZE_MAX).await.is_ok() {
             self.resolve_missing(&mut found).await;
         }
-        let of_users: Vec<Resolution> = match self.view.users(&users).await {
+
+        let of_users = self.look_up_users(&users).await;
+        let resolution = |target: &&Target| match target {
+            Target::User(user) => of_users[users.partition_point(|other| *other < &**user)].clone(),
+            _ => found[target].clone(),
+        };
+        targets.iter().map(resolution).collect()
+    }
+
+    async fn look_up_users(&self, users: &[&str]) -> Vec<Resolution> {
+        match self.view.users(users).await {
             Ok(all) => all.into_iter().map(|at| Ok(at.endpoints())).collect(),
             // One user has too many connections for an answer.
             Err(FreshnessError::TooMany) if users.len() > 1 => {
@@ -162,30 +176,21 @@ impl<V: View, L: Local> Router<V, L> {
             }
             // No node can be asked, but the users in memory are still known.
             Err(stale) => {
-                let known = |user: &&str| {
-                    self.view
-                        .user(user)
-                        .now_or_never()
-                        .unwrap_or(Err(stale))
-                        .map(AtRevision::endpoints)
+                let from_memory = |user: &&str| {
+                    let found = self.view.user(user).now_or_never();
+                    found.unwrap_or(Err(stale)).map(AtRevision::endpoints)
                 };
-                users.iter().map(known).collect()
+                users.iter().map(from_memory).collect()
             }
-        };
-        let resolution = |target: &&Target| match target {
-            Target::User(user) => of_users[users.partition_point(|other| *other < &**user)].clone(),
-            _ => found[target].clone(),
-        };
-        targets.iter().map(resolution).collect()
+        }
     }
 
     async fn resolve_missing(&self, found: &mut BTreeMap<&Target, Resolution>) {
         let mut lookups = Vec::new();
-        for (target, resolution) in found
-            .iter_mut()
-            .filter(|(_, resolution)| !has_endpoints(resolution))
-        {
-            lookups.push(async move { *resolution = self.resolve(target).await });
+        for (target, resolution) in found {
+            if !has_endpoints(resolution) {
+                lookups.push(async move { *resolution = self.resolve(target).await });
+            }
         }
         join_all(lookups).await;
     }
@@ -199,19 +204,19 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Sends each message to those of its targets that have no receipt, and adds their receipts.
-    pub(super) async fn attempt(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
+    pub(super) async fn attempt(&self, attempts: &mut [Attempt<'_>], context: BatchContext<'_>) {
         let mut overtaken = Vec::new();
         let mut batches = sort_by_gateway(attempts, |position, found| {
-            let is_in_order = terms.may_reach(Some(found.id));
+            let is_in_order = context.may_reach(Some(found.id));
             if !is_in_order {
                 overtaken.push((position, found.clone()));
             }
             is_in_order
         });
-        self.send_all(&mut batches, terms).await;
+        self.send_all(&mut batches, context).await;
 
         for (position, found) in overtaken {
-            Box::pin(self.give_up(&mut attempts[position], &found, terms)).await;
+            Box::pin(self.give_up(&mut attempts[position], &found, context)).await;
         }
 
         for batch in &mut batches {
@@ -231,7 +236,12 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Fails a push at a connection that a later push may have reached. A connection that has
     /// failed before keeps that result, and any other one is told.
-    async fn give_up(&self, attempt: &mut Attempt<'_>, found: &Endpoint, terms: Terms<'_>) {
+    async fn give_up(
+        &self,
+        attempt: &mut Attempt<'_>,
+        found: &Endpoint,
+        context: BatchContext<'_>,
+    ) {
         if let Some(first) = attempt.failed.iter().find(|first| first.id == found.id) {
             attempt.receipts.push(first.clone());
             return;
@@ -243,7 +253,7 @@ impl<V: View, L: Local> Router<V, L> {
         });
         let mut missed = Batch::new();
         add(&mut missed, attempt.request, found, 0);
-        let trace = terms.trace.map(Arc::as_ref);
+        let trace = context.trace.map(Arc::as_ref);
         self.notices.add_overtaken(found, &missed[0], trace).await;
     }
 
@@ -252,45 +262,42 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         requests: &[PushRequest],
         attempts: &mut [Attempt<'_>],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) {
         let refreshed = self.view.refresh(LINEARIZE_MAX).await;
-        let mut groups = self
-            .by_receiver(
-                requests,
-                (0..attempts.len()).filter(|at| attempts[*at].is_open()),
-            )
-            .await;
+
+        let open = (0..attempts.len()).filter(|at| attempts[*at].is_open());
+        let mut groups = self.by_receiver(requests, open).await;
         groups.retain(|positions| positions.iter().any(|at| attempts[*at].needs_retry()));
-        for positions in groups
-            .iter()
-            .take(if is_list(requests) { 1 } else { usize::MAX })
-        {
-            self.count_reresolve(reason(
-                positions.iter().flat_map(|at| &attempts[*at].receipts),
-            ));
+
+        // A list of users counts as one push.
+        let counted = if is_list(requests) { 1 } else { groups.len() };
+        for positions in groups.iter().take(counted) {
+            let receipts = positions.iter().flat_map(|at| &attempts[*at].receipts);
+            self.count_reresolve(reason(receipts));
         }
+
         let mut open = groups.concat();
         open.sort_unstable();
         let found = async {
             refreshed?;
-            let found = terms
-                .deadline
-                .limit(self.look_up(open.iter().map(|at| &requests[*at].target).collect(), true));
+            let targets = open.iter().map(|at| &requests[*at].target).collect();
+            let found = context.deadline.limit(self.look_up(targets, true));
             found.await.map_err(|_| FreshnessError::Timeout)
         };
         let resolutions = found
             .await
             .unwrap_or_else(|stale| vec![Err(stale); open.len()]);
+
         let mut again: Vec<_> = open
             .iter()
             .zip(resolutions)
             .map(|(at, found)| attempts[*at].next(found))
             .collect();
-        self.attempt(&mut again, terms).await;
-        open.into_iter()
-            .zip(again)
-            .for_each(|(at, second)| attempts[at].finish(second));
+        self.attempt(&mut again, context).await;
+        for (at, second) in open.into_iter().zip(again) {
+            attempts[at].finish(second);
+        }
     }
 
     /// Groups positions so that pushes of different groups share no client.
@@ -302,7 +309,9 @@ impl<V: View, L: Local> Router<V, L> {
         let has_users = requests
             .iter()
             .any(|request| matches!(request.target, Target::User(_)));
-        let (mut groups, mut is_confirmed) = (BTreeMap::<_, Vec<_>>::new(), false);
+        let mut groups = BTreeMap::<_, Vec<_>>::new();
+        let mut is_confirmed = false;
+
         for position in positions {
             let mut receiver = requests[position].target.clone();
             if let Target::Connection(id) = receiver
@@ -310,7 +319,8 @@ impl<V: View, L: Local> Router<V, L> {
             {
                 let mut user = self.user_of(id).await;
                 // A connection that was welcomed a moment ago may appear before the next lookup.
-                if user.is_none() && !std::mem::replace(&mut is_confirmed, true) {
+                if user.is_none() && !is_confirmed {
+                    is_confirmed = true;
                     let _ = self.view.refresh(LINEARIZE_MAX).await;
                     user = self.user_of(id).await;
                 }
@@ -338,38 +348,40 @@ impl<V: View, L: Local> Router<V, L> {
         requests: &[PushRequest],
         positions: Vec<usize>,
         results: &mut [PushResult],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) {
         let at_once = if is_list(requests) {
             LOOKED_FOR_AT_ONCE
         } else {
             positions.len()
         };
+
         let mut chains = Vec::new();
         for positions in self.by_receiver(requests, positions.into_iter()).await {
+            // A push keeps `Timeout` if the deadline ends its chain.
             let take = |position: usize| {
-                (
-                    position,
-                    std::mem::replace(&mut results[position], Err(PushRefused::Timeout)),
-                )
+                let result = std::mem::replace(&mut results[position], Err(PushRefused::Timeout));
+                (position, result)
             };
             let mut chain: Vec<_> = positions.into_iter().map(take).collect();
+
             // Messages for one client have to keep their order.
             let reached = async move {
                 for (position, result) in &mut chain {
                     *result = self
-                        .reach_detached(&requests[*position], result.clone(), terms)
+                        .reach_detached(&requests[*position], result.clone(), context)
                         .await;
                 }
                 chain
             };
             chains.push(reached.boxed());
         }
+
         let mut chains = stream::iter(chains).buffer_unordered(at_once);
-        while let Ok(Some(chain)) = terms.deadline.limit(chains.next()).await {
-            chain
-                .into_iter()
-                .for_each(|(position, result)| results[position] = result);
+        while let Ok(Some(chain)) = context.deadline.limit(chains.next()).await {
+            for (position, result) in chain {
+                results[position] = result;
+            }
         }
     }
 }
@@ -409,19 +421,13 @@ fn add(deliveries: &mut Batch<Delivery>, request: &PushRequest, found: &Endpoint
             granted,
         }) if Arc::ptr_eq(message, &request.message) && connections.len() < CONNECTIONS_MAX => {
             connections.push(found.id);
-            (*resolved, *granted) = (
-                revision.max(*resolved),
-                found.granted_for_gateway().max(*granted),
-            );
+            *resolved = revision.max(*resolved);
+            *granted = found.granted_for_gateway().max(*granted);
         }
         _ => {
-            let (message, to) = (
-                Arc::clone(&request.message),
-                Recipients::Connections(smallvec![found.id]),
-            );
             deliveries.push(Delivery {
-                message,
-                to,
+                message: Arc::clone(&request.message),
+                to: Recipients::Connections(smallvec![found.id]),
                 resolved: revision,
                 granted: found.granted_for_gateway(),
             });
@@ -453,10 +459,8 @@ fn wants_retry(receipt: &Receipt) -> bool {
 
 /// Reason of a repeated resolution, for the metric.
 fn reason<'a>(mut receipts: impl Iterator<Item = &'a Receipt>) -> &'static str {
-    match receipts
-        .find(|receipt| wants_retry(receipt))
-        .map(|receipt| receipt.status)
-    {
+    let failed = receipts.find(|receipt| wants_retry(receipt));
+    match failed.map(|receipt| receipt.status) {
         Some(TargetStatus::Gone) => "gone",
         Some(TargetStatus::Fenced) => "fenced",
         Some(_) => "unreachable",
@@ -540,8 +544,8 @@ impl<'r> Attempt<'r> {
         self.is_open() && (is_miss || self.receipts.iter().any(wants_retry))
     }
 
-    /// Second attempt. A target that was not reached at first, and does not exist any more, was
-    /// none.
+    /// Second attempt. It drops the failures of the first one, so that a target which has ended
+    /// meanwhile gets no receipt.
     fn next(&self, resolution: Resolution) -> Self {
         let (failed, receipts): (Vec<_>, Vec<_>) =
             self.receipts.iter().cloned().partition(wants_retry);
@@ -577,6 +581,7 @@ impl<'r> Attempt<'r> {
             Some(refusal) => return Err(refusal),
             None => {}
         }
+
         let AtRevision { value, revision } = self.resolution.as_ref().map_err(|stale| *stale)?;
         if self.receipts.is_empty() {
             if let Some(epoch) = self.request.other_epoch(value) {
@@ -592,6 +597,7 @@ impl<'r> Attempt<'r> {
         } else if self.unanswered == self.receipts.len() {
             return Err(PushRefused::Timeout);
         }
+
         Ok(PushReport {
             revision: *revision,
             results: std::mem::take(&mut self.receipts),

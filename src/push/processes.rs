@@ -15,14 +15,14 @@ use switchboard_wire::delivery::{
 };
 
 use crate::request::{Processes, PushRefused, PushReport, PushRequest, PushResult, Target};
-use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::router::{BatchContext, GatewayBatch, Local, Router};
 use crate::view::{Need, TopicSessions, View};
 
 /// Time after a long outage in which the processes catch up with their joins.
 const CATCH_UP: Duration = Duration::from_secs(5);
 
 /// Receivers of one push.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Receivers {
     /// Each session, with the place of the push in its part of the batch.
     places: Batch<(Epoch, usize)>,
@@ -30,6 +30,15 @@ struct Receivers {
     has_sender: bool,
     /// Whether the view lacks a topic for which no fallback stands in. Nobody gets such a push.
     is_unknown: bool,
+}
+
+/// Pushes whose processes are found.
+#[derive(Debug)]
+struct Resolution {
+    revision: Revision,
+    batches: Batch<GatewayBatch>,
+    /// Receivers of each push.
+    receivers: Batch<Receivers>,
 }
 
 /// Part of a push that one process gets.
@@ -45,28 +54,28 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) async fn push_to_processes(
         &self,
         requests: &[PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
         is_stale: bool,
     ) -> Batch<PushResult> {
-        let (revision, mut batches, all) = self.resolve_processes(requests, is_stale).await;
-        self.send_all(&mut batches, terms).await;
+        let Resolution {
+            revision,
+            mut batches,
+            receivers,
+        } = self.resolve_processes(requests, is_stale).await;
+        self.send_all(&mut batches, context).await;
 
-        let conclude = |Receivers {
-                            places,
-                            has_sender,
-                            is_unknown,
-                        }: Receivers| {
-            if has_sender || !places.is_empty() {
+        let conclude = |receivers: Receivers| {
+            if receivers.has_sender || !receivers.places.is_empty() {
                 let totals = BroadcastTotals {
-                    excepted: has_sender.into(),
-                    ..totals_of(&places, &batches)
+                    excepted: receivers.has_sender.into(),
+                    ..totals_of(&receivers.places, &batches)
                 };
                 Ok(PushReport {
                     revision,
                     totals: Some(Box::new(totals)),
                     ..PushReport::default()
                 })
-            } else if is_stale || is_unknown {
+            } else if is_stale || receivers.is_unknown {
                 Err(PushRefused::Unavailable(self.view.obstacle()))
             } else {
                 Err(PushRefused::Offline {
@@ -76,15 +85,16 @@ impl<V: View, L: Local> Router<V, L> {
                 })
             }
         };
-        all.into_iter().map(conclude).collect()
+        receivers.into_iter().map(conclude).collect()
     }
 
-    async fn resolve_processes(
-        &self,
-        requests: &[PushRequest],
-        is_stale: bool,
-    ) -> (Revision, Batch<GatewayBatch>, Batch<Receivers>) {
-        let (resolved, mut batches) = (self.view.revision(), Batch::new());
+    async fn resolve_processes(&self, requests: &[PushRequest], is_stale: bool) -> Resolution {
+        let mut resolution = Resolution {
+            revision: self.view.revision(),
+            batches: Batch::new(),
+            receivers: Batch::with_capacity(requests.len()),
+        };
+
         let lacks_joins = is_stale || self.view.outage().has_ended_within(CATCH_UP);
         // A partial replica has to hold the fallback before it is needed.
         let finds_fallback = lacks_joins || !self.view.holds_all_topics();
@@ -95,61 +105,65 @@ impl<V: View, L: Local> Router<V, L> {
         let mut found = TopicSessions::find_all(&*self.view, topics, Need::Recurring)
             .await
             .into_iter();
-        let resolve = |request: &PushRequest| {
-            let (processes @ Processes { topics, sender, .. }, message) =
-                (processes_of(request), &request.message);
-            let mut of_topics: Batch<_> = found
-                .by_ref()
-                .take(processes.named(finds_fallback).count())
-                .collect();
-            let fallback = (of_topics.len() > topics.len())
-                .then(|| of_topics.pop())
-                .flatten();
-            let fallback =
-                fallback.filter(|_| lacks_joins || of_topics.iter().any(|of| !of.is_exact));
 
-            // A process does not learn the topics of a push, so it could not drop a foreign one.
-            if fallback.is_none() && of_topics.iter().any(|of| !of.is_exact) {
-                return Receivers {
-                    places: Batch::new(),
-                    has_sender: false,
-                    is_unknown: true,
-                };
+        for request in requests {
+            let processes = processes_of(request);
+            let of_topics: Batch<_> = found.by_ref().take(processes.topics.len()).collect();
+            let fallback = if finds_fallback && processes.fallback.is_some() {
+                found.next()
+            } else {
+                None
+            };
+            let needs_fallback = lacks_joins || of_topics.iter().any(|of| !of.is_exact);
+            resolution.add(request, of_topics, fallback.filter(|_| needs_fallback));
+        }
+        resolution
+    }
+}
+
+impl Resolution {
+    /// Adds the deliveries of a push to the sessions of its topics and of its fallback.
+    fn add(
+        &mut self,
+        request: &PushRequest,
+        of_topics: Batch<TopicSessions>,
+        fallback: Option<TopicSessions>,
+    ) {
+        let processes = processes_of(request);
+        let mut receivers = Receivers::default();
+
+        // A process does not learn the topics of a push, so it could not drop a foreign one.
+        if fallback.is_none() && of_topics.iter().any(|of| !of.is_exact) {
+            receivers.is_unknown = true;
+            self.receivers.push(receivers);
+            return;
+        }
+
+        let whole = filter_of(processes.named(fallback.is_some()));
+        let shares = shares_of(processes, of_topics, fallback);
+        for (epoch, Share { session, indexes }) in shares {
+            if processes.is_sender(&session) {
+                receivers.has_sender = true;
+                continue;
             }
 
-            let whole = filter_of(processes.named(fallback.is_some()));
-            let mut sessions = shares_of(processes, of_topics, fallback);
-            let is_sender = |_: &Epoch, Share { session: of, .. }: &mut Share| {
-                sender
-                    .as_ref()
-                    .is_some_and(|(name, nonce)| (name, nonce) == (&of.gateway, &of.nonce))
-            };
-            let has_sender = sessions.extract_if(.., is_sender).count() > 0;
-            let add = |(epoch, Share { session, indexes }): (Epoch, Share)| {
-                let (message, filter) = match indexes.is_empty() || indexes.len() == topics.len() {
-                    true => (Arc::clone(message), Arc::clone(&whole)),
-                    false => (
-                        processes.part(message, &indexes),
-                        filter_of(indexes.iter().map(|at| &topics[*at])),
-                    ),
-                };
-                let deliveries = &mut GatewayBatch::of(&mut batches, epoch, &session).deliveries;
-                deliveries.push(Delivery {
-                    message,
-                    to: Recipients::Broadcast(filter),
-                    resolved,
-                    granted: 0,
-                });
-                (epoch, deliveries.len() - 1)
-            };
-            Receivers {
-                places: sessions.into_iter().map(add).collect(),
-                has_sender,
-                is_unknown: false,
+            let mut message = Arc::clone(&request.message);
+            let mut filter = Arc::clone(&whole);
+            if !indexes.is_empty() && indexes.len() != processes.topics.len() {
+                message = processes.part(&request.message, &indexes);
+                filter = filter_of(indexes.iter().map(|at| &processes.topics[*at]));
             }
-        };
-        let all = requests.iter().map(resolve).collect();
-        (resolved, batches, all)
+
+            let deliveries = &mut GatewayBatch::of(&mut self.batches, epoch, &session).deliveries;
+            receivers.places.push((epoch, deliveries.len()));
+            deliveries.push(Delivery {
+                message,
+                to: Recipients::Broadcast(filter),
+                resolved: self.revision,
+                granted: 0,
+            });
+        }
+        self.receivers.push(receivers);
     }
 }
 
@@ -161,6 +175,12 @@ fn processes_of(request: &PushRequest) -> &Processes {
 }
 
 impl Processes {
+    fn is_sender(&self, session: &Session) -> bool {
+        self.sender
+            .as_ref()
+            .is_some_and(|(name, nonce)| *name == session.gateway && *nonce == session.nonce)
+    }
+
     fn named(&self, with_fallback: bool) -> impl Iterator<Item = &Arc<str>> {
         self.topics
             .iter()
@@ -170,18 +190,15 @@ impl Processes {
     /// Copy of the message of a split push with some of its elements.
     fn part(&self, message: &Message, indexes: &[usize]) -> Arc<Message> {
         let elements = indexes.iter().map(|index| &self.elements[*index]);
-        let mut list = Vec::with_capacity(
-            elements
-                .clone()
-                .map(|element| element.len() + 1)
-                .sum::<usize>()
-                + 1,
-        );
+        let bytes: usize = elements.clone().map(|element| element.len() + 1).sum();
+
+        let mut list = Vec::with_capacity(bytes + 1);
         for element in elements {
             list.push(if list.is_empty() { b'[' } else { b',' });
             list.extend_from_slice(element);
         }
         list.push(b']');
+
         Arc::new(Message {
             data: Payload::Json(list.into()),
             ..message.clone()
@@ -201,28 +218,31 @@ fn shares_of(
             .into_iter()
             .filter(|(_, session)| session.attachment.is_some())
     };
-    let (mut shares, whole) = (BTreeMap::new(), |session| Share {
+    let whole = |session| Share {
         session,
         indexes: Vec::new(),
-    });
-    for (index, of) in of_topics
+    };
+    let is_split = !processes.elements.is_empty();
+
+    let mut shares = BTreeMap::new();
+    let exact = of_topics
         .into_iter()
         .enumerate()
-        .filter(|(_, of)| of.is_exact)
-    {
+        .filter(|(_, of)| of.is_exact);
+    for (index, of) in exact {
         for (epoch, session) in attached(of) {
             let share = shares.entry(epoch).or_insert_with(|| whole(session));
-            share
-                .indexes
-                .extend((!processes.elements.is_empty()).then_some(index));
+            if is_split {
+                share.indexes.push(index);
+            }
         }
     }
-    shares.extend(
-        fallback
-            .into_iter()
-            .flat_map(attached)
-            .map(|(epoch, session)| (epoch, whole(session))),
-    );
+
+    if let Some(fallback) = fallback {
+        for (epoch, session) in attached(fallback) {
+            shares.insert(epoch, whole(session));
+        }
+    }
     shares
 }
 
@@ -255,6 +275,7 @@ fn totals_of(places: &[(Epoch, usize)], batches: &[GatewayBatch]) -> BroadcastTo
         }
         sum.sessions.push(*epoch);
     }
+
     sum.unanswered.sort();
     sum
 }

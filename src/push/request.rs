@@ -85,6 +85,7 @@ impl PushRequest {
         let lists = list_bytes(&self.devices)
             + list_bytes(self.target.listed_topics())
             + size_of_val(&*self.except);
+
         Self::OVERHEAD_BYTES + self.message.data.bytes() + elements + lists
     }
 

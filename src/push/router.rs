@@ -114,29 +114,26 @@ impl GatewayBatch {
         epoch: Epoch,
         session: &Arc<Session>,
     ) -> &'a mut Self {
-        let place = all
-            .binary_search_by_key(&epoch, |batch| batch.epoch)
-            .unwrap_or_else(|place| {
-                all.insert(
-                    place,
-                    Self {
-                        epoch,
-                        session: Arc::clone(session),
-                        deliveries: Batch::new(),
-                        positions: Batch::new(),
-                        results: Batch::new(),
-                        place: None,
-                    },
-                );
-                place
-            });
-        &mut all[place]
+        let index = all.partition_point(|batch| batch.epoch < epoch);
+        if all.get(index).is_none_or(|batch| batch.epoch != epoch) {
+            let empty = Self {
+                epoch,
+                session: Arc::clone(session),
+                deliveries: Batch::new(),
+                positions: Batch::new(),
+                results: Batch::new(),
+                place: None,
+            };
+            all.insert(index, empty);
+        }
+
+        &mut all[index]
     }
 }
 
 /// Facts that all pushes of a request share.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Terms<'a> {
+pub(super) struct BatchContext<'a> {
     pub(super) trace: Option<&'a Arc<Trace>>,
     /// End of all waits that the timeouts of the messages do not limit.
     pub(super) deadline: Deadline,
@@ -144,8 +141,8 @@ pub(super) struct Terms<'a> {
     pub(super) run: Option<&'a Run<'a>>,
 }
 
-impl<'a> Terms<'a> {
-    /// Terms of at least one push that begins now.
+impl<'a> BatchContext<'a> {
+    /// Context of at least one push that begins now.
     pub(super) fn of(requests: &'a [PushRequest], run: Option<&'a Run<'a>>) -> Self {
         let timeouts = requests.iter().map(|request| request.message.timeout_ms);
         let timeout = Duration::from_millis(timeouts.max().unwrap_or_default().into());
@@ -156,7 +153,7 @@ impl<'a> Terms<'a> {
         }
     }
 
-    /// The same terms for another run of a burst.
+    /// The same context for another run of a burst.
     pub(super) fn with_run(self, run: &'a Run<'a>) -> Self {
         Self {
             run: Some(run),
@@ -186,29 +183,32 @@ impl<V: View, L: Local> Router<V, L> {
         store: Arc<dyn MessageStore>,
         process: Arc<str>,
     ) -> Self {
-        let (call_links, call_http) =
-            (CallLinks::new(&links), http.clone().without_attempt_limit());
+        let call_links = CallLinks::new(&links);
+        let call_http = http.clone().without_attempt_limit();
         let notices = MissedNotices::new(
             http.clone(),
-            links.another(),
+            links.separate_query_links(),
             Arc::<V>::clone(&view),
             Arc::clone(&process),
         );
         let reattachments = Reattachments::default();
+
         let sockets = Arc::clone(&local);
         let own = Box::new(move |epoch, ask: &_| {
-            (sockets.epoch() == Some(epoch))
-                .then(|| sockets.detached(ask))
-                .flatten()
+            if sockets.epoch() != Some(epoch) {
+                return None;
+            }
+            sockets.detached(ask)
         });
         let search = Arc::new(GatewaySearch::new(
             Arc::<V>::clone(&view),
             own,
-            links.another(),
+            links.separate_query_links(),
             Arc::clone(&process),
         ));
         let tasks = TaskSet::new("search for detached clients");
         tasks.run(Arc::clone(&search).run());
+
         Self {
             view,
             local,
@@ -240,39 +240,46 @@ impl<V: View, L: Local> Router<V, L> {
             return Box::pin(self.push_in_runs(requests)).await;
         }
 
-        let terms = Terms::of(requests, None);
+        let context = BatchContext::of(requests, None);
         let is_stale = !self.freshen(requests.iter()).await;
         if !requests
             .iter()
             .any(|request| request.needs_store(&*self.view))
         {
-            return self.route(requests, terms, is_stale).await;
+            return self.route(requests, context, is_stale).await;
         }
-        let terms = Terms {
-            deadline: terms.deadline.extended(PAUSE_MAX),
-            ..terms
+
+        // An append waits for the end of a pause of the store.
+        let context = BatchContext {
+            deadline: context.deadline.extended(PAUSE_MAX),
+            ..context
         };
-        in_time(terms, requests.len(), self.store_and_route(requests, terms)).await
+        in_time(
+            context,
+            requests.len(),
+            self.store_and_route(requests, context),
+        )
+        .await
     }
 
     /// Finds the receivers of one run, and sends it to them.
     pub(super) async fn route(
         &self,
         requests: &[PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
         is_stale: bool,
     ) -> Batch<PushResult> {
         let count = requests.len();
         let mut results = match requests.first().map(|request| &request.target) {
             None => Batch::new(),
             Some(target) if target.is_for_processes() => {
-                let pushes = self.push_to_processes(requests, terms, is_stale);
-                in_time(terms, count, pushes).await
+                let pushes = self.push_to_processes(requests, context, is_stale);
+                in_time(context, count, pushes).await
             }
             Some(target) if target.is_many() => {
-                in_time(terms, count, self.broadcast(requests, terms)).await
+                in_time(context, count, self.broadcast(requests, context)).await
             }
-            Some(_) => self.push_to_named(requests, terms).await,
+            Some(_) => self.push_to_named(requests, context).await,
         };
 
         for (request, result) in requests.iter().zip(&mut results) {
@@ -305,10 +312,10 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Reads linearizably before the first attempt, because a push has found nobody, and later
     /// pushes would overtake its second attempt. Returns `false` if no majority answers.
-    pub(super) async fn confirm_miss(&self, terms: Terms<'_>) -> bool {
+    pub(super) async fn confirm_miss(&self, context: BatchContext<'_>) -> bool {
         self.count_reresolve("miss");
         let read = async { self.view.refresh(FRESH_WITHIN).await.is_ok() };
-        match terms.run {
+        match context.run {
             Some(run) => run.confirm(read).await,
             None => read.await,
         }
@@ -340,11 +347,11 @@ pub(super) fn complete_report(result: &mut PushResult, request: &PushRequest, is
 
 /// Results of a rare path with this number of pushes, which are all unknown after the deadline.
 pub(super) fn in_time(
-    terms: Terms<'_>,
+    context: BatchContext<'_>,
     count: usize,
     pushes: impl Future<Output = Batch<PushResult>>,
 ) -> impl Future<Output = Batch<PushResult>> {
-    let results = Box::pin(terms.deadline.limit(pushes));
+    let results = Box::pin(context.deadline.limit(pushes));
     async move {
         results
             .await

@@ -60,6 +60,7 @@ fn repeatable(deliveries: &[Delivery], results: &[DeliveryResult], began: Instan
         results[*index].failure == Some(DeliveryFailure::NotSent)
             || (message.is_keyed && !Deadline::since(began, timeout).has_passed())
     };
+
     let first = last_taken.map_or(0, |index| index + 1);
     (first..results.len()).filter(may_repeat).collect()
 }
@@ -87,8 +88,7 @@ impl<V: View, L: Local> Router<V, L> {
                 Some(_) => (DeliveryFailure::NoAnswer, Failure::Broken),
             };
             result.failure = Some(failure);
-            self.notices
-                .add((epoch, Way::Stream), delivery, trace, cause);
+            self.notices.add(epoch, Way::Stream, delivery, trace, cause);
         }
         results
     }
@@ -259,6 +259,7 @@ impl<V: View, L: Local> Router<V, L> {
             }
             self.reattachments.note_return(lost);
         };
+
         tokio::select! {
             biased;
             () = replaced => {}
@@ -299,9 +300,12 @@ impl<V: View, L: Local> Router<V, L> {
             .await;
 
         let last_answer = results.iter().rposition(|result| result.failure.is_none());
-        if let Some((open, index)) = open.as_ref().zip(last_answer) {
+        if let Some(open) = &open
+            && let Some(index) = last_answer
+        {
             open.note_answer(index);
         }
+
         if results.last().is_some_and(|last| is_loss(last.failure)) {
             self.reattachments.note_loss(id_of(epoch, session));
             if let Some(place) = dispatch.place {

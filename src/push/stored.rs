@@ -57,13 +57,12 @@ pub async fn stream_of(
     kind: StreamKind,
     name: &str,
 ) -> Result<Option<Stream>, FreshnessError> {
-    match view.stream(kind, name) {
-        None => view
-            .refresh(LINEARIZE_MAX)
-            .await
-            .map(|()| view.stream(kind, name)),
-        stream => Ok(stream),
+    if let Some(stream) = view.stream(kind, name) {
+        return Ok(Some(stream));
     }
+
+    view.refresh(LINEARIZE_MAX).await?;
+    Ok(view.stream(kind, name))
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use crate::key;
 use crate::request::{
     NotStored, PushRefused, PushReport, PushRequest, PushResult, StoredPush, Target,
 };
-use crate::router::{Local, Router, Terms};
+use crate::router::{BatchContext, Local, Router};
 use crate::stored::StoredMessage;
 use crate::view::{LINEARIZE_MAX, View};
 
@@ -48,28 +48,31 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) async fn store_and_route(
         &self,
         requests: &[PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Batch<PushResult> {
         let links = self.append(requests).await;
-        let (mut routed, mut stored) = (
-            Vec::with_capacity(requests.len()),
-            Vec::with_capacity(requests.len()),
-        );
+
+        let mut routed = Vec::with_capacity(requests.len());
+        let mut stored = Vec::with_capacity(requests.len());
         for (request, link) in requests.iter().zip(links) {
-            stored.push(link.map(|link| {
-                let mut request = request.clone();
-                let stored = link.map(|link| linked(&mut request, link));
-                routed.push(request);
-                stored
-            }));
+            let link = match link {
+                Ok(link) => link,
+                Err(refused) => {
+                    stored.push(Err(refused));
+                    continue;
+                }
+            };
+            let mut request = request.clone();
+            stored.push(Ok(link.map(|link| apply_link(&mut request, link))));
+            routed.push(request);
         }
+
         let is_stale = !self.freshen(routed.iter()).await;
-        let mut pushed = self.route(&routed, terms, is_stale).await.into_iter();
+        let mut pushed = self.route(&routed, context, is_stale).await.into_iter();
+
         let conclude = |stored: Result<Option<StoredPush>, PushRefused>| {
-            let (stored, pushed) = (
-                stored?,
-                pushed.next().expect("there is one answer per order"),
-            );
+            let stored = stored?;
+            let pushed = pushed.next().expect("each routed push has a result");
             match stored {
                 Some(stored) => Ok(report(stored, pushed, self.view.revision())),
                 None => pushed,
@@ -89,8 +92,11 @@ impl<V: View, L: Local> Router<V, L> {
         } else {
             Ok(())
         };
-        let (mut appends, mut encoder) = (Vec::new(), Encoder::default());
+
+        let mut appends = Vec::new();
+        let mut encoder = Encoder::default();
         let rules = self.view.message_rules();
+        // The plan of a request is its refusal, or whether it has an append.
         let mut plan = |request| match self.stream_of(request) {
             Some(stream) => {
                 appends.push(encoder.append(request, stream, account_of(request, &rules))?);
@@ -102,37 +108,49 @@ impl<V: View, L: Local> Router<V, L> {
             }
         };
         let planned: Vec<Result<bool, PushRefused>> = requests.iter().map(&mut plan).collect();
-        let bytes: usize = appends.iter().map(|append| append.body.len()).sum();
-        let links: Vec<Result<Link, PushRefused>> = match bytes {
-            0 => Vec::new(),
-            1..=REQUEST_BYTES_MAX => self
-                .store
-                .append(appends)
-                .await
-                .into_iter()
-                .map(refusal)
-                .collect(),
-            _ => vec![
-                Err(NotStored::LargeRequest {
-                    bytes,
-                    bytes_max: REQUEST_BYTES_MAX
-                }
-                .into());
-                appends.len()
-            ],
+
+        let mut links = self.append_encoded(appends).await.into_iter();
+        let result = |has_append: Result<bool, PushRefused>| {
+            if !has_append? {
+                return Ok(None);
+            }
+            let link = links.next().expect("a store answers each append")?;
+            Ok(Some(link))
         };
-        let mut links = links.into_iter();
-        let mut next = || links.next().expect("a store answers each append");
-        planned
-            .into_iter()
-            .map(|planned| planned?.then(&mut next).transpose())
-            .collect()
+        planned.into_iter().map(result).collect()
+    }
+
+    async fn append_encoded(&self, appends: Vec<Append>) -> Vec<Result<Link, PushRefused>> {
+        if appends.is_empty() {
+            return Vec::new();
+        }
+
+        let bytes = appends.iter().map(|append| append.body.len()).sum();
+        if bytes > REQUEST_BYTES_MAX {
+            let refused = NotStored::LargeRequest {
+                bytes,
+                bytes_max: REQUEST_BYTES_MAX,
+            };
+            return vec![Err(refused.into()); appends.len()];
+        }
+
+        let results = self.store.append(appends).await;
+        results.into_iter().map(refusal).collect()
     }
 }
 
 /// Encoder of appends. The requests of a list share their message, and so its body.
 #[derive(Debug, Default)]
-struct Encoder<'o>(Option<(&'o Message, Bytes, Option<AppendKey>)>);
+struct Encoder<'o> {
+    latest: Option<EncodedMessage<'o>>,
+}
+
+#[derive(Debug)]
+struct EncodedMessage<'o> {
+    message: &'o Message,
+    body: Bytes,
+    key: Option<AppendKey>,
+}
 
 impl<'o> Encoder<'o> {
     fn append(
@@ -144,18 +162,23 @@ impl<'o> Encoder<'o> {
         if request.rate_per_s > 0 {
             return Err(NotStored::LimitedRate);
         }
+
         let message = &*request.message;
-        self.0
-            .take_if(|(encoded, ..)| !std::ptr::eq(*encoded, message));
-        let (_, body, key) = self
-            .0
-            .get_or_insert_with(|| (message, body_of(request), key_of(request)));
+        let EncodedMessage { body, key, .. } = match &self.latest {
+            Some(latest) if std::ptr::eq(latest.message, message) => latest,
+            _ => &*self.latest.insert(EncodedMessage {
+                message,
+                body: body_of(request),
+                key: key_of(request),
+            }),
+        };
         if body.len() > stream.retention.bytes as usize {
             return Err(NotStored::LargeMessage {
                 bytes: body.len(),
                 bytes_max: stream.retention.bytes,
             });
         }
+
         Ok(Append {
             stream,
             body: body.clone(),
@@ -166,13 +189,8 @@ impl<'o> Encoder<'o> {
 }
 
 /// Account of a message: each pair of a rule and a key has its own.
-fn account_of(
-    PushRequest {
-        target, storage, ..
-    }: &PushRequest,
-    rules: &MessageRules,
-) -> u32 {
-    let rule = match target {
+fn account_of(request: &PushRequest, rules: &MessageRules) -> u32 {
+    let rule = match &request.target {
         Target::User(user) => rules.rule(StreamKind::Inbox, user),
         Target::Topic(topic) => rules.rule(StreamKind::Topic, topic),
         Target::Connection(_)
@@ -181,46 +199,31 @@ fn account_of(
         | Target::Session(_)
         | Target::Processes(_) => None,
     };
+
     rule.map_or(0, |rule| {
-        account(storage.sender, key::name_digest(&rule.name))
+        account(request.storage.sender, key::name_digest(&rule.name))
     })
 }
 
-fn body_of(
-    PushRequest {
-        message,
-        devices,
-        except,
-        ..
-    }: &PushRequest,
-) -> Bytes {
-    let (id, event, data) = (
-        (*message.id).into(),
-        message.event.clone(),
-        message.data.as_text(),
-    );
-    StoredMessage {
-        id,
-        event,
-        data,
-        devices: devices.to_vec(),
-        except: except.to_vec(),
-    }
-    .body()
+fn body_of(request: &PushRequest) -> Bytes {
+    let message = &request.message;
+    let stored = StoredMessage {
+        id: (*message.id).into(),
+        event: message.event.clone(),
+        data: message.data.as_text(),
+        devices: request.devices.to_vec(),
+        except: request.except.to_vec(),
+    };
+    stored.body()
 }
 
-fn key_of(
-    PushRequest {
-        message, storage, ..
-    }: &PushRequest,
-) -> Option<AppendKey> {
-    let memory_s = storage.key_memory_s;
-    let key = || AppendKey {
+fn key_of(request: &PushRequest) -> Option<AppendKey> {
+    let message = &request.message;
+    message.is_keyed.then(|| AppendKey {
         id: (*message.id).into(),
         digest: key::digest(message),
-        memory_s,
-    };
-    message.is_keyed.then(key)
+        memory_s: request.storage.key_memory_s,
+    })
 }
 
 fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
@@ -231,7 +234,7 @@ fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
 }
 
 /// Gives a request the id of its message in the store, and returns its place there.
-pub(super) fn linked(request: &mut PushRequest, link: Link) -> StoredPush {
+pub(super) fn apply_link(request: &mut PushRequest, link: Link) -> StoredPush {
     let message = Arc::make_mut(&mut request.message);
     message.id = link.message_id(&message.id).into();
     message.link = Some(link);
@@ -246,44 +249,33 @@ pub(super) fn linked(request: &mut PushRequest, link: Link) -> StoredPush {
 }
 
 /// Result of a stored push. No failure of the routing undoes the append, so none is an error.
-pub(super) fn report(stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
-    let (report, is_routed) = match pushed {
-        Ok(report) => (report, true),
+pub(super) fn report(mut stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
+    stored.is_routed = matches!(pushed, Ok(_) | Err(PushRefused::Offline { .. }));
+
+    let mut report = match pushed {
+        Ok(report) => report,
         Err(PushRefused::Offline {
             as_of,
             queued,
             is_stale,
         }) => {
-            let totals = (queued > 0).then(|| {
-                Box::new(BroadcastTotals {
-                    queued,
-                    ..BroadcastTotals::default()
-                })
-            });
-            (
-                PushReport {
-                    revision: as_of,
-                    totals,
-                    is_offline: true,
-                    is_stale,
-                    ..PushReport::default()
-                },
-                true,
-            )
-        }
-        Err(_) => (
+            let totals = BroadcastTotals {
+                queued,
+                ..BroadcastTotals::default()
+            };
             PushReport {
-                revision,
+                revision: as_of,
+                totals: (queued > 0).then(|| Box::new(totals)),
+                is_offline: true,
+                is_stale,
                 ..PushReport::default()
-            },
-            false,
-        ),
+            }
+        }
+        Err(_) => PushReport {
+            revision,
+            ..PushReport::default()
+        },
     };
-    PushReport {
-        stored: Some(Box::new(StoredPush {
-            is_routed,
-            ..stored
-        })),
-        ..report
-    }
+    report.stored = Some(Box::new(stored));
+    report
 }

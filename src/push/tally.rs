@@ -23,12 +23,9 @@ use crate::request::{NotStored, PushRefused, PushReport, PushRequest, PushResult
 use crate::router::{Local, Router};
 use crate::runs::{OnResults, RunResults};
 use crate::view::View;
-use failures::Failures;
+use failures::{Failures, Fault};
 use outages::Outages;
 use series::{INTERVAL_MS, INTERVALS, Series};
-
-/// Gateway at which a push failed, with the reason.
-type Fault = (Arc<str>, TargetStatus);
 
 /// Numbers of recent pushes by result, and the gateways at which they fail.
 #[derive(Debug, Default)]
@@ -99,6 +96,7 @@ impl PushTally {
             .iter()
             .map(|(epoch, session, _)| (&*session.gateway, *epoch))
             .collect();
+
         PushStats {
             interval_ms: INTERVAL_MS,
             intervals: (0..INTERVALS).rev().map(counts).collect(),
@@ -119,15 +117,18 @@ impl PushTally {
         {
             self.note_recoveries(view, target, report, &faults);
         }
+
+        if !faults.is_empty() {
+            self.failures.add(faults, view.revision(), now_ms);
+            self.failed.add(now_ms);
+            return;
+        }
+
         let unavailable = |cause, message| {
             self.outages.note(cause, message, now_ms);
             &self.unavailable
         };
         let series = match pushed {
-            _ if !faults.is_empty() => {
-                self.failures.add(faults, view.revision(), now_ms);
-                &self.failed
-            }
             Ok(PushReport {
                 stored: Some(stored),
                 ..
@@ -176,49 +177,43 @@ impl PushTally {
                 results.map(|result| Arc::clone(&result.gateway)).collect()
             }
         };
-        let is_sound = |gateway: &&Arc<str>| {
-            faults
-                .binary_search_by(|(other, _)| other.cmp(gateway))
-                .is_err()
-        };
-        answered
-            .iter()
-            .filter(is_sound)
-            .for_each(|gateway| self.failures.end(gateway));
+
+        for gateway in &answered {
+            let fault = faults.binary_search_by(|fault| fault.gateway.cmp(gateway));
+            if fault.is_err() {
+                self.failures.end(gateway);
+            }
+        }
     }
 }
 
 /// Gateways at which a push failed, each once and ordered by name.
 fn faults(view: &dyn View, target: &Target, pushed: &PushResult) -> Vec<Fault> {
-    let unreachable = |gateway: &Arc<str>| (Arc::clone(gateway), TargetStatus::Unreachable);
-    let mut faults: Vec<Fault> = match pushed {
-        Ok(report) => {
-            let results = report.results.iter();
-            let failed = results.filter(|result| {
-                matches!(
-                    result.status,
-                    TargetStatus::Unreachable | TargetStatus::Fenced
-                )
-            });
-            let unanswered = report
-                .totals
-                .iter()
-                .flat_map(|totals| &totals.unanswered)
-                .map(unreachable);
-            failed
-                .map(|result| (Arc::clone(&result.gateway), result.status))
-                .chain(unanswered)
-                .collect()
+    let mut faults = Vec::new();
+    let mut add = |gateways: &[Arc<str>], status| {
+        for gateway in gateways.iter().map(Arc::clone) {
+            faults.push(Fault { gateway, status });
         }
-        Err(PushRefused::Unreached { gateways, .. }) => gateways.iter().map(unreachable).collect(),
-        Err(PushRefused::Timeout) => gateways_of(view, target)
-            .into_iter()
-            .map(|gateway| (gateway, TargetStatus::Timeout))
-            .collect(),
-        Err(_) => Vec::new(),
     };
-    faults.sort_by(|one, other| one.0.cmp(&other.0));
-    faults.dedup_by(|one, other| one.0 == other.0);
+
+    match pushed {
+        Ok(report) => {
+            for result in &report.results {
+                if let TargetStatus::Unreachable | TargetStatus::Fenced = result.status {
+                    add(from_ref(&result.gateway), result.status);
+                }
+            }
+            if let Some(totals) = &report.totals {
+                add(&totals.unanswered, TargetStatus::Unreachable);
+            }
+        }
+        Err(PushRefused::Unreached { gateways }) => add(gateways, TargetStatus::Unreachable),
+        Err(PushRefused::Timeout) => add(&gateways_of(view, target), TargetStatus::Timeout),
+        Err(_) => {}
+    }
+
+    faults.sort_by(|one, other| one.gateway.cmp(&other.gateway));
+    faults.dedup_by(|one, other| one.gateway == other.gateway);
     faults
 }
 
@@ -253,6 +248,7 @@ fn gateways_of(view: &dyn View, target: &Target) -> Vec<Arc<str>> {
                 .collect()
         }
     };
+
     sessions
         .iter()
         .map(|session| Arc::clone(&session.gateway))

@@ -416,12 +416,12 @@ impl Bench {
     }
 
     async fn reach_detached(&self, request: &PushRequest, result: PushResult) -> PushResult {
-        let terms = router::Terms {
+        let context = router::BatchContext {
             trace: None,
             run: None,
             deadline: switchboard_deadline::Deadline::after(Duration::MAX),
         };
-        self.router.reach_detached(request, result, terms).await
+        self.router.reach_detached(request, result, context).await
     }
 
     fn frames(&self) -> Vec<usize> {

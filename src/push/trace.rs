@@ -25,6 +25,7 @@ pub fn of_headers(headers: &HeaderMap) -> Option<Trace> {
             .into_iter()
             .map(|value| value.to_str().unwrap_or_default())
     };
+
     Trace::read(
         texts(X_REQUEST_ID).next(),
         texts(TRACEPARENT),

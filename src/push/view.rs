@@ -18,7 +18,9 @@ use switchboard_directory::{
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Who;
 
-pub use crate::recovery::former_connections::{FormerConnections, RESUME_WINDOW_MAX};
+pub use crate::recovery::former_connections::{
+    FormerConnection, FormerConnections, RESUME_WINDOW_MAX,
+};
 pub use outage::Outage;
 pub use reachability::{Confirmation, Reachability, VIEW_AGE_MAX};
 pub use topics::{Need, Sessions, TopicSessions};
@@ -31,18 +33,6 @@ pub const LINEARIZE_MAX: Duration = Duration::from_secs(2);
 /// Connections that one call collects under the lock of a view. A batch can name a user with many
 /// connections many times.
 pub const ENDPOINTS_AT_ONCE: usize = 1 << 16;
-
-/// Connection that ended recently, and whose client may resume.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct FormerConnection {
-    /// Former id of the connection.
-    pub id: ConnectionId,
-    /// Name of its gateway, which may have a replay buffer for the client.
-    pub gateway: Arc<str>,
-    /// Revision from which pushes that may not wait pass that gateway by: it knows that the client
-    /// has missed one, or the revision shows the client's next connection.
-    pub notified_from: Revision,
-}
 
 /// Live connection with the session that holds it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,18 +70,12 @@ impl Endpoint {
 }
 
 impl From<LocatedConnection> for Endpoint {
-    fn from(
-        LocatedConnection {
-            id,
-            connection,
-            session,
-        }: LocatedConnection,
-    ) -> Self {
+    fn from(found: LocatedConnection) -> Self {
         Self {
-            id,
-            granted: connection.granted,
-            device: Arc::clone(&connection.device),
-            session,
+            id: found.id,
+            granted: found.connection.granted,
+            device: Arc::clone(&found.connection.device),
+            session: found.session,
         }
     }
 }
@@ -171,9 +155,8 @@ pub trait View: Send + Sync + 'static {
         user: &'a str,
     ) -> BoxFuture<'a, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>> {
         Box::pin(async move {
-            self.users(&[user])
-                .await
-                .map(|mut found| found.pop().expect("one was asked for"))
+            let mut found = self.users(&[user]).await?;
+            Ok(found.pop().expect("one was asked for"))
         })
     }
 
@@ -282,17 +265,15 @@ pub trait View: Send + Sync + 'static {
     }
 
     /// Like [`View::linearize`], for work that goes on without a majority. Fails without a wait
-    /// when an outage has lasted for `patience`.
-    fn refresh(&self, patience: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {
+    /// when an outage has lasted for `wait_max`.
+    fn refresh(&self, wait_max: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {
         Box::pin(async move {
-            let confirmed = self
-                .outage()
-                .deadline(patience)
-                .limit(self.linearize())
-                .await;
-            confirmed
-                .unwrap_or_else(|_| Err(self.obstacle()))
-                .inspect(|()| self.outage().end())
+            let deadline = self.outage().deadline(wait_max);
+            let read = deadline.limit(self.linearize()).await;
+            read.unwrap_or_else(|_| Err(self.obstacle()))?;
+
+            self.outage().end();
+            Ok(())
         })
     }
 

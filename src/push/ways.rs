@@ -16,7 +16,7 @@ use crate::early_results::OnEarlyResults;
 use crate::hops;
 use crate::links::{Destination, GatewayPeer, timeout_of};
 use crate::order::Place;
-use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::router::{BatchContext, GatewayBatch, Local, Router};
 use crate::view::View;
 
 /// Longest wait for the answer to a probe, in ms.
@@ -65,8 +65,8 @@ pub(super) fn probe(nobody: Batch<ConnectionId>, place: Option<&Place>) -> [Deli
 
 impl<V: View, L: Local> Router<V, L> {
     /// Sends each gateway its part, and waits for all results. No gateway waits for another one.
-    pub(super) async fn send_all(&self, batches: &mut [GatewayBatch], terms: Terms<'_>) {
-        if let Some(run) = terms.run {
+    pub(super) async fn send_all(&self, batches: &mut [GatewayBatch], context: BatchContext<'_>) {
+        if let Some(run) = context.run {
             for batch in &mut *batches {
                 batch.place = Some(run.join_line(batch.epoch, &batch.deliveries));
             }
@@ -74,9 +74,9 @@ impl<V: View, L: Local> Router<V, L> {
         }
 
         if let [batch] = batches {
-            self.send(batch, terms).await;
+            self.send(batch, context).await;
         } else {
-            let sends = batches.iter_mut().map(|batch| self.send(batch, terms));
+            let sends = batches.iter_mut().map(|batch| self.send(batch, context));
             Box::pin(join_all(sends)).await;
         }
     }
@@ -92,11 +92,11 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Sends a gateway its part, and waits for all results.
-    async fn send(&self, batch: &mut GatewayBatch, terms: Terms<'_>) {
+    async fn send(&self, batch: &mut GatewayBatch, context: BatchContext<'_>) {
         let place = batch.place.take();
         let dispatch = Dispatch {
-            trace: terms.trace,
-            deadline: terms.deadline,
+            trace: context.trace,
+            deadline: context.deadline,
             place: place.as_ref(),
             on_early: None,
         };
@@ -131,7 +131,7 @@ impl<V: View, L: Local> Router<V, L> {
             Box::pin(self.send_to_stream(epoch, deliveries, dispatch)).await
         } else if let Some(url) = &session.addresses.deliver_url {
             hops::sending(dispatch.trace, deliveries, &session.gateway, "deliver_url");
-            Box::pin(self.send_to_url((epoch, url), deliveries, dispatch)).await
+            Box::pin(self.send_to_url(epoch, url, deliveries, dispatch)).await
         } else {
             all_fail(deliveries, DeliveryFailure::NotSent)
         }
@@ -211,14 +211,16 @@ impl<V: View, L: Local> Router<V, L> {
 
     async fn send_to_url(
         &self,
-        to: (Epoch, &str),
+        epoch: Epoch,
+        url: &str,
         deliveries: &[Delivery],
         dispatch: &Dispatch<'_>,
     ) -> Batch<DeliveryResult> {
         let posts = &Posts {
             http: &self.http,
             notices: &self.notices,
-            to,
+            epoch,
+            url,
             trace: dispatch.trace.map(Arc::as_ref),
         };
         let sending = async {

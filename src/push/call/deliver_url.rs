@@ -17,10 +17,9 @@ pub(super) async fn call(http: &Client, url: &str, call: &Call) -> CallOutcome {
     let trace = call.trace.as_deref();
     let body =
         serde_json::to_vec(&CallBody::new(call).without_kind()).expect("the body has a JSON form");
-    let (http, within) = (
-        http.clone().answer_bytes_max(ANSWER_BYTES_MAX),
-        call.answer_within() + ANSWER_GRACE,
-    );
+    let http = http.clone().answer_bytes_max(ANSWER_BYTES_MAX);
+    let within = call.answer_within() + ANSWER_GRACE;
+
     let error = match http
         .request(Method::POST, url, json_headers(trace), body.into(), within)
         .await
@@ -28,6 +27,7 @@ pub(super) async fn call(http: &Client, url: &str, call: &Call) -> CallOutcome {
         Ok(response) => return outcome(&response),
         Err(error) => error,
     };
+
     log_traced!(DEBUG, trace, url = without_secrets(url), %error, "a deliver_url did not answer a call");
     match error {
         _ if error.not_sent() => Obstacle::Unreachable.into(),

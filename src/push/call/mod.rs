@@ -45,6 +45,7 @@ impl<V: View, L: Local> Router<V, L> {
     /// Carries out a call. Dropping the future gives the call up, and its client is told.
     pub async fn call(&self, request: &CallRequest) -> CallResult {
         let result = self.call_when_connected(request).await;
+
         if let Some(trace) = &request.trace {
             let word = result
                 .as_ref()
@@ -57,6 +58,7 @@ impl<V: View, L: Local> Router<V, L> {
                 "finished a call"
             );
         }
+
         result
     }
 
@@ -67,48 +69,55 @@ impl<V: View, L: Local> Router<V, L> {
             Who::User(user) => Arc::clone(user),
             Who::Holder(id) => Box::pin(self.owner_of(*id)).await?,
         };
-        let (mut changes, mut pause, mut is_confirmed) =
-            (self.view.waiters().follow(user), PAUSE_FIRST, false);
+
+        let mut changes = self.view.waiters().follow(user);
+        let mut pause = PAUSE_FIRST;
+        let mut is_confirmed = false;
         loop {
             let failure = match self.try_call(request, &mut changes).await {
                 Ok(report) => return Ok(report),
                 Err(failure) => failure,
             };
-            let Some(patience) = patience(request, &failure) else {
+            let Some(retry_period) = retry_period(request, &failure) else {
                 return Err(failure);
             };
-            let deadline = Deadline::since(began, patience);
-            if !deadline.has_passed() {
-                let is_shown = matches!(
-                    failure,
-                    CallFailure::Offline { .. } | CallFailure::Several(_)
-                );
-                let next_try = Deadline::after(if is_shown {
-                    patience
-                } else {
-                    random::jittered(pause, 0.2)
-                });
-                pause = if is_shown {
-                    PAUSE_FIRST
-                } else {
-                    (pause * 2).min(PAUSE_LONGEST)
-                };
-                let waited = request
-                    .stop
-                    .run_until_cancelled(next_try.min(deadline).limit(changes.next()));
-                let _ = Box::pin(waited).await.ok_or(CallFailure::Stopping)?;
-                is_confirmed = false;
-            } else if std::mem::replace(&mut is_confirmed, true) || is_too_late(&failure, deadline)
-            {
-                return Err(failure);
-            } else if let Err(stale) = self.view.refresh(LINEARIZE_MAX).await {
+
+            let deadline = Deadline::since(began, retry_period);
+            if deadline.has_passed() {
+                if is_confirmed || is_too_late(&failure, deadline) {
+                    return Err(failure);
+                }
+
                 // Only a linearizable read shows that a user has no connection, or several.
-                return Err(if matches!(failure, CallFailure::NotSent(..)) {
-                    failure
-                } else {
-                    stale.into()
-                });
+                if let Err(stale) = self.view.refresh(LINEARIZE_MAX).await {
+                    return Err(if matches!(failure, CallFailure::NotSent(..)) {
+                        failure
+                    } else {
+                        stale.into()
+                    });
+                }
+                is_confirmed = true;
+                continue;
             }
+
+            // The directory shows the end of these two failures. Any other one needs another try.
+            let next_try;
+            if matches!(
+                failure,
+                CallFailure::Offline { .. } | CallFailure::Several(_)
+            ) {
+                next_try = Deadline::after(retry_period);
+                pause = PAUSE_FIRST;
+            } else {
+                next_try = Deadline::after(random::jittered(pause, 0.2));
+                pause = (pause * 2).min(PAUSE_LONGEST);
+            }
+
+            let waited = request
+                .stop
+                .run_until_cancelled(next_try.min(deadline).limit(changes.next()));
+            let _ = Box::pin(waited).await.ok_or(CallFailure::Stopping)?;
+            is_confirmed = false;
         }
     }
 
@@ -118,6 +127,7 @@ impl<V: View, L: Local> Router<V, L> {
             self.view.refresh(LINEARIZE_MAX).await?;
             found = self.view.connection(id).await?;
         }
+
         let user = found.value.map(|found| Arc::clone(&found.connection.user));
         user.ok_or(CallFailure::Offline {
             as_of: found.revision,
@@ -142,10 +152,8 @@ impl<V: View, L: Local> Router<V, L> {
 
         request.is_sent.store(true, Ordering::Relaxed);
         let outcome = self.send_call(call, &receiver, changes).await;
-        request.is_sent.store(
-            !matches!(outcome, CallOutcome::NotSent(_)),
-            Ordering::Relaxed,
-        );
+        let is_sent = !matches!(outcome, CallOutcome::NotSent(_));
+        request.is_sent.store(is_sent, Ordering::Relaxed);
 
         match outcome {
             CallOutcome::Answered(answer) => Ok(CallReport { receiver, answer }),
@@ -164,6 +172,7 @@ impl<V: View, L: Local> Router<V, L> {
             revision,
         } = self.view.user(user).await?.endpoints();
         found.retain(|found| request.is_for(found));
+
         if found.len() > 1 {
             // A client that leaves a drained gateway has both sockets for a moment.
             let drains = self.view.drains();
@@ -175,6 +184,7 @@ impl<V: View, L: Local> Router<V, L> {
                 .collect();
             found.retain(|found| is_staying(found) || !staying.contains(&found.device));
         }
+
         match found.len() {
             0 => Err(CallFailure::Offline { as_of: revision }),
             1 => Ok((found.swap_remove(0), revision)),
@@ -199,6 +209,7 @@ impl<V: View, L: Local> Router<V, L> {
                 "sending a call"
             );
         }
+
         if self.local.epoch() == Some(call.to.epoch) {
             self.while_connected(call.to, changes, self.local.call(call))
                 .await
@@ -233,20 +244,22 @@ impl<V: View, L: Local> Router<V, L> {
             outcome = &mut outcome => return outcome,
             () = changes.next() => {}
         }
+
         let ended = async {
             loop {
-                match self
+                let is_connected = self
                     .view
                     .user(&changes.name)
                     .await
-                    .map(|at| at.value.iter().any(|of| of.id == id))
-                {
+                    .map(|at| at.value.iter().any(|of| of.id == id));
+                match is_connected {
                     Ok(true) => changes.next().await,
                     Ok(false) => break,
                     // The change that a partial replica could not look up may have been the end.
                     Err(_) => sleep(random::jittered(PAUSE_LONGEST, 0.2)).await,
                 }
             }
+
             sleep(LAST_ANSWER_WITHIN).await;
             let has_session = self
                 .view
@@ -277,7 +290,7 @@ fn is_too_late(failure: &CallFailure, end_of_wait: Deadline) -> bool {
 
 /// Time from the start of a call in which it goes on after this failure; `None` if it ends at once.
 /// After that time it gets one more try, in a linearizable view.
-fn patience(request: &CallRequest, failure: &CallFailure) -> Option<Duration> {
+fn retry_period(request: &CallRequest, failure: &CallFailure) -> Option<Duration> {
     match failure {
         // Connections of one device may be those of a client that has reconnected.
         CallFailure::Several(all) if all.iter().any(|of| of.device != all[0].device) => {

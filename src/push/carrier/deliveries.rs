@@ -45,7 +45,12 @@ impl EnteredDeliveries {
 }
 
 async fn result_of_frame(sent: Result<SentFrame, NoResult>, delivery: &Delivery) -> DeliveryResult {
-    match async { sent?.result().await }.await {
+    let result = match sent {
+        Ok(frame) => frame.result().await,
+        Err(refusal) => Err(refusal),
+    };
+
+    match result {
         Ok(body) if body == WRITTEN => all_written(delivery),
         Ok(body) => result_of(delivery, &body).unwrap_or_else(|error| {
             log_traced!(DEBUG, None, %error, "a result on a session stream can't be read");
@@ -77,11 +82,14 @@ fn all_written(delivery: &Delivery) -> DeliveryResult {
 }
 
 /// Call that the process has got. Dropping it without a result cancels it there.
-struct OpenCall<'a>(&'a CarriedStream, u64);
+struct OpenCall<'a> {
+    stream: &'a CarriedStream,
+    seq: u64,
+}
 
 impl Drop for OpenCall<'_> {
     fn drop(&mut self) {
-        self.0.cancel(self.1);
+        self.stream.cancel(self.seq);
     }
 }
 
@@ -100,13 +108,13 @@ impl CarriedStream {
 
         let send = |delivery: &Delivery| {
             let message = &delivery.message;
-            let mut body = PushBody::new(self.id.epoch, delivery).with_terms(message);
+            let mut body = PushBody::new(self.id.epoch, delivery).with_ack_and_timeout(message);
             if self.has_kinds {
                 body = body.with_kind(message);
             }
 
             let within = Duration::from_millis(message.timeout_ms.into());
-            let mut request = Request::new((DELIVER, &body), trace, within, OnStall::Send);
+            let mut request = Request::new(DELIVER, &body, trace, within, OnStall::Send);
             request.payload = message.data.binary();
             self.send(&request)
         };
@@ -115,29 +123,28 @@ impl CarriedStream {
 
     pub(super) async fn call(&self, call: &Call) -> CallOutcome {
         let result = async {
-            let (trace, within) = (call.trace.as_deref(), call.answer_within());
+            let trace = call.trace.as_deref();
+            let within = call.answer_within();
             let fields = CallBody::new(call);
             let request = if self.has_kinds {
-                let kind = Kind::Call;
-                Request::new(
-                    (DELIVER, &WithKind { kind, fields }),
-                    trace,
-                    within,
-                    OnStall::Persist,
-                )
+                let body = WithKind {
+                    kind: Kind::Call,
+                    fields,
+                };
+                Request::new(DELIVER, &body, trace, within, OnStall::Persist)
             } else {
-                Request::new(
-                    (DELIVER, &fields.without_kind()),
-                    trace,
-                    within,
-                    OnStall::Persist,
-                )
+                let body = fields.without_kind();
+                Request::new(DELIVER, &body, trace, within, OnStall::Persist)
             };
 
             let sent = self.send(&request)?;
-            let _open = OpenCall(self, sent.seq);
+            let _open = OpenCall {
+                stream: self,
+                seq: sent.seq,
+            };
             sent.result().await
         };
+
         match result.await {
             Ok(body) => outcome_of(&body),
             Err(NoResult::Closed) => Obstacle::Unreachable.into(),
@@ -151,39 +158,31 @@ impl CarriedStream {
     /// Frame with a notice of missed pushes.
     pub(super) fn notice(&self, fields: &MissedPushes, within: Duration) -> Request {
         if self.has_kinds {
-            let kind = Kind::Missed;
-            Request::new(
-                (DELIVER, &WithKind { kind, fields }),
-                None,
-                within,
-                OnStall::Refuse,
-            )
+            let body = WithKind {
+                kind: Kind::Missed,
+                fields,
+            };
+            Request::new(DELIVER, &body, None, within, OnStall::Refuse)
         } else {
-            Request::new(
-                (DELIVER, &EmptyPush::of_notice(fields)),
-                None,
-                within,
-                OnStall::Refuse,
-            )
+            let body = EmptyPush::of_notice(fields);
+            Request::new(DELIVER, &body, None, within, OnStall::Refuse)
         }
     }
 
     pub(super) fn release(&self, id: ConnectionId, release: &Release) {
         let fields = ReleaseRequest::new(id, release);
         let request = if self.has_kinds {
-            let kind = Kind::Release;
-            Request::new(
-                (DELIVER, &WithKind { kind, fields }),
-                None,
-                Duration::ZERO,
-                OnStall::Send,
-            )
+            let body = WithKind {
+                kind: Kind::Release,
+                fields,
+            };
+            Request::new(DELIVER, &body, None, Duration::ZERO, OnStall::Send)
         } else {
             let body = ReleaseBody {
                 kind: String::from("release"),
                 request: fields,
             };
-            Request::new((DELIVER, &body), None, Duration::ZERO, OnStall::Send)
+            Request::new(DELIVER, &body, None, Duration::ZERO, OnStall::Send)
         };
 
         // The process confirms it with an `unregister`.

@@ -39,7 +39,7 @@ pub struct Carrier {
     pub peer: Arc<str>,
     /// Address of the gateway's API, if it is not that of the listener.
     pub api: Option<Arc<str>>,
-    /// Whether the gateway sends its streams away.
+    /// Whether the gateway is draining.
     pub is_draining: watch::Receiver<bool>,
     /// Tasks of the sockets.
     pub tasks: Arc<TaskSet>,
@@ -83,6 +83,7 @@ impl Carrier {
         if streams.contains_key(&id) {
             return None;
         }
+
         let share = QueueShare::new(&self.queued, terms.app.as_deref());
         let stream = Arc::new(CarriedStream::new(id, terms, share));
         streams.insert(id, Arc::clone(&stream));
@@ -120,12 +121,12 @@ impl Carrier {
 
     /// Passes a call to the process of its attachment, and waits for the outcome.
     pub async fn call(&self, call: Call) -> CallOutcome {
-        match call.attachment.and_then(|number| {
-            self.stream(AttachmentId {
-                epoch: call.to.epoch,
-                number,
-            })
-        }) {
+        let epoch = call.to.epoch;
+        let stream = call
+            .attachment
+            .and_then(|number| self.stream(AttachmentId { epoch, number }));
+
+        match stream {
             Some(stream) => stream.call(&call).await,
             None => Obstacle::Unreachable.into(),
         }
@@ -145,15 +146,13 @@ impl Carrier {
             let Event::ReleaseAsked { id, release, .. } = event else {
                 continue;
             };
+
             let of_session = |number| AttachmentId {
                 epoch: id.epoch,
                 number,
             };
-            for (_, stream) in self
-                .streams
-                .read()
-                .range(of_session(0)..=of_session(u64::MAX))
-            {
+            let streams = self.streams.read();
+            for (_, stream) in streams.range(of_session(0)..=of_session(u64::MAX)) {
                 stream.release(*id, release);
             }
         }

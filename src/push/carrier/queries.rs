@@ -88,7 +88,12 @@ impl CarriedStream {
                 limit,
             } => {
                 let limit = limit.min(ENTRIES_MAX);
-                let query = json!({ "query": "members", "topic": scope::bare(&topic), "after": after, "limit": limit });
+                let query = json!({
+                    "query": "members",
+                    "topic": scope::bare(&topic),
+                    "after": after,
+                    "limit": limit,
+                });
                 let Members { members, more, .. } = self.query(query, 0).await?;
                 GatewayAnswer::Members {
                     members: self.checked(members, after, limit as usize),
@@ -123,13 +128,13 @@ impl CarriedStream {
             .filter(|topic| self.owns(topic))
             .map(|topic| scope::bare(topic))
             .collect();
-        let Counts { counts } = match own.is_empty() {
-            true => Counts { counts: Vec::new() },
-            false => {
-                self.query(json!({ "query": "counts", "topics": own }), 0)
-                    .await?
-            }
+        let Counts { counts } = if own.is_empty() {
+            Counts { counts: Vec::new() }
+        } else {
+            self.query(json!({ "query": "counts", "topics": own }), 0)
+                .await?
         };
+
         let mut counts = counts.into_iter();
         topics
             .iter()
@@ -149,9 +154,16 @@ impl CarriedStream {
         limit: u32,
         connections: Option<&[ConnectionId]>,
     ) -> Option<GatewayAnswer> {
-        let (app, limit) = (self.app.as_deref(), limit.min(10 * ENTRIES_MAX));
-        let query = json!({ "query": "topics", "prefix": prefix, "limit": limit, "connections": connections.map(ids) });
+        let app = self.app.as_deref();
+        let limit = limit.min(10 * ENTRIES_MAX);
+        let query = json!({
+            "query": "topics",
+            "prefix": prefix,
+            "limit": limit,
+            "connections": connections.map(ids),
+        });
         let Topics { topics } = self.query(query, 0).await?;
+
         let valid = topics
             .into_iter()
             .filter(|(name, _)| scope::is_topic(app, name) && name.starts_with(prefix));
@@ -167,8 +179,14 @@ impl CarriedStream {
         known: Option<u64>,
         timeout_ms: u32,
     ) -> Option<GatewayAnswer> {
-        let (topic, limit) = (scope::bare(topic), PRESENCE_MEMBERS_MAX);
-        let query = json!({ "query": "members", "topic": topic, "limit": limit, "known": known, "timeout_ms": timeout_ms });
+        let limit = PRESENCE_MEMBERS_MAX;
+        let query = json!({
+            "query": "members",
+            "topic": scope::bare(topic),
+            "limit": limit,
+            "known": known,
+            "timeout_ms": timeout_ms,
+        });
         let mut request = query_request(query, timeout_ms);
         request.is_repeatable = true;
         let Members {
@@ -177,6 +195,7 @@ impl CarriedStream {
             count,
             version,
         } = self.exchange(&request).await?;
+
         let members = self.checked(members, None, if more { 0 } else { limit });
         let members =
             (known != Some(version)).then(|| members.into_iter().map(Into::into).collect());
@@ -198,29 +217,32 @@ impl CarriedStream {
     ) -> Vec<Member> {
         members.retain(|member| Some(member.serial) > after && is_user(&member.user));
         members.sort_by_key(|member| member.serial);
-        let is_shown = |meta: &&str| meta.starts_with('{') && meta.len() <= PRESENCE_META_BYTES_MAX;
-        let member = |MemberFields {
-                          serial,
-                          user,
-                          device,
-                          meta,
-                      }| Member {
+
+        members
+            .into_iter()
+            .take(limit)
+            .map(|fields| self.member(fields))
+            .collect()
+    }
+
+    /// Member in the scope of the app, without a device or `meta` that is invalid.
+    fn member(&self, fields: MemberFields) -> Member {
+        let device = fields.device.filter(|device| is_optional_name(device));
+        let meta = fields
+            .meta
+            .as_deref()
+            .map(RawValue::get)
+            .filter(|meta| meta.starts_with('{') && meta.len() <= PRESENCE_META_BYTES_MAX);
+
+        Member {
             id: ConnectionId {
                 epoch: self.id.epoch,
-                serial,
+                serial: fields.serial,
             },
-            user: scope::stored(self.app.as_deref(), &user),
-            device: device
-                .filter(|device| is_optional_name(device))
-                .unwrap_or_default()
-                .into(),
-            meta: meta
-                .as_deref()
-                .map(RawValue::get)
-                .filter(is_shown)
-                .map(Into::into),
-        };
-        members.into_iter().take(limit).map(member).collect()
+            user: scope::stored(self.app.as_deref(), &fields.user),
+            device: device.unwrap_or_default().into(),
+            meta: meta.map(Into::into),
+        }
     }
 
     async fn subscribe(
@@ -231,9 +253,14 @@ impl CarriedStream {
         timeout_ms: u32,
     ) -> Option<GatewayAnswer> {
         let topics: Vec<_> = topics.iter().map(|topic| scope::bare(topic)).collect();
-        let word = if begins { "subscribe" } else { "unsubscribe" };
-        let query = json!({ "query": word, "connections": ids(connections), "topics": topics, "timeout_ms": timeout_ms });
+        let query = json!({
+            "query": if begins { "subscribe" } else { "unsubscribe" },
+            "connections": ids(connections),
+            "topics": topics,
+            "timeout_ms": timeout_ms,
+        });
         let Changes { results, revision } = self.query(query, timeout_ms).await?;
+
         let result = |change| match change {
             Change::Done => Subscribed::At(revision),
             Change::Gone => Subscribed::Gone,
@@ -257,9 +284,13 @@ impl CarriedStream {
 
     async fn exchange<T: DeserializeOwned>(&self, request: &Request) -> Option<T> {
         let sent = self.send(request).ok()?;
-        let read = serde_json::from_slice(&sent.result().await.ok()?);
-        read.inspect_err(|error| tracing::debug!(%error, "the answer to a query on a session stream can't be read"))
-            .ok()
+        let body = sent.result().await.ok()?;
+
+        let answer = serde_json::from_slice(&body);
+        if let Err(error) = &answer {
+            tracing::debug!(%error, "the answer to a query on a session stream can't be read");
+        }
+        answer.ok()
     }
 }
 
@@ -268,6 +299,7 @@ fn query_request(mut body: Value, wait_ms: u32) -> Request {
     if let Some(fields) = body.as_object_mut() {
         fields.retain(|_, value| !value.is_null());
     }
+
     let within = ANSWER_WITHIN + Duration::from_millis(wait_ms.into());
-    Request::new(("query", &body), None, within, OnStall::Refuse)
+    Request::new("query", &body, None, within, OnStall::Refuse)
 }

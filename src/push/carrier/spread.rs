@@ -78,13 +78,15 @@ impl Spread {
         let surplus = own().count().saturating_sub(fair_share);
 
         // A later session has chosen its carrier among all gateways.
-        own()
-            .filter(|(epoch, _)| *epoch < newest && self.asked.insert(*epoch))
+        let moving: Vec<_> = own()
+            .filter(|(epoch, _)| *epoch < newest && !self.asked.contains(epoch))
             .take(surplus)
             .map(|(epoch, attachment)| AttachmentId {
                 epoch,
                 number: attachment.number,
             })
-            .collect()
+            .collect();
+        self.asked.extend(moving.iter().map(|id| id.epoch));
+        moving
     }
 }

@@ -27,16 +27,19 @@ const STALLS_IN_LEASE: u32 = 20;
 /// A pause of the carrier counts as one tick, so it is not taken for one of the process.
 const STALL_TICKS_MIN: u32 = 5;
 
-/// Credit: most frames, and most bytes, that the process has not acknowledged. The largest batch of
-/// pushes fits twice.
-const CREDIT: (usize, usize) = (16_384, 32 << 20);
+/// Credit: most frames that the process has not acknowledged. The largest batch of pushes fits
+/// twice.
+const CREDIT_FRAMES: usize = 16_384;
+
+/// Most bytes of these frames.
+const CREDIT_BYTES: usize = 32 << 20;
 
 /// Most bytes of the frames whose results are awaited, because their senders hold the messages.
 const OPEN_BYTES_MAX: usize = 64 << 20;
 
 /// Most bytes that wait for the socket. Beyond the credit these are responses that the process has
 /// asked for, and does not read.
-const UNWRITTEN_BYTES_MAX: usize = 2 * CREDIT.1;
+const UNWRITTEN_BYTES_MAX: usize = 2 * CREDIT_BYTES;
 
 /// Bytes of unread responses that a stream may have also when its app has no room.
 const RESPONSES_FREE_BYTES: usize = 4 << 20;
@@ -103,25 +106,22 @@ pub(super) struct Request {
 impl Request {
     /// Creates a frame of this type, whose result is awaited for the time `within`.
     pub(super) fn new(
-        (kind, body): (&'static str, &impl Serialize),
+        kind: &'static str,
+        body: &impl Serialize,
         trace: Option<&Trace>,
         within: Duration,
         on_stall: OnStall,
     ) -> Self {
         let mut fields = Vec::with_capacity(512);
-        let mut add = |name: &str, value: &dyn Fn(&mut Vec<u8>) -> serde_json::Result<()>| {
-            fields.extend_from_slice(name.as_bytes());
-            value(&mut fields).expect("bodies of ours have a JSON form");
-        };
-        let texts = [
-            (",\"traceparent\":", trace.and_then(Trace::parent)),
-            (",\"tracestate\":", trace.and_then(Trace::state)),
-        ];
-        for (name, text) in texts.into_iter().filter(|(_, text)| text.is_some()) {
-            add(name, &|to| serde_json::to_writer(to, &text));
+        if let Some(parent) = trace.and_then(Trace::parent) {
+            append_field(&mut fields, r#","traceparent":"#, &parent);
         }
-        add(",\"body\":", &|to| serde_json::to_writer(to, body));
+        if let Some(state) = trace.and_then(Trace::state) {
+            append_field(&mut fields, r#","tracestate":"#, &state);
+        }
+        append_field(&mut fields, r#","body":"#, body);
         fields.push(b'}');
+
         Self {
             kind,
             fields,
@@ -138,32 +138,31 @@ impl Request {
 
     fn numbered(&self, seq: u64) -> Frame {
         let mut bytes = Vec::with_capacity(self.bytes());
-        bytes.resize(
-            if self.payload.is_some() {
-                size_of::<u32>()
-            } else {
-                0
-            },
-            0,
-        );
-        for text in [
-            r#"{"type":""#,
-            self.kind,
-            r#"","seq":"#,
-            itoa::Buffer::new().format(seq),
-        ] {
-            bytes.extend_from_slice(text.as_bytes());
+        if self.payload.is_some() {
+            // Room for the length of the JSON object.
+            bytes.resize(size_of::<u32>(), 0);
         }
+
+        bytes.extend_from_slice(br#"{"type":""#);
+        bytes.extend_from_slice(self.kind.as_bytes());
+        bytes.extend_from_slice(br#"","seq":"#);
+        bytes.extend_from_slice(itoa::Buffer::new().format(seq).as_bytes());
         bytes.extend_from_slice(&self.fields);
         let Some(payload) = &self.payload else {
             return Frame::Text(bytes);
         };
+
         let length = u32::try_from(bytes.len() - size_of::<u32>())
             .expect("the credit has limited the frame");
         bytes[..size_of::<u32>()].copy_from_slice(&length.to_be_bytes());
         bytes.extend_from_slice(payload);
         Frame::Binary(bytes)
     }
+}
+
+fn append_field(fields: &mut Vec<u8>, prefix: &str, value: &impl Serialize) {
+    fields.extend_from_slice(prefix.as_bytes());
+    serde_json::to_writer(fields, value).expect("bodies of ours have a JSON form");
 }
 
 /// Frame that was sent.
@@ -259,8 +258,8 @@ impl State {
             return Err(NoResult::Stalled);
         }
 
-        let is_full = self.unacknowledged.len() >= CREDIT.0
-            || self.unacknowledged_bytes + request.bytes() > CREDIT.1
+        let is_full = self.unacknowledged.len() >= CREDIT_FRAMES
+            || self.unacknowledged_bytes + request.bytes() > CREDIT_BYTES
             || self.open_bytes > OPEN_BYTES_MAX;
         // The new frame does not count yet, so a process that keeps up gets one of any size.
         if is_full || !self.update_share() {
@@ -295,9 +294,9 @@ impl State {
     }
 
     fn take_open(&mut self, seq: u64) -> Option<OpenFrame> {
-        self.open
-            .remove(&seq)
-            .inspect(|open| self.open_bytes -= open.bytes)
+        let open = self.open.remove(&seq)?;
+        self.open_bytes -= open.bytes;
+        Some(open)
     }
 }
 
@@ -314,6 +313,7 @@ impl CarriedStream {
             share: Some(share),
             ..State::default()
         };
+
         Self {
             id,
             app,
@@ -331,6 +331,7 @@ impl CarriedStream {
         if !state.needs_ticks() {
             self.busy.notify_one();
         }
+
         state.unacknowledged.push_back(request.bytes());
         state.unacknowledged_bytes += request.bytes();
         let seq = state.acknowledged + state.unacknowledged.len() as u64;
@@ -339,20 +340,17 @@ impl CarriedStream {
         if state.is_stalled() {
             return Err(NoResult::Late);
         }
-        let ((sender, result), bytes) = (oneshot::channel(), request.bytes() + OPEN_OVERHEAD);
-        let (deadline, on_stall) = (Deadline::after(request.within), request.on_stall);
-        let is_repeatable = request.is_repeatable;
-        state.open.insert(
-            seq,
-            OpenFrame {
-                result: sender,
-                deadline,
-                on_stall,
-                is_repeatable,
-                bytes,
-            },
-        );
-        state.open_bytes += bytes;
+
+        let (sender, result) = oneshot::channel();
+        let open = OpenFrame {
+            result: sender,
+            deadline: Deadline::after(request.within),
+            on_stall: request.on_stall,
+            is_repeatable: request.is_repeatable,
+            bytes: request.bytes() + OPEN_OVERHEAD,
+        };
+        state.open_bytes += open.bytes;
+        state.open.insert(seq, open);
         Ok(SentFrame { seq, result })
     }
 
@@ -371,7 +369,8 @@ impl CarriedStream {
     /// Has the process close its former streams, unless it has been asked before.
     pub(super) fn cut_over(&self) {
         let state = &mut *self.state.lock();
-        if !std::mem::replace(&mut state.has_cut_over, true) {
+        if !state.has_cut_over {
+            state.has_cut_over = true;
             state.queue(Frame::Text(br#"{"type":"cutover"}"#.into()));
         }
     }
@@ -385,7 +384,8 @@ impl CarriedStream {
 
     /// Wakes the writer, once for all frames that it will take together.
     fn announce(&self, state: &mut State) {
-        if !std::mem::replace(&mut state.is_announced, true) {
+        if !state.is_announced {
+            state.is_announced = true;
             self.unwritten.notify_one();
         }
     }
@@ -396,6 +396,7 @@ impl CarriedStream {
         if !state.needs_ticks() {
             self.busy.notify_one();
         }
+
         state.has_unhurried = true;
         state.queue(Frame::Text(frame));
         if state.unwritten.len() >= UNHURRIED_MAX {
@@ -440,7 +441,10 @@ impl CarriedStream {
             self.busy.notify_one();
         }
         state.acknowledge(seq);
-        if let Some((body, open)) = body.and_then(|body| Some((body, state.take_open(seq)?))) {
+
+        if let Some(body) = body
+            && let Some(open) = state.take_open(seq)
+        {
             // The sender may have given up.
             let _ = open.result.send(Ok(body));
         }
@@ -460,11 +464,13 @@ impl CarriedStream {
         if std::mem::take(&mut state.has_unhurried) {
             self.unwritten.notify_one();
         }
+
         let was_stalled = state.is_stalled();
-        state.silent_ticks = state
-            .silent_ticks
-            .saturating_add((!state.unacknowledged.is_empty()).into());
+        if !state.unacknowledged.is_empty() {
+            state.silent_ticks = state.silent_ticks.saturating_add(1);
+        }
         let is_stalled = state.is_stalled();
+
         let is_late = |_: &u64, open: &mut OpenFrame| {
             open.deadline.has_passed() || (is_stalled && open.on_stall != OnStall::Persist)
         };
@@ -472,6 +478,7 @@ impl CarriedStream {
             state.open_bytes -= open.bytes;
             let _ = open.result.send(Err(NoResult::Late));
         }
+
         is_stalled && !was_stalled
     }
 
@@ -507,7 +514,7 @@ mod tests {
     use crate::shares::Shares;
 
     fn stream() -> CarriedStream {
-        stream_with(&Shares::new(CREDIT.1))
+        stream_with(&Shares::new(CREDIT_BYTES))
     }
 
     fn stream_with(shares: &Arc<Shares>) -> CarriedStream {
@@ -551,7 +558,7 @@ mod tests {
     }
 
     fn request(on_stall: OnStall) -> Request {
-        Request::new(("deliver", &7), None, Duration::from_secs(60), on_stall)
+        Request::new("deliver", &7, None, Duration::from_secs(60), on_stall)
     }
 
     #[tokio::test]
@@ -584,16 +591,16 @@ mod tests {
     #[tokio::test]
     async fn credit_returns_with_acknowledgements_of_frames_that_were_sent() {
         let stream = stream();
-        (0..CREDIT.0).for_each(|_| drop(stream.send(&request(OnStall::Send)).unwrap()));
+        (0..CREDIT_FRAMES).for_each(|_| drop(stream.send(&request(OnStall::Send)).unwrap()));
         assert_eq!(
             stream.send(&request(OnStall::Send)).unwrap_err(),
             NoResult::Full
         );
         stream.acknowledge(u64::MAX);
         let next = stream.send(&request(OnStall::Send)).unwrap();
-        assert_eq!(next.seq, CREDIT.0 as u64 + 1);
+        assert_eq!(next.seq, CREDIT_FRAMES as u64 + 1);
         let large = Request {
-            payload: Some(vec![0; CREDIT.1].into()),
+            payload: Some(vec![0; CREDIT_BYTES].into()),
             ..request(OnStall::Send)
         };
         assert_eq!(stream.send(&large).unwrap_err(), NoResult::Full);

@@ -55,7 +55,10 @@ enum Role {
 }
 
 /// Request whose leader has not finished. Dropping it lets later requests go.
-struct OpenRequest<'a>(&'a Requests, u64);
+struct OpenRequest<'a> {
+    requests: &'a Requests,
+    id: u64,
+}
 
 impl Receivers {
     fn of(deliveries: &[Delivery]) -> Self {
@@ -87,7 +90,7 @@ impl Place {
 
         let request = match role {
             Role::Follower(results) => return results.await.ok(),
-            Role::Leader(id) => OpenRequest(requests, id),
+            Role::Leader(id) => OpenRequest { requests, id },
         };
         let followers = request.start().await;
 
@@ -153,7 +156,7 @@ impl State {
 impl OpenRequest<'_> {
     /// Waits until the request may be sent, and returns its followers.
     async fn start(&self) -> Vec<Follower> {
-        let Self(requests, id) = self;
+        let Self { requests, id } = self;
         loop {
             let ended = requests.ended.notified();
             if let Some(followers) = requests.state.lock().try_start(*id) {
@@ -166,7 +169,7 @@ impl OpenRequest<'_> {
 
 impl Drop for OpenRequest<'_> {
     fn drop(&mut self) {
-        let Self(requests, id) = self;
+        let Self { requests, id } = self;
         let is_other = |request: &Request| request.id != *id;
         requests.state.lock().requests.retain(is_other);
         requests.ended.notify_waiters();

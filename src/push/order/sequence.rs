@@ -90,6 +90,7 @@ impl Sequence {
             request,
             stored: None,
         };
+
         let state = &mut *self.state.lock();
         let before = state.waiting.len();
         state.waiting.extend(pushes.into_iter().map(queued));
@@ -130,7 +131,7 @@ impl Sequence {
     }
 
     /// Makes the sequence idle if all pushes have results, and returns whether it is.
-    pub(crate) fn try_rest(&self) -> bool {
+    pub(crate) fn try_become_idle(&self) -> bool {
         let state = &mut *self.state.lock();
         if state.open > 0 {
             return false;

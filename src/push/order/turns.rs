@@ -75,7 +75,9 @@ impl Turns {
 
     fn release(&self, claim: Claim) {
         let mut state = self.0.lock();
-        state.holder.take_if(|holder| *holder == claim);
+        if state.holder == Some(claim) {
+            state.holder = None;
+        }
         if state.holder.is_some() {
             return;
         }

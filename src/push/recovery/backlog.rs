@@ -33,7 +33,7 @@ use crate::view::{Endpoint, View};
 
 /// Time after a timeout in which pushes wait for the answer to the notice. The cause of the timeout
 /// may be one slow client.
-const PROMPT: Duration = Duration::from_millis(500);
+const PROMPT_ANSWER_WITHIN: Duration = Duration::from_millis(500);
 
 /// Longest wait for the answer to a notice.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -41,12 +41,15 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two notices, unless the first has timed out.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Longest wait for the answer to a notice on a session stream, and the pause between two. The
-/// process may have another carrier by then.
-const ON_STREAM: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(200));
+/// Longest wait for the answer to a notice on a session stream. The process may have another
+/// carrier by then.
+const STREAM_NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Pause between two notices on a session stream.
+const STREAM_PAUSE: Duration = Duration::from_millis(200);
 
 /// Longest wait for a gateway of ours to take the news of a missed push.
-const ON_LINK: Duration = Duration::from_millis(250);
+const LINK_NOTICE_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Interval between warnings.
 const WARN_EVERY: Duration = Duration::from_secs(30);
@@ -88,8 +91,14 @@ impl fmt::Debug for Backlogs {
 struct Backlog {
     /// Receivers that no notice on its way names.
     missed: MissedPushes,
-    /// End of the wait for a prompt answer. Dropping the sender ends the stall.
-    stall: Option<(Deadline, watch::Sender<()>)>,
+    stall: Option<Stall>,
+}
+
+/// Suspected stall of a gateway. Dropping it wakes the pushes that wait.
+struct Stall {
+    /// End of the wait for a prompt answer.
+    deadline: Deadline,
+    end: watch::Sender<()>,
 }
 
 impl Backlog {
@@ -107,9 +116,12 @@ impl Backlog {
                 ..MissedPushes::default()
             };
         }
-        if failure.is_stall() {
-            self.stall
-                .get_or_insert_with(|| (Deadline::after(PROMPT), watch::Sender::new(())));
+
+        if failure.is_stall() && self.stall.is_none() {
+            self.stall = Some(Stall {
+                deadline: Deadline::after(PROMPT_ANSWER_WITHIN),
+                end: watch::Sender::new(()),
+            });
         }
     }
 }
@@ -121,14 +133,13 @@ impl MissedNotices {
         view: Arc<dyn View>,
         process: Arc<str>,
     ) -> Self {
-        let (warnings, by_session) = (LogThrottle::every(WARN_EVERY), Lock::default());
         let backlogs = Arc::new(Backlogs {
             http,
             links,
             view,
             process,
-            warnings,
-            by_session,
+            warnings: LogThrottle::every(WARN_EVERY),
+            by_session: Lock::default(),
         });
         Self {
             backlogs,
@@ -139,15 +150,14 @@ impl MissedNotices {
     /// Whether a gateway answers nothing. Waits a moment if a request has just timed out.
     pub(crate) async fn is_stalled(&self, epoch: Epoch) -> bool {
         let stall = |backlog: &Backlog| {
-            backlog
-                .stall
-                .as_ref()
-                .map(|(deadline, end)| (*deadline, end.subscribe()))
+            let stall = backlog.stall.as_ref()?;
+            Some((stall.deadline, stall.end.subscribe()))
         };
         let stall = self.backlogs.by_session.lock().get(&epoch).and_then(stall);
         let Some((deadline, mut end)) = stall else {
             return false;
         };
+
         deadline.has_passed() || deadline.limit(end.changed()).await.is_err()
     }
 
@@ -162,7 +172,8 @@ impl MissedNotices {
         let addresses = &to.session.addresses;
         if addresses.peer.is_none() {
             let way = addresses.deliver_url.clone().map_or(Way::Stream, Way::Url);
-            return self.add((epoch, way), push, trace, Failure::Unreachable);
+            self.add(epoch, way, push, trace, Failure::Unreachable);
+            return;
         }
 
         // A client that has resumed starts over, and any other one has not counted on the push.
@@ -176,13 +187,16 @@ impl MissedNotices {
             known_at: Revision::MAX,
             messages: vec![(*push.message.id).into()],
         };
-        links.ask_session(epoch, &to.session, ask, ON_LINK).await;
+        links
+            .ask_session(epoch, &to.session, ask, LINK_NOTICE_TIMEOUT)
+            .await;
     }
 
-    /// Records a push that failed, and has the gateway told.
+    /// Records a push that failed, and has the gateway notified.
     pub(crate) fn add(
         &self,
-        (epoch, way): (Epoch, Way),
+        epoch: Epoch,
+        way: Way,
         push: &Delivery,
         trace: Option<&Trace>,
         failure: Failure,
@@ -193,22 +207,17 @@ impl MissedNotices {
             by_session,
             ..
         } = &*self.backlogs;
+
+        let labels = [("process", Arc::clone(process))];
         if push.message.is_volatile {
-            metrics::counter!(
-                "switchboard_gateway_volatile_drops_total",
-                &[("process", Arc::clone(process))]
-            )
-            .increment(1);
+            metrics::counter!("switchboard_gateway_volatile_drops_total", &labels).increment(1);
             return;
         }
-        metrics::counter!(
-            "switchboard_custom_gateway_misses_total",
-            &[("process", Arc::clone(process))]
-        )
-        .increment(1);
+        metrics::counter!("switchboard_custom_gateway_misses_total", &labels).increment(1);
         if failure == Failure::Unusable {
             return;
         }
+
         if warnings.is_due() {
             let url = if let Way::Url(url) = &way {
                 Some(without_secrets(url))
@@ -224,8 +233,10 @@ impl MissedNotices {
                 "a custom gateway may miss pushes"
             );
         }
+
         let start = || {
-            self.tasks.run(Arc::clone(&self.backlogs).tell(epoch, way));
+            self.tasks
+                .run(Arc::clone(&self.backlogs).notify(epoch, way));
             Backlog::default()
         };
         by_session
@@ -238,23 +249,24 @@ impl MissedNotices {
 
 impl Backlogs {
     /// Sends notices until the gateway has them all, or its session is over.
-    async fn tell(self: Arc<Self>, epoch: Epoch, way: Way) {
+    async fn notify(self: Arc<Self>, epoch: Epoch, way: Way) {
+        let pause = match way {
+            Way::Url(_) => PAUSE,
+            Way::Stream => STREAM_PAUSE,
+        };
+
         while let Some(missed) = self.take(epoch) {
-            let (failure, pause) = match &way {
-                Way::Url(url) => (
-                    post(
-                        &self.http,
-                        url,
-                        &EmptyPush::of_notice(&missed),
-                        None,
-                        NOTICE_TIMEOUT,
-                    )
-                    .await
-                    .err(),
-                    PAUSE,
-                ),
-                Way::Stream => (self.tell_on_stream(epoch, &missed).await.err(), ON_STREAM.1),
+            let failure = match &way {
+                Way::Url(url) => {
+                    let notice = EmptyPush::of_notice(&missed);
+                    post(&self.http, url, &notice, None, NOTICE_TIMEOUT)
+                        .await
+                        .err()
+                }
+                Way::Stream => self.notify_on_stream(epoch, &missed).await.err(),
             };
+
+            // A repetition would not help against an unusable URL.
             let failure = failure.filter(|failure| *failure != Failure::Unusable);
             self.conclude(epoch, missed, failure);
             if failure.is_some_and(|failure| !failure.is_stall()) {
@@ -263,16 +275,12 @@ impl Backlogs {
         }
     }
 
-    async fn tell_on_stream(&self, epoch: Epoch, missed: &MissedPushes) -> Result<(), Failure> {
+    async fn notify_on_stream(&self, epoch: Epoch, missed: &MissedPushes) -> Result<(), Failure> {
         let session = self.view.session(epoch).value.ok_or(Failure::Unusable)?;
+        let ask = GatewayAsk::Missed(missed.clone());
         let answer = self
             .links
-            .ask_session(
-                epoch,
-                &session,
-                GatewayAsk::Missed(missed.clone()),
-                ON_STREAM.0,
-            )
+            .ask_session(epoch, &session, ask, STREAM_NOTICE_TIMEOUT)
             .await;
         answer.map(drop).ok_or(Failure::Broken)
     }
@@ -285,6 +293,7 @@ impl Backlogs {
         if is_live && missed != MissedPushes::default() {
             return Some(missed);
         }
+
         by_session.remove(&epoch);
         None
     }
@@ -294,6 +303,7 @@ impl Backlogs {
         let backlog = by_session
             .get_mut(&epoch)
             .expect("only this task removes its backlog");
+
         if !failure.is_some_and(Failure::is_stall) {
             backlog.stall = None;
         }

@@ -25,7 +25,7 @@ use switchboard_wire::peer::{TargetStatus, Who};
 use crate::named::Attempt;
 use crate::recovery::gateway_search::SearchResult;
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
-use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::router::{BatchContext, GatewayBatch, Local, Router};
 use crate::view::{Endpoints, FormerConnection, LINEARIZE_MAX, View};
 
 /// Largest number of moves of one client that a push follows.
@@ -99,66 +99,73 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         request: &PushRequest,
         answer: PushResult,
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> PushResult {
-        let (mut pushed, is_offline) = match answer {
-            Ok(pushed) => (pushed, false),
-            Err(PushRefused::Offline { as_of, .. }) => (
-                PushReport {
-                    revision: as_of,
-                    ..PushReport::default()
-                },
-                true,
-            ),
+        let is_offline = matches!(answer, Err(PushRefused::Offline { .. }));
+        let mut pushed = match answer {
+            Ok(pushed) => pushed,
+            Err(PushRefused::Offline { as_of, .. }) => PushReport {
+                revision: as_of,
+                ..PushReport::default()
+            },
             Err(PushRefused::Unavailable(_)) => {
-                self.report_failure(request, terms).await;
+                self.report_failure(request, context).await;
                 return answer;
             }
             Err(_) => return answer,
         };
+
         let mut unsettled = Unsettled::default();
-        let mut sought = self.sought(request, pushed.revision, &mut unsettled).await;
+        let mut candidates = self
+            .candidates(request, pushed.revision, &mut unsettled)
+            .await;
         let just_left = pushed.results.iter().filter(|result| has_left(result));
-        sought.extend(just_left.map(|result| (result.id, Arc::clone(&result.gateway))));
+        candidates.extend(just_left.map(|result| (result.id, Arc::clone(&result.gateway))));
+
         // The earlier connections of one client lead to each other, and each is looked for once.
-        let mut looked_for = BTreeSet::new();
+        let mut visited = BTreeSet::new();
         for moves_followed in 0.. {
-            sought.retain(|id, _| !has_result(&pushed, *id) && looked_for.insert(*id));
-            if sought.is_empty() || moves_followed == MOVES_MAX.get() {
+            candidates.retain(|id, _| !has_result(&pushed, *id) && !visited.contains(id));
+            visited.extend(candidates.keys().copied());
+            if candidates.is_empty() || moves_followed == MOVES_MAX.get() {
                 break;
             }
+
             let found = self
-                .find_detached(request, std::mem::take(&mut sought), &mut unsettled, terms)
+                .find_detached(
+                    request,
+                    std::mem::take(&mut candidates),
+                    &mut unsettled,
+                    context,
+                )
                 .await?;
             let mut moves = note_receipts(request, found, &mut pushed);
             if let Some(gateway) = unsettled.ended.take() {
-                moves.extend(
-                    self.moves_from_ended(request, &gateway, pushed.revision)
-                        .await,
-                );
+                let further = self.moves_from_ended(request, &gateway, pushed.revision);
+                moves.extend(further.await);
             }
-            sought = self
-                .follow(request, moves, &mut pushed, &mut unsettled, terms)
+
+            candidates = self
+                .follow(request, moves, &mut pushed, &mut unsettled, context)
                 .await?;
         }
-        unsettled.gateways.extend(sought.into_values());
+
+        unsettled.gateways.extend(candidates.into_values());
         if !unsettled.gateways.is_empty() {
             self.settle_later(request, &mut pushed, unsettled)?;
         }
-        match is_offline && pushed.results.is_empty() {
-            true => Err(PushRefused::Offline {
+
+        if is_offline && pushed.results.is_empty() {
+            return Err(PushRefused::Offline {
                 as_of: pushed.revision,
                 queued: 0,
                 is_stale: pushed.is_stale,
-            }),
-            false => {
-                let is_waiting = |result: &Receipt| result.status == TargetStatus::Queued;
-                Ok(PushReport {
-                    is_offline: is_offline && pushed.results.iter().all(is_waiting),
-                    ..pushed
-                })
-            }
+            });
         }
+
+        let is_waiting = |result: &Receipt| result.status == TargetStatus::Queued;
+        pushed.is_offline = is_offline && pushed.results.iter().all(is_waiting);
+        Ok(pushed)
     }
 
     /// Connections that a user has opened since a push was resolved. Each may continue a client of
@@ -172,6 +179,7 @@ impl<V: View, L: Local> Router<V, L> {
         if !matches!(request.target, Target::User(_)) || self.view.revision() <= resolved {
             return Vec::new();
         }
+
         let all = self
             .resolve(&request.target)
             .await
@@ -196,13 +204,13 @@ impl<V: View, L: Local> Router<V, L> {
     ) -> Result<(), PushRefused> {
         self.search.count_unsettled();
         if request.may_wait && pushed.results.is_empty() {
-            return Err(match unsettled.is_in_doubt {
-                true => PushRefused::Timeout,
-                false => PushRefused::Unreached {
-                    gateways: unsettled.gateways.into_iter().collect(),
-                },
-            });
+            if unsettled.is_in_doubt {
+                return Err(PushRefused::Timeout);
+            }
+            let gateways = unsettled.gateways.into_iter().collect();
+            return Err(PushRefused::Unreached { gateways });
         }
+
         self.search.report(
             &unsettled.gateways,
             &request.target,
@@ -215,28 +223,29 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Former connections that have to hear of a request: the known ones, and those that the
     /// gateways name.
-    async fn sought(
+    async fn candidates(
         &self,
         request: &PushRequest,
         resolved: Revision,
         unsettled: &mut Unsettled,
     ) -> DetachedCandidates {
-        let mut sought = self.departed(request, resolved);
-        let is_found = |who: &Who| matches!(who, Who::Holder(_)) && !sought.is_empty();
+        let mut candidates = self.departed(request, resolved);
+
+        let is_found = |who: &Who| matches!(who, Who::Holder(_)) && !candidates.is_empty();
         if let Some(who) = request.target.who().filter(|who| !is_found(who)) {
             let SearchResult { found, unanswered } = self.search.find(&who).await;
             let meant = found
                 .into_iter()
                 .filter(|ended| !request.except.contains(&ended.id));
-            sought.extend(meant.map(|ended| (ended.id, ended.gateway)));
+            candidates.extend(meant.map(|ended| (ended.id, ended.gateway)));
             unsettled.gateways.extend(unanswered);
         }
-        sought
+        candidates
     }
 
     /// Reports a push that failed for lack of a majority. The directory can't remove connections
     /// then, so it still lists those whose clients are detached.
-    async fn report_failure(&self, request: &PushRequest, terms: Terms<'_>) {
+    async fn report_failure(&self, request: &PushRequest, context: BatchContext<'_>) {
         let request = PushRequest {
             may_wait: false,
             ..request.clone()
@@ -247,16 +256,16 @@ impl<V: View, L: Local> Router<V, L> {
             .and_then(Result::ok)
             .map(|at| at.value)
             .unwrap_or_default();
+
         let mut unsettled = Unsettled::default();
-        let mut sought = self.sought(&request, 0, &mut unsettled).await;
-        sought.extend(
-            request
-                .select(&listed)
-                .map(|found| (found.id, Arc::clone(&found.session.gateway))),
-        );
+        let mut candidates = self.candidates(&request, 0, &mut unsettled).await;
+        for found in request.select(&listed) {
+            candidates.insert(found.id, Arc::clone(&found.session.gateway));
+        }
+
         // The caller learns of the failure in any case.
         let _ = self
-            .find_detached(&request, sought, &mut unsettled, terms)
+            .find_detached(&request, candidates, &mut unsettled, context)
             .await;
     }
 
@@ -271,6 +280,7 @@ impl<V: View, L: Local> Router<V, L> {
             | Target::Session(_)
             | Target::Processes(_) => Vec::new(),
         };
+
         let is_meant = |former: &FormerConnection| {
             (request.may_wait || resolved < former.notified_from)
                 && !request.except.contains(&former.id)
@@ -286,21 +296,20 @@ impl<V: View, L: Local> Router<V, L> {
     async fn find_detached(
         &self,
         request: &PushRequest,
-        sought: DetachedCandidates,
+        candidates: DetachedCandidates,
         unsettled: &mut Unsettled,
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Result<Vec<Receipt>, PushRefused> {
         let mut by_gateway: BTreeMap<Arc<str>, Vec<ConnectionId>> = BTreeMap::new();
-        for (id, gateway) in sought {
+        for (id, gateway) in candidates {
             by_gateway.entry(gateway).or_default().push(id);
         }
+
         let mut found = Vec::new();
         for (gateway, ids) in by_gateway {
             for ids in ids.chunks(CONNECTIONS_MAX) {
-                found.extend(
-                    self.queue_at(request, &gateway, ids, unsettled, terms)
-                        .await?,
-                );
+                let receipts = self.queue_at(request, &gateway, ids, unsettled, context);
+                found.extend(receipts.await?);
             }
         }
         Ok(found)
@@ -314,9 +323,9 @@ impl<V: View, L: Local> Router<V, L> {
         gateway: &Arc<str>,
         ids: &[ConnectionId],
         unsettled: &mut Unsettled,
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Result<Batch<Receipt>, PushRefused> {
-        let sessions = self.view.sessions().value.into_iter();
+        let sessions = self.view.sessions().value;
         // The same process may have a new session by now, so the name counts and not the epoch.
         let Some((epoch, session, _)) = sessions
             .into_iter()
@@ -325,6 +334,7 @@ impl<V: View, L: Local> Router<V, L> {
             unsettled.ended = Some(Arc::clone(gateway));
             return Ok(Batch::new());
         };
+        // A custom gateway has no replay buffers.
         if self.local.epoch() != Some(epoch) && session.addresses.peer.is_none() {
             return Ok(Batch::new());
         }
@@ -332,10 +342,12 @@ impl<V: View, L: Local> Router<V, L> {
             unsettled.gateways.insert(Arc::clone(gateway));
             return Ok(Batch::new());
         }
+
         let mut batches = Batch::new();
         let batch = GatewayBatch::of(&mut batches, epoch, &session);
         batch.deliveries.push(for_detached(request, ids));
-        self.send_all(&mut batches, terms).await;
+        self.send_all(&mut batches, context).await;
+
         let result = batches[0].results.remove(0);
         match result.failure {
             // Other gateways may have the message already, because connected clients come first.
@@ -352,11 +364,11 @@ impl<V: View, L: Local> Router<V, L> {
                 || !request.devices.is_empty()
                 || request.message.link.is_some() => {}
             None => {
-                let stayed = result
-                    .receipts
-                    .iter()
-                    .filter(|receipt| receipt.moved_to.is_none());
-                stayed.for_each(|receipt| self.view.departed().set_notified(receipt.id, 0));
+                for receipt in &result.receipts {
+                    if receipt.moved_to.is_none() {
+                        self.view.departed().set_notified(receipt.id, 0);
+                    }
+                }
             }
         }
         Ok(result.receipts)
@@ -370,17 +382,14 @@ impl<V: View, L: Local> Router<V, L> {
         moves: Vec<Move>,
         pushed: &mut PushReport,
         unsettled: &mut Unsettled,
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Result<DetachedCandidates, PushRefused> {
-        let mut sought = DetachedCandidates::new();
+        let mut candidates = DetachedCandidates::new();
         let is_current = moves.iter().all(|of| has_result(pushed, of.to))
             || self.view.refresh(LINEARIZE_MAX).await.is_ok();
-        for Move {
-            from,
-            gateway: old_gateway,
-            to: id,
-        } in moves
-        {
+
+        for moved in moves {
+            let id = moved.to;
             if !has_result(pushed, id) {
                 let found = if is_current {
                     self.view.connection(id).await.ok()
@@ -388,21 +397,25 @@ impl<V: View, L: Local> Router<V, L> {
                     None
                 };
                 let Some(found) = found else {
-                    unsettled.gateways.insert(old_gateway);
+                    unsettled.gateways.insert(moved.gateway);
                     continue;
                 };
+
                 let left = self
-                    .push_to_next(request, id, found.endpoints(), pushed, terms)
+                    .push_to_next(request, id, found.endpoints(), pushed, context)
                     .await?;
-                sought.extend(left.map(|gateway| (id, gateway)));
+                if let Some(gateway) = left {
+                    candidates.insert(id, gateway);
+                }
             }
-            from.into_iter().for_each(|from| {
+
+            if let Some(from) = moved.from {
                 self.view
                     .departed()
-                    .set_notified(from, self.view.revision())
-            });
+                    .set_notified(from, self.view.revision());
+            }
         }
-        Ok(sought)
+        Ok(candidates)
     }
 
     /// Pushes to the connection with which a client has resumed. Returns its gateway if the client
@@ -413,7 +426,7 @@ impl<V: View, L: Local> Router<V, L> {
         id: ConnectionId,
         found: Endpoints,
         pushed: &mut PushReport,
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Result<Option<Arc<str>>, PushRefused> {
         if found.value.is_empty() {
             let session = self
@@ -432,16 +445,19 @@ impl<V: View, L: Local> Router<V, L> {
                 .map(|(_, session, _)| Arc::clone(&session.gateway))
                 .or_else(remembered));
         }
+
         let mut attempt = [Attempt::new(request, Ok(found))];
-        self.attempt(&mut attempt, terms).await;
+        self.attempt(&mut attempt, context).await;
         if attempt[0].refusal.is_some() {
             return Err(PushRefused::KeyReused { partly: true });
         }
+
         match attempt[0].receipts.pop() {
             Some(receipt) if receipt.status == TargetStatus::Gone => {
                 return Ok(Some(receipt.gateway));
             }
-            receipt => pushed.results.extend(receipt),
+            Some(receipt) => pushed.results.push(receipt),
+            None => {}
         }
         Ok(None)
     }
@@ -476,6 +492,7 @@ fn note_receipts(request: &PushRequest, found: Vec<Receipt>, pushed: &mut PushRe
             }
             None => continue,
         }
+
         pushed
             .results
             .retain(|result| result.id != id || !has_left(result));
@@ -483,35 +500,25 @@ fn note_receipts(request: &PushRequest, found: Vec<Receipt>, pushed: &mut PushRe
     moves
 }
 
-/// Delivery to the detached clients of these connections.
-fn for_detached(
-    PushRequest {
-        message,
-        devices,
-        may_wait,
-        ..
-    }: &PushRequest,
-    ids: &[ConnectionId],
-) -> Delivery {
-    let without_payload = || {
-        let (id, link) = (message.id.clone(), message.link);
+/// Delivery to the detached clients of these connections. A message that may not wait is only a
+/// notice, without its payload.
+fn for_detached(request: &PushRequest, ids: &[ConnectionId]) -> Delivery {
+    let message = if request.may_wait {
+        Arc::clone(&request.message)
+    } else {
         Arc::new(Message {
-            id,
-            link,
+            id: request.message.id.clone(),
+            link: request.message.link,
             timeout_ms: NOTICE_TIMEOUT_MS,
             ..Message::default()
         })
     };
-    let message = if *may_wait {
-        Arc::clone(message)
-    } else {
-        without_payload()
-    };
     let to = DetachedRecipients {
         connections: ids.to_vec(),
-        devices: Arc::clone(devices),
-        may_wait: *may_wait,
+        devices: Arc::clone(&request.devices),
+        may_wait: request.may_wait,
     };
+
     Delivery {
         message,
         to: Recipients::Detached(Box::new(to)),

@@ -16,7 +16,6 @@ use switchboard_wire::watch::EndedConnection;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::view::FormerConnection;
 use ring::{End, Ring};
 
 /// Maximum resume window: no gateway keeps messages for a detached client longer than this.
@@ -29,6 +28,18 @@ const DEPARTED_MAX: Limit = Limit::new("former_connections", 4_000_000);
 /// Expired ends that each new one removes, so that no single change frees a whole drain.
 const EXPIRED_AT_ONCE: usize = 4096;
 
+/// Connection that ended recently, and whose client may resume.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FormerConnection {
+    /// Former id of the connection.
+    pub id: ConnectionId,
+    /// Name of its gateway, which may have a replay buffer for the client.
+    pub gateway: Arc<str>,
+    /// Revision from which pushes that may not wait pass that gateway by: it knows that the client
+    /// has missed one, or the revision shows the client's next connection.
+    pub notified_from: Revision,
+}
+
 /// Memory of the connections that ended within [`RESUME_WINDOW_MAX`].
 #[derive(Debug)]
 pub struct FormerConnections {
@@ -36,16 +47,23 @@ pub struct FormerConnections {
     /// Notified when the gap grows.
     pub(crate) gap_grown: Notify,
     began: Instant,
-    most: usize,
+    capacity: usize,
 }
 
 #[derive(Debug, Default)]
 struct State {
     ring: Ring,
-    /// Revision up to which ends may be missing, and the expiry of these ends.
-    gap: (Revision, u32),
+    gap: Gap,
     /// Ends that were dropped early, and not counted in the metric yet.
     dropped: u64,
+}
+
+/// Ends that may be missing.
+#[derive(Debug, Default, Clone, Copy)]
+struct Gap {
+    /// Revision of the latest one.
+    revision: Revision,
+    expiry_s: u32,
 }
 
 impl Default for FormerConnections {
@@ -54,7 +72,7 @@ impl Default for FormerConnections {
             state: ReadMostly::default(),
             gap_grown: Notify::new(),
             began: Instant::now(),
-            most: DEPARTED_MAX.get(),
+            capacity: DEPARTED_MAX.get(),
         }
     }
 }
@@ -105,7 +123,7 @@ impl FormerConnections {
     /// Revision up to which the ends of resumable connections may be missing. A caller reads it
     /// after the ends, because the memory may drop one in between.
     pub fn gap(&self) -> Option<Revision> {
-        let (revision, expiry_s) = self.state.read().gap;
+        let Gap { revision, expiry_s } = self.state.read().gap;
         (revision > 0 && self.now_s() < expiry_s).then_some(revision)
     }
 
@@ -153,25 +171,27 @@ impl FormerConnections {
     }
 
     fn add(&self, revision: Revision, id: ConnectionId, user: &str, gateway: &Arc<str>) {
-        let (state, now_s) = (&mut *self.state.write(), self.now_s());
+        let state = &mut *self.state.write();
+        let now_s = self.now_s();
         if state.ring.get(id).is_some() {
             return;
         }
+
         for _ in 0..EXPIRED_AT_ONCE {
             match state.ring.oldest() {
                 Some(oldest) if oldest.expiry_s <= now_s => state.ring.pop(),
                 _ => break,
             }
         }
-        if let Some(End { revision, .. }) = state
-            .ring
-            .oldest()
-            .filter(|_| state.ring.len() >= self.most)
+
+        if state.ring.len() >= self.capacity
+            && let Some(End { revision, .. }) = state.ring.oldest()
         {
             state.ring.pop();
             state.dropped += 1;
             self.widen_gap(state, revision);
         }
+
         state.ring.push(End {
             id,
             user,
@@ -183,8 +203,9 @@ impl FormerConnections {
     }
 
     fn widen_gap(&self, state: &mut State, revision: Revision) {
-        if revision > state.gap.0 {
-            state.gap = (revision, expiry(self.now_s()));
+        if revision > state.gap.revision {
+            let expiry_s = expiry(self.now_s());
+            state.gap = Gap { revision, expiry_s };
             self.gap_grown.notify_one();
         }
     }
@@ -284,7 +305,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_dropped_end_leaves_a_gap_until_its_client_can_resume_no_more() {
         let departed = FormerConnections {
-            most: 2,
+            capacity: 2,
             ..FormerConnections::default()
         };
         (1..=3)

@@ -90,12 +90,20 @@ struct GatewayState {
     /// Users of the clients that had left by the revision `filtered_at`.
     filter: UserFilter,
     filtered_at: Revision,
-    /// Earliest missed push for each receiver and its devices.
-    unreported: BTreeMap<(Target, Vec<Arc<str>>), Revision>,
+    /// Earliest missed push for each receiver.
+    unreported: BTreeMap<Receiver, Revision>,
     /// End of the resume window of the clients that the latest of these pushes concerns.
     matters_until: Option<Deadline>,
     is_silent: bool,
     is_in_round: bool,
+}
+
+/// User or connection that has missed a push.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct Receiver {
+    target: Target,
+    /// Devices that the push was for. Empty: all.
+    devices: Vec<Arc<str>>,
 }
 
 impl GatewayState {
@@ -117,15 +125,14 @@ impl GatewaySearch {
         links: QueryLinks,
         process: Arc<str>,
     ) -> Self {
-        let (state, warnings) = (Lock::default(), LogThrottle::every(WARN_EVERY));
         Self {
             view,
             own,
             links,
             process,
-            state,
+            state: Lock::default(),
             has_work: Notify::new(),
-            warnings,
+            warnings: LogThrottle::every(WARN_EVERY),
         }
     }
 
@@ -134,6 +141,8 @@ impl GatewaySearch {
         let Some(gap) = self.view.departed().gap() else {
             return Vec::new();
         };
+
+        // The filters usually rule out all gateways, so that a push need not list the sessions.
         let is_excluded = |state: &State| {
             let mut filtered = state
                 .gateways
@@ -144,16 +153,13 @@ impl GatewaySearch {
         if is_excluded(&self.state.lock()) {
             return Vec::new();
         }
+
         let mut sessions = self.sessions();
         let state = self.state.lock();
         sessions.retain(|(epoch, _)| {
             let is_of_other = matches!(who, Who::Holder(id) if id.epoch != *epoch);
-            *epoch <= gap
-                && !is_of_other
-                && state
-                    .gateways
-                    .get(epoch)
-                    .is_none_or(|of| of.may_have(who, gap))
+            let gateway = state.gateways.get(epoch);
+            *epoch <= gap && !is_of_other && gateway.is_none_or(|of| of.may_have(who, gap))
         });
         sessions
     }
@@ -162,14 +168,13 @@ impl GatewaySearch {
     pub(crate) async fn find(&self, who: &Who) -> SearchResult {
         let candidates = self.candidates(who);
         let answers = join_all(candidates.iter().map(async |(epoch, session)| {
-            match self.is_silent(*epoch) {
-                true => Err(QueryFailure::Silent),
-                false => {
-                    self.ask(&self.links, *epoch, session, DetachedAsk::Of(who.clone()))
-                        .await
-                }
+            if self.is_silent(*epoch) {
+                return Err(QueryFailure::Silent);
             }
+            let ask = DetachedAsk::Of(who.clone());
+            self.ask(&self.links, *epoch, session, ask).await
         }));
+
         let mut result = SearchResult::default();
         for (answer, (epoch, session)) in answers.await.into_iter().zip(&candidates) {
             match answer {
@@ -203,8 +208,8 @@ impl GatewaySearch {
     pub(crate) fn note_silence(&self, epoch: Epoch) {
         let mut state = self.state.lock();
         let gateway = state.gateways.entry(epoch).or_default();
-        (gateway.is_silent, gateway.matters_until) =
-            (true, Some(Deadline::after(RESUME_WINDOW_MAX)));
+        gateway.is_silent = true;
+        gateway.matters_until = Some(Deadline::after(RESUME_WINDOW_MAX));
         self.has_work.notify_one();
     }
 
@@ -216,38 +221,36 @@ impl GatewaySearch {
         devices: &[Arc<str>],
         resolved: Revision,
     ) {
-        let receiver = (
-            target.clone(),
-            if devices.len() <= DEVICES_MAX {
-                devices.to_vec()
-            } else {
+        let has_too_many = devices.len() > DEVICES_MAX;
+        let receiver = Receiver {
+            target: target.clone(),
+            devices: if has_too_many {
                 Vec::new()
+            } else {
+                devices.to_vec()
             },
-        );
-        for (epoch, _) in self
-            .sessions()
-            .into_iter()
-            .filter(|(_, session)| gateways.contains(&session.gateway))
-        {
-            self.state
-                .lock()
-                .gateways
-                .entry(epoch)
-                .or_default()
-                .matters_until = Some(Deadline::after(RESUME_WINDOW_MAX));
+        };
+
+        for (epoch, session) in self.sessions() {
+            if !gateways.contains(&session.gateway) {
+                continue;
+            }
+
+            let mut state = self.state.lock();
+            let gateway = state.gateways.entry(epoch).or_default();
+            gateway.matters_until = Some(Deadline::after(RESUME_WINDOW_MAX));
+            drop(state);
             self.enqueue(epoch, receiver.clone(), resolved);
         }
         self.has_work.notify_one();
     }
 
-    fn enqueue(&self, epoch: Epoch, receiver: (Target, Vec<Arc<str>>), resolved: Revision) {
+    fn enqueue(&self, epoch: Epoch, receiver: Receiver, resolved: Revision) {
         let mut state = self.state.lock();
         let unreported = &mut state.gateways.entry(epoch).or_default().unreported;
         if unreported.len() < UNREPORTED_MAX.get() || unreported.contains_key(&receiver) {
-            unreported
-                .entry(receiver)
-                .and_modify(|first| *first = resolved.min(*first))
-                .or_insert(resolved);
+            let first = unreported.entry(receiver).or_insert(resolved);
+            *first = resolved.min(*first);
         } else {
             self.count_dropped("missed_push", 1);
         }
@@ -255,7 +258,8 @@ impl GatewaySearch {
 
     /// Counts a push whose detached clients could not all be told.
     pub(crate) fn count_unsettled(&self) {
-        metrics::counter!("switchboard_push_unsettled_total", "process" => Arc::clone(&self.process)).increment(1);
+        let labels = [("process", Arc::clone(&self.process))];
+        metrics::counter!("switchboard_push_unsettled_total", &labels).increment(1);
     }
 
     fn count_dropped(&self, kind: &'static str, count: u64) {
@@ -264,6 +268,7 @@ impl GatewaySearch {
             ("kind", kind.into()),
         ];
         metrics::counter!("switchboard_push_forgotten_total", &labels).increment(count);
+
         if self.warnings.is_due() {
             tracing::warn!(kind, "the memory about disconnected clients is full");
         }
@@ -271,20 +276,22 @@ impl GatewaySearch {
 
     /// Fetches filters and sends reports, for ever.
     pub(crate) async fn run(self: Arc<Self>) {
-        let (departed, mut rounds) = (self.view.departed(), FuturesUnordered::new());
+        let departed = self.view.departed();
+        let mut rounds = FuturesUnordered::new();
+
         loop {
             let dropped = departed.take_dropped();
             if dropped > 0 {
                 self.count_dropped("former_connection", dropped);
             }
+
             let gap = departed.gap();
             // The sessions of a gap are known only when the view shows it.
             let is_shown = gap <= Some(self.view.revision());
-            let due = self.begin_rounds(gap, is_shown);
-            rounds.extend(
-                due.into_iter()
-                    .map(|(epoch, session)| self.round(epoch, session)),
-            );
+            for (epoch, session) in self.begin_rounds(gap, is_shown) {
+                rounds.push(self.round(epoch, session));
+            }
+
             tokio::select! {
                 () = departed.gap_grown.notified() => {}
                 () = self.has_work.notified() => {}
@@ -297,76 +304,87 @@ impl GatewaySearch {
     /// Returns the gateways that need a round, and frees what is no longer needed.
     fn begin_rounds(&self, gap: Option<Revision>, is_shown: bool) -> Vec<(Epoch, Arc<Session>)> {
         let State { gateways, covered } = &mut *self.state.lock();
-        let mut sessions = self.sessions();
+        let sessions = self.sessions();
+
         // The clients of an ended session resume without replay, so they need no report.
         gateways.retain(|epoch, _| {
             sessions
                 .binary_search_by_key(epoch, |(epoch, _)| *epoch)
                 .is_ok()
         });
+
         let mut is_covered = is_shown;
-        sessions.retain(|(epoch, _)| {
-            let gateway = gateways.entry(*epoch).or_default();
+        let mut due = Vec::new();
+        for (epoch, session) in sessions {
+            let gateway = gateways.entry(epoch).or_default();
             if gap.is_none() {
-                (gateway.filter, gateway.filtered_at) = Default::default();
+                gateway.filter = UserFilter::default();
+                gateway.filtered_at = 0;
             }
             if gateway.matters_until.is_none_or(Deadline::has_passed) {
                 gateway.unreported.clear();
                 gateway.is_silent &= gap.is_some();
             }
-            let needs_filter = gap.is_some_and(|gap| *epoch <= gap && gateway.filtered_at < gap);
+
+            let needs_filter = gap.is_some_and(|gap| epoch <= gap && gateway.filtered_at < gap);
             is_covered &= !needs_filter;
             let is_due =
                 (needs_filter && is_shown) || gateway.is_silent || !gateway.unreported.is_empty();
-            is_due && !std::mem::replace(&mut gateway.is_in_round, true)
-        });
+            if is_due && !gateway.is_in_round {
+                gateway.is_in_round = true;
+                due.push((epoch, session));
+            }
+        }
+
         *covered = gap.filter(|_| is_covered).unwrap_or_default();
-        sessions
+        due
     }
 
     /// Sends a gateway its reports, and fetches its filter if that is needed.
     async fn round(&self, epoch: Epoch, session: Arc<Session>) {
-        // A stream of its own ends with the round, and does not pause after a failure of another.
-        let (links, mut pause) = (self.links.another(), Deadline::after(ROUND));
+        // A link of its own ends with the round, and does not pause after a failure of another.
+        let links = self.links.separate_query_links();
+        let mut pause = Deadline::after(ROUND);
         let mut has_answered = self.send_reports(&links, epoch, &session).await;
-        let (revision, gap) = (
-            self.view.revision(),
-            self.view.departed().gap().filter(|gap| epoch <= *gap),
-        );
-        if has_answered
-            && gap
-                > self
-                    .state
-                    .lock()
-                    .gateways
-                    .get(&epoch)
-                    .map(|gateway| gateway.filtered_at)
-        {
+
+        let revision = self.view.revision();
+        if has_answered && self.needs_filter(epoch) {
             let filter = match self.ask(&links, epoch, &session, DetachedAsk::Users).await {
                 Ok(DetachedAnswer::Users(filter)) => Some(filter),
                 Ok(_) | Err(QueryFailure::Unsupported) => Some(UserFilter::default()),
                 Err(QueryFailure::Silent) => None,
             };
             has_answered = filter.is_some();
-            if let Some((filter, gateway)) = filter.zip(self.state.lock().gateways.get_mut(&epoch))
+            if let Some(filter) = filter
+                && let Some(gateway) = self.state.lock().gateways.get_mut(&epoch)
             {
                 // A memory that overflows all the time fetches a megabyte a second at most.
                 pause = pause.extended(Duration::from_micros(filter.bytes() as u64));
-                (gateway.filter, gateway.filtered_at) = (filter, revision);
+                gateway.filter = filter;
+                gateway.filtered_at = revision;
             }
         }
-        self.state
-            .lock()
-            .gateways
-            .entry(epoch)
-            .and_modify(|gateway| gateway.is_silent = !has_answered);
+
+        if let Some(gateway) = self.state.lock().gateways.get_mut(&epoch) {
+            gateway.is_silent = !has_answered;
+        }
         drop(links);
+
         pause.passed().await;
-        self.state
-            .lock()
-            .gateways
-            .entry(epoch)
-            .and_modify(|gateway| gateway.is_in_round = false);
+        if let Some(gateway) = self.state.lock().gateways.get_mut(&epoch) {
+            gateway.is_in_round = false;
+        }
+    }
+
+    /// Whether the gap concerns a session, and is newer than its filter.
+    fn needs_filter(&self, epoch: Epoch) -> bool {
+        let Some(gap) = self.view.departed().gap() else {
+            return false;
+        };
+
+        let state = self.state.lock();
+        let gateway = state.gateways.get(&epoch);
+        epoch <= gap && gateway.is_none_or(|gateway| gateway.filtered_at < gap)
     }
 
     /// Sends all reports that wait for a gateway. Returns whether it has answered. The first report
@@ -374,20 +392,21 @@ impl GatewaySearch {
     async fn send_reports(&self, links: &QueryLinks, epoch: Epoch, session: &Session) -> bool {
         let mut taken = Vec::new();
         loop {
-            let missed = |((target, devices), resolved): &((Target, Vec<Arc<str>>), Revision)| {
+            let missed = |(receiver, resolved): &(Receiver, Revision)| {
                 Some(MissedPush {
-                    who: target.who()?,
-                    devices: devices.clone(),
+                    who: receiver.target.who()?,
+                    devices: receiver.devices.clone(),
                     resolved: *resolved,
                 })
             };
             let report = DetachedAsk::Missed(taken.iter().filter_map(missed).collect());
             if self.ask(links, epoch, session, report).await == Err(QueryFailure::Silent) {
-                taken
-                    .into_iter()
-                    .for_each(|(receiver, resolved)| self.enqueue(epoch, receiver, resolved));
+                for (receiver, resolved) in taken {
+                    self.enqueue(epoch, receiver, resolved);
+                }
                 return false;
             }
+
             let mut state = self.state.lock();
             let Some(gateway) = state.gateways.get_mut(&epoch) else {
                 return true;
@@ -412,11 +431,10 @@ impl GatewaySearch {
         if let Some(answer) = (self.own)(epoch, &ask) {
             return Ok(answer);
         }
+
         let to = GatewayPeer::of(session).ok_or(QueryFailure::Unsupported)?;
-        match links
-            .try_ask(&to, GatewayAsk::Detached(ask), ASK_WITHIN)
-            .await?
-        {
+        let ask = GatewayAsk::Detached(ask);
+        match links.try_ask(&to, ask, ASK_WITHIN).await? {
             GatewayAnswer::Detached(answer) => Ok(answer),
             _ => Err(QueryFailure::Silent),
         }

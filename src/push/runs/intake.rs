@@ -13,11 +13,11 @@ use smallvec::smallvec;
 use switchboard_deadline::Deadline;
 use switchboard_wire::delivery::Batch;
 
-use super::{FinishedPush, OnResults};
+use super::results::{FinishedPush, OnResults};
 use crate::order::{QueuedPush, Sequence};
 use crate::request::{PushRequest, Target};
 use crate::router::{Local, Router};
-use crate::storing::{Appended, linked};
+use crate::storing::{Appended, apply_link};
 use crate::view::{Need, TopicSessions, View};
 
 /// Time without an answer after which a store that has announced no pause counts as away.
@@ -35,11 +35,11 @@ pub(super) struct Intake<'a, V, L> {
     router: &'a Router<V, L>,
     sequence: &'a Sequence,
     on_results: &'a OnResults<'a>,
-    aside: Option<Aside<'a>>,
+    parked: Option<ParkedPushes<'a>>,
 }
 
 /// Pushes that wait for a store which is away.
-struct Aside<'a> {
+struct ParkedPushes<'a> {
     /// Results for the tags of the stored ones among `pushes`, in their order.
     append: BoxFuture<'a, Vec<(usize, Appended)>>,
     pushes: Vec<QueuedPush>,
@@ -58,17 +58,19 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
             router,
             sequence,
             on_results,
-            aside: None,
+            parked: None,
         }
     }
 
     /// Waits for the next batch, which may be empty.
     pub(super) async fn next(&mut self) -> ReadyBatch {
-        let pushes = match &mut self.aside {
+        let pushes = match &mut self.parked {
             None => self.sequence.take().await,
-            Some(aside) => tokio::select! {
+            Some(parked) => tokio::select! {
                 biased;
-                appended = &mut aside.append => return Box::pin(self.return_from_aside(appended)).await,
+                appended = &mut parked.append => {
+                    return Box::pin(self.unpark(appended)).await;
+                }
                 pushes = self.sequence.take() => pushes,
             },
         };
@@ -76,10 +78,10 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
         let batch = self.freshen(pushes).await;
         let view = &*self.router.view;
         let needs_store = |push: &QueuedPush| push.request.needs_store(view);
-        if let Some(aside) = &mut self.aside {
+        if let Some(parked) = &mut self.parked {
             let mut pushes = batch.pushes;
-            let held = extract_held(&mut pushes, &mut aside.targets, needs_store);
-            aside.later.extend(held);
+            let held = extract_held(&mut pushes, &mut parked.targets, needs_store);
+            parked.later.extend(held);
             ReadyBatch { pushes, ..batch }
         } else if batch.pushes.iter().any(needs_store) {
             Box::pin(self.store(batch)).await
@@ -110,6 +112,7 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
             .map(|push| (push.tag, push.request.clone()))
             .unzip();
         let stored_tags = BTreeSet::from_iter(tags.clone());
+
         let append = async move {
             tags.into_iter()
                 .zip(router.append(&requests).await)
@@ -118,19 +121,19 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
         let mut append = append.boxed();
 
         let is_paused = router.store.pause().is_some();
-        let patience = if is_paused {
+        let wait_max = if is_paused {
             Duration::ZERO
         } else {
             STORE_AWAY_AFTER
         };
-        if let Ok(appended) = Deadline::after(patience).limit(&mut append).await {
+        if let Ok(appended) = Deadline::after(wait_max).limit(&mut append).await {
             return self.link(pushes, appended).await;
         }
 
         let mut targets = BTreeSet::new();
         let is_stored = |push: &QueuedPush| stored_tags.contains(&push.tag);
         let held = extract_held(&mut pushes, &mut targets, is_stored);
-        self.aside = Some(Aside {
+        self.parked = Some(ParkedPushes {
             append,
             pushes: held,
             later: Vec::new(),
@@ -139,10 +142,10 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
         ReadyBatch { pushes, ..batch }
     }
 
-    async fn return_from_aside(&mut self, appended: Vec<(usize, Appended)>) -> ReadyBatch {
-        let aside = self.aside.take().expect("its append has just ended");
-        self.sequence.put_back(aside.later);
-        self.link(aside.pushes, appended).await
+    async fn unpark(&mut self, appended: Vec<(usize, Appended)>) -> ReadyBatch {
+        let parked = self.parked.take().expect("its append has just ended");
+        self.sequence.put_back(parked.later);
+        self.link(parked.pushes, appended).await
     }
 
     /// Gives stored pushes their ids in the store, and answers those that the store has refused.
@@ -164,7 +167,9 @@ impl<'a, V: View, L: Local> Intake<'a, V, L> {
                     self.sequence.conclude(1);
                     continue;
                 }
-                Some((_, Ok(Some(link)))) => push.stored = Some(linked(&mut push.request, link)),
+                Some((_, Ok(Some(link)))) => {
+                    push.stored = Some(apply_link(&mut push.request, link))
+                }
                 Some((_, Ok(None))) | None => {}
             }
             routed.push(push);
@@ -207,7 +212,9 @@ async fn look_up(view: &dyn View, pushes: &[QueuedPush]) {
     let mut topics = BTreeSet::new();
     for push in pushes {
         match &push.request.target {
-            Target::User(user) => drop(users.insert(&**user)),
+            Target::User(user) => {
+                users.insert(&**user);
+            }
             target => topics.extend(target.topics()),
         }
     }

@@ -1,10 +1,11 @@
 //! Runs of a sequence, which the router carries out side by side.
 //!
 //! `intake` supplies their pushes, `burst` cuts them into runs, and `shared_attempt` sends
-//! neighbouring runs together.
+//! neighbouring runs together. `results` has the form in which the sender gets the results.
 
 mod burst;
 mod intake;
+mod results;
 mod shared_attempt;
 
 use std::pin::pin;
@@ -18,32 +19,16 @@ use switchboard_wire::peer::Ack;
 
 use self::burst::{Burst, Grouping};
 use self::intake::{Intake, ReadyBatch};
+pub use self::results::{FinishedPush, OnResults, RunResults};
 use crate::order::{Run, Sequence};
 use crate::request::{PushRefused, PushRequest, PushResult};
-use crate::router::{FRESH_WITHIN, Local, Router, Terms, complete_report};
+use crate::router::{BatchContext, FRESH_WITHIN, Local, Router, complete_report};
 use crate::storing;
 use crate::view::View;
 
 /// Most [shared bytes](Burst::shared_bytes) of a sender, which count against none of its own
 /// limits. Beyond them, each run goes alone.
 const SHARED_BYTES_MAX: usize = 4 << 20;
-
-/// Push of a sequence, with its result.
-#[derive(Debug)]
-pub struct FinishedPush<'a> {
-    /// Tag with which the push was added.
-    pub tag: usize,
-    /// The push.
-    pub request: &'a PushRequest,
-    /// Its result.
-    pub result: PushResult,
-}
-
-/// Results of at least one push of a sequence.
-pub type RunResults<'a> = Batch<FinishedPush<'a>>;
-
-/// Receiver of the results of a sequence, in any order.
-pub type OnResults<'a> = dyn Fn(RunResults<'_>) + Sync + 'a;
 
 /// Grouping for a sender that takes each result by itself.
 fn has_same_target(one: &PushRequest, next: &PushRequest) -> bool {
@@ -113,7 +98,7 @@ impl<V: View, L: Local> Router<V, L> {
         let mut bursts = FuturesUnordered::new();
         let mut shared_bytes = 0;
 
-        while !sequence.try_rest() {
+        while !sequence.try_become_idle() {
             tokio::select! {
                 biased;
                 Some(burst) = bursts.next() => {
@@ -124,7 +109,9 @@ impl<V: View, L: Local> Router<V, L> {
                     sequence.prune(|epoch| self.view.session(epoch).value.is_some());
 
                     let pushes = &mut pushes.into_iter().peekable();
-                    while let Some(burst) = Burst::take(pushes, grouping, shared_bytes < SHARED_BYTES_MAX) {
+                    while let Some(burst) =
+                        Burst::take(pushes, grouping, shared_bytes < SHARED_BYTES_MAX)
+                    {
                         shared_bytes += burst.shared_bytes();
                         let first = sequence.begin_runs(burst.runs.len());
                         bursts.push(self.carry_out(burst, first, is_stale, on_results));
@@ -163,8 +150,8 @@ impl<V: View, L: Local> Router<V, L> {
         };
 
         if burst.runs.len() == 1 {
-            let terms = Terms::of(&burst.requests, Some(&first));
-            let results = self.route(&burst.requests, terms, is_stale).await;
+            let context = BatchContext::of(&burst.requests, Some(&first));
+            let results = self.route(&burst.requests, context, is_stale).await;
             on_results(results.into_iter().enumerate().map(finished).collect());
         } else {
             let report = |results: Vec<_>| on_results(results.into_iter().map(finished).collect());

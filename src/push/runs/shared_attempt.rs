@@ -14,7 +14,7 @@ use switchboard_wire::delivery::{Batch, DeliveryResult, EarlyResults};
 use super::burst::Burst;
 use crate::order::{Place, Run};
 use crate::request::{PushRefused, PushRequest, PushResult};
-use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::router::{BatchContext, GatewayBatch, Local, Router};
 use crate::view::View;
 use crate::ways::{Dispatch, complete};
 use crate::{broadcast, named};
@@ -65,28 +65,25 @@ impl<V: View, L: Local> Router<V, L> {
         first: &Run<'_>,
         report: &(dyn Fn(PositionedResults) + Sync),
     ) {
-        let terms = Terms::of(&burst.requests, Some(first));
-        let Some((attempts, gateways)) = self.prepare(&burst.requests, terms).await else {
-            let positions = 0..burst.requests.len();
-            return report(
-                positions
-                    .map(|at| (at, Err(PushRefused::Timeout)))
-                    .collect(),
-            );
+        let context = BatchContext::of(&burst.requests, Some(first));
+        let Some((attempts, gateways)) = self.prepare(&burst.requests, context).await else {
+            let timed_out = |position| (position, Err(PushRefused::Timeout));
+            report((0..burst.requests.len()).map(timed_out).collect());
+            return;
         };
         let mut progress = Progress::new(burst, &gateways, attempts);
 
         let arrivals = Lock::new(Vec::new());
         let mut parts = FuturesUnordered::new();
         for part in self.join_lines(burst, &gateways, first) {
-            parts.push(self.send_part(&gateways[part.gateway], part, terms, &arrivals));
+            parts.push(self.send_part(&gateways[part.gateway], part, context, &arrivals));
         }
         first.let_next_start();
 
         // Only the parts add arrivals, so these need no waker.
         let mut unfinished = FuturesUnordered::new();
-        poll_fn(|context| {
-            while parts.poll_next_unpin(context) == Poll::Ready(Some(())) {}
+        poll_fn(|cx| {
+            while parts.poll_next_unpin(cx) == Poll::Ready(Some(())) {}
             for arrival in arrivals.lock().drain(..) {
                 progress.take(arrival);
             }
@@ -103,13 +100,13 @@ impl<V: View, L: Local> Router<V, L> {
                 }
 
                 let mut rest =
-                    self.finish_run(&mut progress, positions.clone(), first.nth(index), terms);
-                match rest.poll_unpin(context) {
+                    self.finish_run(&mut progress, positions.clone(), first.nth(index), context);
+                match rest.poll_unpin(cx) {
                     Poll::Ready(of_run) => results.extend(positions.zip(of_run)),
                     Poll::Pending => unfinished.push(rest.map(|of_run| positions.zip(of_run))),
                 }
             }
-            while let Poll::Ready(Some(of_run)) = unfinished.poll_next_unpin(context) {
+            while let Poll::Ready(Some(of_run)) = unfinished.poll_next_unpin(cx) {
                 results.extend(of_run);
             }
 
@@ -129,15 +126,17 @@ impl<V: View, L: Local> Router<V, L> {
     async fn prepare<'a>(
         &self,
         requests: &'a [PushRequest],
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
     ) -> Option<(Attempts<'a>, Batch<GatewayBatch>)> {
         if requests[0].target.is_many() {
-            let attempts = terms.deadline.limit(self.begin_broadcasts(requests, terms));
+            let attempts = context
+                .deadline
+                .limit(self.begin_broadcasts(requests, context));
             let attempts = attempts.await.ok()?;
             let gateways = broadcast::sort_by_gateway(&attempts);
             Some((Attempts::Broadcasts(attempts.into_vec()), gateways))
         } else {
-            let attempts = self.begin_named(requests, terms).await;
+            let attempts = self.begin_named(requests, context).await;
             let gateways = named::sort_by_gateway(&attempts, |_, _| true);
             Some((Attempts::Named(attempts.into_vec()), gateways))
         }
@@ -175,7 +174,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         to: &GatewayBatch,
         part: Part,
-        terms: Terms<'_>,
+        context: BatchContext<'_>,
         arrivals: &Lock<Vec<Arrival>>,
     ) {
         let arrival = |(index, result): (usize, DeliveryResult)| Arrival {
@@ -185,8 +184,8 @@ impl<V: View, L: Local> Router<V, L> {
         };
         let on_early = |early: EarlyResults| arrivals.lock().extend(early.into_iter().map(arrival));
         let dispatch = Dispatch {
-            trace: terms.trace,
-            deadline: terms.deadline,
+            trace: context.trace,
+            deadline: context.deadline,
             place: Some(&part.place),
             on_early: part.has_several_runs.then_some(&on_early),
         };
@@ -206,7 +205,7 @@ impl<V: View, L: Local> Router<V, L> {
         progress: &mut Progress<'a>,
         positions: Range<usize>,
         run: Run<'a>,
-        terms: Terms<'a>,
+        context: BatchContext<'a>,
     ) -> BoxFuture<'a, Batch<PushResult>> {
         let requests = &progress.burst.requests[positions.clone()];
         match &mut progress.attempts {
@@ -214,7 +213,7 @@ impl<V: View, L: Local> Router<V, L> {
                 let mut own =
                     Batch::from_iter(all[positions].iter_mut().map(named::Attempt::extract));
                 Box::pin(async move {
-                    self.finish_named(requests, &mut own, terms.with_run(&run))
+                    self.finish_named(requests, &mut own, context.with_run(&run))
                         .await
                 })
             }
@@ -222,7 +221,7 @@ impl<V: View, L: Local> Router<V, L> {
                 let own =
                     Batch::from_iter(all[positions].iter_mut().map(broadcast::Attempt::extract));
                 Box::pin(async move {
-                    self.finish_broadcasts(requests, own, terms.with_run(&run))
+                    self.finish_broadcasts(requests, own, context.with_run(&run))
                         .await
                 })
             }

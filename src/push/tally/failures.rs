@@ -9,14 +9,20 @@ use switchboard_runtime::lock::Lock;
 use switchboard_wire::http::FailingGateway;
 use switchboard_wire::peer::TargetStatus;
 
-use super::Fault;
 use super::series::{INTERVAL_MS, INTERVALS};
 
 /// Time after which a failure is forgotten.
-const KEPT_MS: u64 = INTERVALS * INTERVAL_MS;
+const RETENTION_MS: u64 = INTERVALS * INTERVAL_MS;
 
 /// Maximum gateways. Pushes that fail at further ones are counted without a name.
 const GATEWAYS_MAX: usize = 1024;
+
+/// Gateway at which a push failed, with the reason.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Fault {
+    pub(super) gateway: Arc<str>,
+    pub(super) status: TargetStatus,
+}
 
 /// Failures by name of the gateway.
 #[derive(Debug, Default)]
@@ -49,25 +55,25 @@ impl Failures {
         if all.len() >= GATEWAYS_MAX {
             all.retain(|_, failure| failure.is_recent(now_ms));
         }
-        for (gateway, status) in faults {
-            let before = all.get(&gateway);
-            if before.is_some() || all.len() < GATEWAYS_MAX {
-                let pushes = 1 + before
-                    .filter(|failure| failure.is_recent(now_ms))
-                    .map_or(0, |failure| failure.pushes);
-                self.names.fetch_or(bit(&gateway), Ordering::Relaxed);
-                all.insert(
-                    gateway,
-                    Failure {
-                        pushes,
-                        status,
-                        at_ms: now_ms,
-                        revision,
-                    },
-                );
-            }
+
+        for Fault { gateway, status } in faults {
+            let earlier = match all.get(&gateway) {
+                Some(failure) if failure.is_recent(now_ms) => failure.pushes,
+                None if all.len() >= GATEWAYS_MAX => continue,
+                _ => 0,
+            };
+            let failure = Failure {
+                pushes: earlier + 1,
+                status,
+                at_ms: now_ms,
+                revision,
+            };
+            self.names.fetch_or(bit(&gateway), Ordering::Relaxed);
+            all.insert(gateway, failure);
         }
-        self.until_ms.store(now_ms + KEPT_MS, Ordering::Relaxed);
+
+        self.until_ms
+            .store(now_ms + RETENTION_MS, Ordering::Relaxed);
     }
 
     /// Forgets the failure of a gateway that has answered.
@@ -75,12 +81,11 @@ impl Failures {
         if self.names.load(Ordering::Relaxed) & bit(gateway) == 0 {
             return;
         }
+
         let mut all = self.by_gateway.lock();
         if all.remove(gateway).is_some() {
-            self.names.store(
-                all.keys().fold(0, |names, name| names | bit(name)),
-                Ordering::Relaxed,
-            );
+            let names = all.keys().fold(0, |names, name| names | bit(name));
+            self.names.store(names, Ordering::Relaxed);
             if all.is_empty() {
                 self.until_ms.store(0, Ordering::Relaxed);
             }
@@ -101,6 +106,7 @@ impl Failures {
                     .get(&**gateway)
                     .is_some_and(|epoch| *epoch <= failure.revision)
         });
+
         let body = |(gateway, failure): (&Arc<str>, &Failure)| FailingGateway {
             gateway: gateway.to_string(),
             pushes: failure.pushes,
@@ -114,15 +120,16 @@ impl Failures {
 
 impl Failure {
     fn is_recent(&self, now_ms: u64) -> bool {
-        now_ms < self.at_ms + KEPT_MS
+        now_ms < self.at_ms + RETENTION_MS
     }
 }
 
 /// Bit of a name in the Bloom filter.
 fn bit(name: &str) -> u64 {
-    1 << (name.bytes().fold(0_u32, |hash, byte| {
+    let hash = name.bytes().fold(0_u32, |hash, byte| {
         hash.wrapping_mul(31).wrapping_add(byte.into())
-    }) % u64::BITS)
+    });
+    1 << (hash % u64::BITS)
 }
 
 #[cfg(test)]
@@ -131,7 +138,10 @@ mod tests {
 
     fn fail(failures: &Failures, gateway: &str, now_ms: u64) {
         failures.add(
-            vec![(gateway.into(), TargetStatus::Unreachable)],
+            vec![Fault {
+                gateway: gateway.into(),
+                status: TargetStatus::Unreachable,
+            }],
             10,
             now_ms,
         );
@@ -151,8 +161,8 @@ mod tests {
             .map(|one| (&*one.gateway, one.pushes, one.age_ms))
             .collect();
         assert_eq!(listed, [("stays", 2, 500)]);
-        assert!(failures.has_any(1500) && !failures.has_any(1000 + KEPT_MS));
-        assert_eq!(failures.list(&epochs, "node 1", 1000 + KEPT_MS), []);
+        assert!(failures.has_any(1500) && !failures.has_any(1000 + RETENTION_MS));
+        assert_eq!(failures.list(&epochs, "node 1", 1000 + RETENTION_MS), []);
     }
 
     #[test]
@@ -160,10 +170,10 @@ mod tests {
         let failures = Failures::default();
         (0..GATEWAYS_MAX + 9).for_each(|number| fail(&failures, &format!("gw-{number}"), 0));
         assert_eq!(failures.by_gateway.lock().len(), GATEWAYS_MAX);
-        fail(&failures, "late", KEPT_MS);
+        fail(&failures, "late", RETENTION_MS);
         assert_eq!(
             failures
-                .list(&BTreeMap::from([("late", 1)]), "node 1", KEPT_MS)
+                .list(&BTreeMap::from([("late", 1)]), "node 1", RETENTION_MS)
                 .len(),
             1
         );

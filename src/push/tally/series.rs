@@ -26,14 +26,16 @@ impl Series {
     pub(super) fn add(&self, now_ms: u64) {
         let (cell, stamp) = self.cell(now_ms / INTERVAL_MS);
         let seen = cell.load(Ordering::Relaxed);
-        // If the exchange fails, another thread has begun the interval.
-        if seen & !COUNT == stamp
-            || cell
-                .compare_exchange(seen, stamp + 1, Ordering::Relaxed, Ordering::Relaxed)
-                .is_err()
-        {
-            cell.fetch_add(1, Ordering::Relaxed);
+        if seen & !COUNT != stamp {
+            // If the exchange fails, another thread has begun the interval.
+            let begun =
+                cell.compare_exchange(seen, stamp + 1, Ordering::Relaxed, Ordering::Relaxed);
+            if begun.is_ok() {
+                return;
+            }
         }
+
+        cell.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Count of the interval that lies `back` intervals before the current one.
@@ -41,6 +43,7 @@ impl Series {
         let Some(interval) = (now_ms / INTERVAL_MS).checked_sub(back) else {
             return 0;
         };
+
         let (cell, stamp) = self.cell(interval);
         let value = cell.load(Ordering::Relaxed);
         if value & !COUNT == stamp {

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 /// and a registry serves an unconfirmed join after 3 s.
 const LONG: Duration = Duration::from_secs(2);
 
-/// Current outage, and the end of the latest long one. Pushes share their patience through it: the
-/// process waits once for each outage, not once for each message.
+/// Current outage, and the end of the latest long one. All waits count from the start of the
+/// outage, so the process waits once for each outage, not once for each message.
 #[derive(Debug, Default)]
 pub struct Outage(Lock<Times>);
 
@@ -25,22 +25,19 @@ struct Times {
 
 impl Outage {
     /// End of a wait that begins now.
-    pub(super) fn deadline(&self, patience: Duration) -> Deadline {
-        Deadline::since(
-            *self.0.lock().waiting.get_or_insert_with(Instant::now),
-            patience,
-        )
+    pub(super) fn deadline(&self, wait_max: Duration) -> Deadline {
+        let start = *self.0.lock().waiting.get_or_insert_with(Instant::now);
+        Deadline::since(start, wait_max)
     }
 
     /// Records that a majority has answered.
     pub fn end(&self) {
-        let (now, times) = (Instant::now(), &mut *self.0.lock());
+        let now = Instant::now();
+        let times = &mut *self.0.lock();
         times.waiting = None;
-        if times
-            .latest_sign
-            .replace(now)
-            .is_some_and(|earlier| now - earlier > LONG)
-        {
+
+        let earlier = times.latest_sign.replace(now);
+        if earlier.is_some_and(|earlier| now - earlier > LONG) {
             times.end_of_long = Some(now);
         }
     }

@@ -30,13 +30,14 @@ pub const VIEW_AGE_MAX: Duration = Duration::from_millis(40);
 
 /// Shortest and longest interval between reads ahead of pushes. The rest of [`VIEW_AGE_MAX`] is the
 /// time for a read: 25 ms, or less while reads are quick.
-const READ_EVERY: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(32));
+const READ_INTERVAL_MIN: Duration = Duration::from_millis(15);
+const READ_INTERVAL_MAX: Duration = Duration::from_millis(32);
 
 /// Part of that time that is left for timers that are late.
 const TIMER_SLACK: Duration = Duration::from_millis(5);
 
 /// Longest pause between two pushes of a steady load. Rarer pushes cost fewer reads on their own.
-const STEADY_PAUSE_MAX: Duration = READ_EVERY.1;
+const STEADY_PAUSE_MAX: Duration = READ_INTERVAL_MAX;
 
 /// Changes that senders may not see yet, and the load of pushes in this process.
 #[derive(Debug, Default)]
@@ -75,13 +76,12 @@ struct Load {
 
 impl Default for Load {
     fn default() -> Self {
-        let (next_read, slowest_read) = (Lock::default(), Lock::new(VIEW_AGE_MAX));
         Self {
             began: Instant::now(),
             last_push: 0.into(),
             steady_until: 0.into(),
-            next_read,
-            slowest_read,
+            next_read: Lock::default(),
+            slowest_read: Lock::new(VIEW_AGE_MAX),
         }
     }
 }
@@ -120,13 +120,12 @@ impl Reachability {
     }
 
     fn note_change(&self, change: Change, name: &Arc<str>) {
-        let (now, by_name) = (Instant::now(), &mut self.unseen.lock().by_name);
+        let now = Instant::now();
+        let by_name = &mut self.unseen.lock().by_name;
         while by_name.pop_expired(now).is_some() {}
-        by_name.insert(
-            (change, Arc::clone(name)),
-            now + VIEW_AGE_MAX,
-            now + VIEW_AGE_MAX,
-        );
+
+        let seen_at = now + VIEW_AGE_MAX;
+        by_name.insert((change, Arc::clone(name)), seen_at, seen_at);
     }
 
     /// Whether senders may still see a session that has left this topic.
@@ -156,17 +155,21 @@ impl Reachability {
 
     /// Records a push that needs a young view.
     pub(crate) fn note_push(&self) {
-        let (load, now) = (&self.load, self.load.now());
+        let load = &self.load;
+        let now = self.load.now();
         let until = now + millis(STEADY_PAUSE_MAX);
         // Under load, most pushes write nothing that other threads read.
         if load.steady_until.load(SeqCst) == until {
             return;
         }
+
         let last = load.last_push.swap(now, SeqCst);
-        if last > 0
-            && now <= last + millis(STEADY_PAUSE_MAX)
-            && load.steady_until.fetch_max(until, SeqCst) <= load.now()
-        {
+        if last == 0 || now > last + millis(STEADY_PAUSE_MAX) {
+            return;
+        }
+
+        let was_steady_until = load.steady_until.fetch_max(until, SeqCst);
+        if was_steady_until <= load.now() {
             self.has_become_steady.notify_one();
         }
     }
@@ -176,13 +179,15 @@ impl Reachability {
         while self.load.now() >= self.load.steady_until.load(SeqCst) {
             self.has_become_steady.notified().await;
         }
+
         let next = *self.load.next_read.lock();
         if let Some(next) = next {
             sleep_until(next).await;
         }
+
         let interval = VIEW_AGE_MAX.saturating_sub(*self.load.slowest_read.lock() + TIMER_SLACK);
         *self.load.next_read.lock() =
-            Some(Instant::now() + interval.clamp(READ_EVERY.0, READ_EVERY.1));
+            Some(Instant::now() + interval.clamp(READ_INTERVAL_MIN, READ_INTERVAL_MAX));
     }
 
     /// Records the time that a read has taken.
@@ -204,14 +209,15 @@ pub struct Confirmation<'a> {
 }
 
 impl Confirmation<'_> {
-    /// Waits until every push from then on finds them: [`VIEW_AGE_MAX`] at most, or `patience` for
+    /// Waits until every push from then on finds them: [`VIEW_AGE_MAX`] at most, or `wait_max` for
     /// a view that does not show the revision yet.
-    pub async fn until_reachable(self, view: &dyn View, patience: Duration) {
+    pub async fn until_reachable(self, view: &dyn View, wait_max: Duration) {
         let latest = Instant::now() + VIEW_AGE_MAX;
-        let due = match view.reach(self.revision, patience).await {
+        let due = match view.reach(self.revision, wait_max).await {
             Ok(()) => self.seen_at(view, latest).await.min(Some(latest)),
             Err(_) => Some(latest),
         };
+
         if let Some(due) = due.filter(|due| *due > Instant::now()) {
             sleep_until(due).await;
         }
@@ -219,23 +225,19 @@ impl Confirmation<'_> {
 
     /// Time from which every sender sees them. A lookup of topics lasts until `latest` at most.
     async fn seen_at(self, view: &dyn View, latest: Instant) -> Option<Instant> {
-        let (changes, now) = (view.reachability(), Instant::now());
+        let changes = view.reachability();
+        let now = Instant::now();
         let joined = |topic| {
-            Some((
-                topic,
-                changes
-                    .seen_at(Change::Joined, topic)
-                    .filter(|at| *at > now)?,
-            ))
+            let at = changes.seen_at(Change::Joined, topic)?;
+            (at > now).then_some((topic, at))
         };
         let (topics, times): (Vec<_>, Vec<_>) = self.topics.iter().filter_map(joined).unzip();
+
+        // A join waits only if an older view can show a sender other sessions of the topic.
         let mut due = None;
         if !topics.is_empty() {
-            let lookup = Deadline::since(latest, Duration::ZERO).limit(TopicSessions::find_all(
-                view,
-                topics,
-                Need::Once,
-            ));
+            let lookup = TopicSessions::find_all(view, topics, Need::Once);
+            let lookup = Deadline::since(latest, Duration::ZERO).limit(lookup);
             let Ok(found) = Box::pin(lookup).await else {
                 return Some(latest);
             };
@@ -246,6 +248,7 @@ impl Confirmation<'_> {
                 .map(|(_, at)| at)
                 .max();
         }
+
         // In this order, a gateway that leaves a topic meanwhile counts in one of the two.
         let left = self
             .topics

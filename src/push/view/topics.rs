@@ -53,7 +53,9 @@ impl TopicSessions {
         topics: impl IntoIterator<Item = &'a Arc<str>>,
         need: Need,
     ) -> Vec<Self> {
-        let (mut all, mut places, mut missing) = (Vec::new(), Vec::new(), Vec::new());
+        let mut all = Vec::new();
+        let mut places = Vec::new();
+        let mut missing = Vec::new();
         for topic in topics {
             let held = view.subscribed(topic);
             if held.is_none() {
@@ -62,6 +64,7 @@ impl TopicSessions {
             }
             all.push(held.map(Self::exact).unwrap_or_default());
         }
+
         if !missing.is_empty() {
             let mut found = view
                 .look_up_topics(&missing, need)

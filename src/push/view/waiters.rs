@@ -83,40 +83,40 @@ impl Waiters {
             return;
         }
         if events.iter().any(concerns_all) {
-            return self.note_gap();
+            self.note_gap();
+            return;
         }
-        events
-            .iter()
-            .filter_map(name)
-            .for_each(|name| self.wake(&name));
+
+        for name in events.iter().filter_map(name) {
+            self.wake(&name);
+        }
     }
 
     /// Wakes the waiters for a name.
     pub fn wake(&self, name: &str) {
-        if self.0.names.load(SeqCst) > 0 {
-            self.shard(name)
-                .lock()
-                .get(name)
-                .into_iter()
-                .for_each(|sender| sender.send_replace(()));
+        if self.0.names.load(SeqCst) > 0
+            && let Some(sender) = self.shard(name).lock().get(name)
+        {
+            sender.send_replace(());
         }
     }
 
     /// Wakes all waiters.
     pub fn note_gap(&self) {
-        self.0.shards.iter().for_each(|shard| {
-            shard
-                .lock()
-                .values()
-                .for_each(|sender| sender.send_replace(()))
-        });
+        for shard in &self.0.shards {
+            for sender in shard.lock().values() {
+                sender.send_replace(());
+            }
+        }
     }
 
     /// Subscribes to the changes that a read after this call does not show.
     pub fn follow(&self, name: Arc<str>) -> NameChanges {
         let first = || {
             self.0.names.fetch_add(1, SeqCst);
-            self.0.interest.iter().for_each(|tell| tell(&name, true));
+            if let Some(on_interest) = &self.0.interest {
+                on_interest(&name, true);
+            }
             watch::Sender::new(())
         };
         let changes = self
@@ -125,6 +125,7 @@ impl Waiters {
             .entry(Arc::clone(&name))
             .or_insert_with(first)
             .subscribe();
+
         NameChanges {
             waiters: Self(Arc::clone(&self.0)),
             name,
@@ -155,14 +156,13 @@ impl Drop for NameChanges {
     fn drop(&mut self) {
         let mut shard = self.waiters.shard(&self.name).lock();
         self.changes = None;
+
         if shard.get(&self.name).is_some_and(watch::Sender::is_closed) {
             shard.remove(&self.name);
             self.waiters.0.names.fetch_sub(1, SeqCst);
-            self.waiters
-                .0
-                .interest
-                .iter()
-                .for_each(|tell| tell(&self.name, false));
+            if let Some(on_interest) = &self.waiters.0.interest {
+                on_interest(&self.name, false);
+            }
         }
     }
 }

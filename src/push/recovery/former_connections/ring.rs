@@ -19,8 +19,11 @@ const CHUNK: u64 = 1024;
 const LOAD_MAX: usize = 2;
 const GROWTH: usize = 4;
 
-/// Buckets of an index. With more of them, a rebuild would keep readers waiting for too long.
-const BUCKETS: (usize, usize) = (256, 1 << 20);
+/// Fewest buckets of an index.
+const BUCKETS_MIN: usize = 256;
+
+/// Most buckets of an index. With more of them, a rebuild would keep readers waiting for too long.
+const BUCKETS_MAX: usize = 1 << 20;
 
 const BY_USER: usize = 0;
 const BY_ID: usize = 1;
@@ -75,16 +78,16 @@ impl Ring {
     }
 
     pub(super) fn push(&mut self, end: End<'_>) {
-        if self.len() >= LOAD_MAX * self.buckets.len() && self.buckets.len() < BUCKETS.1 {
-            self.rebuild((self.buckets.len() * GROWTH).max(BUCKETS.0));
+        if self.len() >= LOAD_MAX * self.buckets.len() && self.buckets.len() < BUCKETS_MAX {
+            self.rebuild((self.buckets.len() * GROWTH).max(BUCKETS_MIN));
         }
         if self.back.is_multiple_of(CHUNK) {
-            self.chunks
-                .back_mut()
-                .into_iter()
-                .for_each(|full| full.users.shrink_to_fit());
+            if let Some(full) = self.chunks.back_mut() {
+                full.users.shrink_to_fit();
+            }
             self.chunks.push_back(Chunk::default());
         }
+
         let chunk = self.chunks.back_mut().expect("the last chunk has room");
         chunk.users.push_str(end.user);
         chunk
@@ -92,22 +95,14 @@ impl Ring {
             .entry(end.id.epoch)
             .or_insert_with(|| Arc::clone(end.gateway));
         chunk.revision = chunk.revision.max(end.revision);
-        let (
-            End {
-                id,
-                notified_from,
-                expiry_s,
-                ..
-            },
-            user_end,
-        ) = (end, chunk.users.len() as u32);
         chunk.rows.push(Row {
-            id,
-            notified_from,
+            id: end.id,
+            notified_from: end.notified_from,
             previous: [0; 2],
-            user_end,
-            expiry_s,
+            user_end: chunk.users.len() as u32,
+            expiry_s: end.expiry_s,
         });
+
         self.back += 1;
         self.link(self.back - 1);
     }
@@ -122,8 +117,8 @@ impl Ring {
         if self.front.is_multiple_of(CHUNK) {
             self.chunks.pop_front();
         }
-        if self.buckets.len() > BUCKETS.0 && self.len() < BUCKETS.0 {
-            self.rebuild(BUCKETS.0);
+        if self.buckets.len() > BUCKETS_MIN && self.len() < BUCKETS_MIN {
+            self.rebuild(BUCKETS_MIN);
         }
     }
 
@@ -155,6 +150,7 @@ impl Ring {
             .buckets
             .get(self.bucket(hash))
             .and_then(|bucket| bucket[index].checked_sub(1));
+
         std::iter::successors(latest.filter(is_held), move |at| {
             match self.row(*at).previous[index] {
                 0 => None,
@@ -173,10 +169,12 @@ impl Ring {
             self.hashing.hash_one(self.user(at)),
             self.hashing.hash_one(self.row(at).id),
         ];
+
         for (index, hash) in hashes.into_iter().enumerate() {
             let bucket = self.bucket(hash);
-            let previous =
-                std::mem::replace(&mut self.buckets[bucket][index], at + 1).checked_sub(1);
+            let previous = self.buckets[bucket][index].checked_sub(1);
+            self.buckets[bucket][index] = at + 1;
+
             let distance = previous
                 .filter(|previous| *previous >= self.front)
                 .map_or(0, |previous| at - previous);
@@ -187,7 +185,9 @@ impl Ring {
 
     fn rebuild(&mut self, buckets: usize) {
         self.buckets = vec![[0; 2]; buckets];
-        (self.front..self.back).for_each(|at| self.link(at));
+        for at in self.front..self.back {
+            self.link(at);
+        }
     }
 
     /// Indexes of the chunk and of the row at a position.
@@ -216,23 +216,17 @@ impl Ring {
     }
 
     fn end(&self, at: u64) -> End<'_> {
-        let (
-            chunk,
-            &Row {
-                id,
-                notified_from,
-                expiry_s,
-                ..
-            },
-        ) = (&self.chunks[self.place(at).0], self.row(at));
-        let (user, gateway) = (self.user(at), &chunk.gateways[&id.epoch]);
+        let (index, _) = self.place(at);
+        let chunk = &self.chunks[index];
+        let row = self.row(at);
+
         End {
-            id,
-            user,
-            gateway,
-            notified_from,
+            id: row.id,
+            user: self.user(at),
+            gateway: &chunk.gateways[&row.id.epoch],
+            notified_from: row.notified_from,
             revision: chunk.revision,
-            expiry_s,
+            expiry_s: row.expiry_s,
         }
     }
 }
@@ -284,6 +278,6 @@ mod tests {
             );
             assert!(ring.chunks.len() as u64 <= left / CHUNK + 2);
         }
-        assert_eq!((size_of::<Row>(), ring.buckets.len()), (40, BUCKETS.0));
+        assert_eq!((size_of::<Row>(), ring.buckets.len()), (40, BUCKETS_MIN));
     }
 }
