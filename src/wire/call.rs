@@ -156,6 +156,7 @@ impl CallAnswer {
         let Some(error) = error else {
             return Self::Reply(reply.map_or("null", RawValue::get).into());
         };
+
         let ErrorFields {
             code,
             message,
@@ -168,12 +169,14 @@ impl CallAnswer {
             Some(b'{') => serde_json::from_str(error.get()).unwrap_or_default(),
             _ => ErrorFields::default(),
         };
+
         // An error of another form is passed on whole.
         let data = data.or((code.is_none() && message.is_none()).then_some(error));
         let text = |value: &RawValue| {
             serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned())
         };
-        let (code, message): (Option<String>, Option<String>) = (code.map(text), message.map(text));
+        let code: Option<String> = code.map(text);
+        let message: Option<String> = message.map(text);
         Self::error(
             code.as_deref().unwrap_or(FAILED),
             message.as_deref().unwrap_or_default(),
@@ -190,15 +193,14 @@ impl CallAnswer {
             #[serde(skip_serializing_if = "Option::is_none")]
             data: Option<&'a RawValue>,
         }
-        Self::Error(
-            serde_json::to_string(&Fields {
-                code,
-                message,
-                data,
-            })
-            .expect("texts have a JSON form")
-            .into(),
-        )
+
+        let fields = Fields {
+            code,
+            message,
+            data,
+        };
+        let json = serde_json::to_string(&fields).expect("texts have a JSON form");
+        Self::Error(json.into())
     }
 
     /// Name of its field in the response, and its outcome in metrics.

@@ -1,11 +1,15 @@
 //! JSON frames of client WebSockets, one object in each text frame.
 
+mod push;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+pub use self::push::{DROPPED_EVENT, PushHead, PushTail, call_frame, push_frame};
+pub(crate) use self::push::{TailFields, tagged_tails};
 pub use super::raw_value::RawValueEq;
 
 /// WebSocket subprotocol, used also for clients that request none.
@@ -208,10 +212,6 @@ pub struct ResumeFrom {
     #[serde(default)]
     pub seq: u64,
 }
-
-mod push;
-pub use push::{DROPPED_EVENT, PushHead, PushTail, call_frame, push_frame};
-pub(crate) use push::{TailFields, tagged_tails};
 
 #[cfg(test)]
 mod tests {

@@ -115,6 +115,7 @@ impl Message {
         if !matches!(self.data, Payload::Binary(_)) {
             return Arc::clone(self);
         }
+
         Arc::new(Self {
             data: self.data.as_text(),
             ..Self::clone(self)

@@ -57,6 +57,7 @@ impl UserFilter {
         let fnv = user.bytes().fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
             (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3)
         });
+
         let mixed = (fnv ^ (fnv >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)
@@ -67,6 +68,7 @@ impl UserFilter {
         let bytes = (hashes.len() * BYTES_PER_USER)
             .next_multiple_of(64)
             .min(FRAME_BYTES_MAX / 2);
+
         let mut filter = vec![0; bytes];
         for (byte, mask) in hashes.iter().flat_map(|hash| bits(*hash, bytes)) {
             filter[byte] |= mask;

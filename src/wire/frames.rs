@@ -70,9 +70,10 @@ impl Frame for Reply {
 
     fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
         let bytes = to_extend(&self.response, bytes)?;
-        self.term
-            .iter()
-            .try_fold(bytes, |bytes, term| to_extend(term, bytes))
+        match &self.term {
+            Some(term) => to_extend(term, bytes),
+            None => Ok(bytes),
+        }
     }
 
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {

@@ -10,21 +10,25 @@ const SEPARATORS: [(&[u8], &[u8]); 3] = [
 
 /// Appends JSON, with escapes in place of Unicode's line separators. The value stays the same.
 pub fn append_json(bytes: &mut Vec<u8>, json: &[u8]) {
+    if json.is_ascii() {
+        bytes.extend_from_slice(json);
+        return;
+    }
+
     let mut copied = 0;
-    if !json.is_ascii() {
-        for (at, _) in json
+    for (at, first) in json.iter().enumerate() {
+        // Each separator begins with one of these bytes.
+        if !matches!(first, 0xc2 | 0xe2) {
+            continue;
+        }
+
+        let separator = SEPARATORS
             .iter()
-            .enumerate()
-            .filter(|(_, first)| matches!(first, 0xc2 | 0xe2))
-        {
-            if let Some((raw, escape)) = SEPARATORS
-                .iter()
-                .find(|(raw, _)| json[at..].starts_with(raw))
-            {
-                bytes.extend_from_slice(&json[copied..at]);
-                bytes.extend_from_slice(escape);
-                copied = at + raw.len();
-            }
+            .find(|(raw, _)| json[at..].starts_with(raw));
+        if let Some((raw, escape)) = separator {
+            bytes.extend_from_slice(&json[copied..at]);
+            bytes.extend_from_slice(escape);
+            copied = at + raw.len();
         }
     }
     bytes.extend_from_slice(&json[copied..]);

@@ -197,6 +197,7 @@ impl Frame for RequestFrame {
         let bytes = to_extend(&self.id, bytes)?;
         let at = bytes.len();
         let mut bytes = to_extend(&self.request, bytes)?;
+
         if let Some(later) = bytes[at].checked_sub(FIRST_VARIANTS) {
             bytes.splice(at..=at, [LATER_REQUEST, later]);
         }
@@ -216,6 +217,7 @@ impl Frame for RequestFrame {
             }
             _ => return Err(Error::DeserializeBadEnum),
         };
+
         Ok((Self { id, request }, &bytes[bytes.len() - left..]))
     }
 }

@@ -90,10 +90,10 @@ impl StoreOperation {
         let Self::AppendFor(accounts, mut appends) = self else {
             return self;
         };
-        appends
-            .iter_mut()
-            .zip(accounts)
-            .for_each(|(append, account)| append.account = account);
+
+        for (append, account) in appends.iter_mut().zip(accounts) {
+            append.account = account;
+        }
         Self::Append(appends)
     }
 }

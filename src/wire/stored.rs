@@ -39,6 +39,7 @@ impl FromStr for Position {
         let offset = u64::from_str_radix(offset, 16)
             .ok()
             .filter(|offset| *offset < 1 << 53);
+
         Ok(Self {
             offset: offset.ok_or(NotAPosition)?,
             tag: tag_of(tag).ok_or(NotAPosition)?,

@@ -75,17 +75,18 @@ impl Survey {
             .entry(app_part(&stream.key).to_owned())
             .or_default()
             .add(size);
+
         self.rank(stream, count_max);
     }
 
     /// Adds the next step.
     pub fn merge(&mut self, step: Self, count_max: u32) {
-        step.apps
-            .into_iter()
-            .for_each(|(app, size)| self.apps.entry(app).or_default().add(size));
-        step.largest
-            .into_iter()
-            .for_each(|stream| self.rank(stream, count_max));
+        for (app, size) in step.apps {
+            self.apps.entry(app).or_default().add(size);
+        }
+        for stream in step.largest {
+            self.rank(stream, count_max);
+        }
         self.next = step.next;
     }
 

@@ -31,11 +31,12 @@ pub(crate) fn append<T: Serialize>(value: &T, mut bytes: Vec<u8>) -> Result<Vec<
 
 /// Reads a whole frame.
 pub(crate) fn read<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
-    let mut from = rmp_serde::Deserializer::from_read_ref(
-        frame.strip_prefix(&[TAGGED]).ok_or(Error::SerdeDeCustom)?,
-    );
+    let body = frame.strip_prefix(&[TAGGED]).ok_or(Error::SerdeDeCustom)?;
+    let mut from = rmp_serde::Deserializer::from_read_ref(body);
     from.set_max_depth(DEPTH_MAX);
     let value = T::deserialize(&mut from).map_err(|_| Error::SerdeDeCustom)?;
+
+    // At the end of the frame, not even the marker of a further value can be read.
     let is_whole = matches!(
         IgnoredAny::deserialize(&mut from),
         Err(InvalidMarkerRead(_))

@@ -48,6 +48,7 @@ impl Trace {
         let request_id = request_id
             .filter(|id| is_request_id(id.as_bytes()))
             .map(Arc::from);
+
         let mut parents = parents.into_iter();
         // Several values do not say which one is the parent.
         let parent = parents
@@ -55,6 +56,7 @@ impl Trace {
             .filter(|_| parents.next().is_none())
             .and_then(read_parent);
         let state = parent.as_ref().and_then(|_| read_state(states));
+
         (request_id.is_some() || parent.is_some()).then_some(Self {
             request_id,
             parent,
@@ -127,6 +129,7 @@ pub fn is_request_id(id: &[u8]) -> bool {
 fn read_parent(text: &str) -> Option<Arc<str>> {
     let text = text.trim_matches(BLANKS);
     let (known, rest) = text.split_at_checked(PARENT_BYTES)?;
+
     let mut fields = known.split('-');
     let mut field = |digits: usize| {
         let is_hex = |field: &str| {
@@ -138,17 +141,19 @@ fn read_parent(text: &str) -> Option<Arc<str>> {
             .next()
             .filter(|field| field.len() == digits && is_hex(field))
     };
-    let (version, trace_id, parent_id, flags) = (field(2)?, field(32)?, field(16)?, field(2)?);
-    if version == "ff"
-        || [trace_id, parent_id]
-            .iter()
-            .any(|id| id.bytes().all(|digit| digit == b'0'))
-    {
+    let version = field(2)?;
+    let trace_id = field(32)?;
+    let parent_id = field(16)?;
+    let flags = field(2)?;
+
+    let is_zero = |id: &str| id.bytes().all(|digit| digit == b'0');
+    if version == "ff" || is_zero(trace_id) || is_zero(parent_id) {
         return None;
     }
     if version == "00" {
         return rest.is_empty().then(|| known.into());
     }
+
     // A comma shows that a proxy has joined several headers.
     let is_extension =
         rest.starts_with('-') && !rest.contains(',') && text.len() <= LATER_PARENT_BYTES_MAX;
@@ -164,19 +169,19 @@ fn is_sampled(flags: &str) -> bool {
 /// Joins the valid entries of all values, in order and within the limits. Of entries with the same
 /// key, the first is the newest.
 fn read_state<'a>(values: impl IntoIterator<Item = &'a str>) -> Option<Arc<str>> {
-    let (mut entries, mut keys) = (Vec::new(), Vec::new());
-    for entry in values
-        .into_iter()
-        .flat_map(|value| value.split(','))
-        .map(|entry| entry.trim_matches(BLANKS))
-    {
-        if let Some(key) =
-            key_of(entry).filter(|key| keys.len() < ENTRIES_MAX && !keys.contains(key))
+    let mut entries = Vec::new();
+    let mut keys = Vec::new();
+    for entry in values.into_iter().flat_map(|value| value.split(',')) {
+        let entry = entry.trim_matches(BLANKS);
+        if let Some(key) = key_of(entry)
+            && keys.len() < ENTRIES_MAX
+            && !keys.contains(&key)
         {
             keys.push(key);
             entries.push(entry);
         }
     }
+
     // Each entry but the last has a comma.
     while entries.iter().map(|entry| entry.len() + 1).sum::<usize>() > STATE_BYTES_MAX + 1 {
         let long = entries
@@ -184,6 +189,7 @@ fn read_state<'a>(values: impl IntoIterator<Item = &'a str>) -> Option<Arc<str>>
             .rposition(|entry| entry.len() > LONG_ENTRY_BYTES);
         entries.remove(long.unwrap_or(entries.len() - 1));
     }
+
     (!entries.is_empty()).then(|| entries.join(",").into())
 }
 
@@ -197,6 +203,7 @@ fn key_of(entry: &str) -> Option<&str> {
         && value
             .bytes()
             .all(|byte| matches!(byte, b' '..=b'~') && byte != b'=');
+
     (is_key && is_value && key.len().max(value.len()) <= PART_BYTES_MAX).then_some(key)
 }
 

@@ -122,36 +122,24 @@ impl PushTail {
     pub fn of(message: &Message) -> Self {
         let bare = |topic: &Arc<str>| match scope::bare(topic) {
             "" => None,
-            bare => Some(if bare.len() == topic.len() {
-                Arc::clone(topic)
-            } else {
-                bare.into()
-            }),
+            bare if bare.len() == topic.len() => Some(Arc::clone(topic)),
+            bare => Some(bare.into()),
         };
-        let (topic, event) = (message.topic.as_ref().and_then(bare), message.event.clone());
-        let Message {
-            is_keyed,
-            link,
-            is_volatile,
-            order,
-            ..
-        } = *message;
         let fields = TailFields {
-            topic,
-            event,
+            topic: message.topic.as_ref().and_then(bare),
+            event: message.event.clone(),
             attempt: None,
-            is_keyed,
-            link,
-            is_volatile,
-            order,
+            is_keyed: message.is_keyed,
+            link: message.link,
+            is_volatile: message.is_volatile,
+            order: message.order,
         };
-        let from = message
-            .publisher()
-            .map(|from| serde_json::to_string(&from).expect("texts have a JSON form"));
-        let from = from
-            .map(|from| format!("\"from\":{from},"))
-            .unwrap_or_default();
-        let volatile = if is_volatile {
+
+        let from = message.publisher().map_or_else(String::new, |from| {
+            let json = serde_json::to_string(&from).expect("texts have a JSON form");
+            format!("\"from\":{json},")
+        });
+        let volatile = if message.is_volatile {
             "\"volatile\":true,"
         } else {
             ""
@@ -161,12 +149,9 @@ impl PushTail {
             Payload::Base64(_) | Payload::Binary(_) => ("\"data_b64\":\"", "\""),
         };
         let data = message.data.text();
-        Self::encode(
-            &message.id,
-            fields,
-            message.ack == Ack::Client,
-            &[&from, volatile, before, &data, after],
-        )
+
+        let parts = [&*from, volatile, before, &data, after];
+        Self::encode(&message.id, fields, message.ack == Ack::Client, &parts)
     }
 
     /// Place of the message among those of its sender, if it has one.
@@ -178,25 +163,16 @@ impl PushTail {
     /// Encodes the fields of a call.
     #[doc(hidden)]
     pub fn of_call(message: &Message) -> Self {
+        let fields = TailFields {
+            event: message.event.clone(),
+            ..Default::default()
+        };
+
+        let mut digits = itoa::Buffer::new();
+        let timeout_ms = digits.format(message.timeout_ms);
         let data = message.data.text();
-        let (fields, mut digits) = (
-            TailFields {
-                event: message.event.clone(),
-                ..Default::default()
-            },
-            itoa::Buffer::new(),
-        );
-        Self::encode(
-            &message.id,
-            fields,
-            false,
-            &[
-                "\"timeout_ms\":",
-                digits.format(message.timeout_ms),
-                ",\"data\":",
-                &data,
-            ],
-        )
+        let parts = ["\"timeout_ms\":", timeout_ms, ",\"data\":", &data];
+        Self::encode(&message.id, fields, false, &parts)
     }
 
     /// Encodes a message. The parts of `data` are its last fields.
@@ -205,26 +181,28 @@ impl PushTail {
         field(&mut head, "id", id);
         // An id that is longer than any generated one is not compared.
         let id_end = u16::try_from(head.len() - AFTER_ID.len()).unwrap_or_default();
-        fields
-            .topic
-            .iter()
-            .for_each(|topic| field(&mut head, "topic", topic));
-        fields
-            .event
-            .iter()
-            .for_each(|event| field(&mut head, "event", event));
+
+        if let Some(topic) = &fields.topic {
+            field(&mut head, "topic", topic);
+        }
+        if let Some(event) = &fields.event {
+            field(&mut head, "event", event);
+        }
         // A replacement has no topic, so a client would take its position for that of the inbox.
-        if let Some(link) = fields.link.filter(|_| !fields.is_notice()) {
+        if let Some(link) = fields.link
+            && !fields.is_notice()
+        {
             write!(head, "\"position\":\"{}\",", link.position).expect("a vector takes all bytes");
         }
         if ack {
             head.extend_from_slice(b"\"ack\":true,");
         }
-        let mut text = String::with_capacity(
-            head.len() + data.iter().map(|part| part.len()).sum::<usize>() + 1,
-        );
+
+        let data_bytes: usize = data.iter().map(|part| part.len()).sum();
+        let mut text = String::with_capacity(head.len() + data_bytes + 1);
         text.push_str(str::from_utf8(&head).expect("it consists of texts"));
-        text.extend(data.iter().copied().chain(["}"]));
+        text.extend(data.iter().copied());
+        text.push('}');
         Self::from_parts(text.into(), id_end, None, fields)
     }
 
@@ -275,10 +253,8 @@ impl PushTail {
     /// Topic and link of a stored message. Without a topic, the message is from an inbox.
     #[doc(hidden)]
     pub fn stored(&self) -> Option<(Option<&str>, Link)> {
-        Some((
-            self.fields.topic.as_deref(),
-            self.link().filter(|_| !self.is_notice())?,
-        ))
+        let link = self.link().filter(|_| !self.is_notice())?;
+        Some((self.fields.topic.as_deref(), link))
     }
 
     /// Link of a stored message, or of the one that this message replaces.
@@ -343,16 +319,19 @@ impl PushTail {
 
     /// The same message for the next attempt. `None` if the text has no place for the number.
     pub fn next_attempt(&self) -> Option<Self> {
+        if self.id_end == 0 {
+            return None;
+        }
+
+        // The number follows the id, and replaces that of the earlier attempt.
         let after_id = usize::from(self.id_end) + AFTER_ID.len();
-        let (before, rest) = self
-            .text
-            .split_at_checked(after_id)
-            .filter(|_| self.id_end > 0)?;
+        let (before, rest) = self.text.split_at_checked(after_id)?;
         let rest = if self.fields.attempt.is_some() {
             rest.split_once(',')?.1
         } else {
             rest
         };
+
         let attempt = self.attempt().saturating_add(1);
         let fields = TailFields {
             attempt: Some(attempt),
@@ -365,12 +344,17 @@ impl PushTail {
     /// Replacement for this message after the client closed the connection over it with this code.
     /// `None` if this message is such a replacement itself.
     pub fn dropped(&self, close_code: u16) -> Option<Self> {
+        if self.is_notice() {
+            return None;
+        }
+
         let mut data = json!({ "bytes": self.bytes(), "close_code": close_code });
         for (name, value) in [("topic", &self.fields.topic), ("event", &self.fields.event)] {
             if let Some(value) = value.as_ref().filter(|value| value.len() <= NAME_BYTES_MAX) {
                 data[name] = json!(**value);
             }
         }
+
         let fields = TailFields {
             topic: None,
             event: Some(DROPPED_EVENT.into()),
@@ -378,7 +362,7 @@ impl PushTail {
             ..self.fields
         };
         let notice = Self::encode(self.id(), fields, false, &["\"data\":", &data.to_string()]);
-        (!self.is_notice()).then_some(Self {
+        Some(Self {
             resolved: self.resolved,
             ..notice
         })
@@ -395,13 +379,12 @@ type Head = SmallVec<[u8; 256]>;
 
 #[inline]
 fn field(to: &mut Head, name: &str, value: &str) {
-    ["\"", name, "\":"]
-        .iter()
-        .for_each(|part| to.extend_from_slice(part.as_bytes()));
-    if value
-        .bytes()
-        .all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\')
-    {
+    to.push(b'"');
+    to.extend_from_slice(name.as_bytes());
+    to.extend_from_slice(b"\":");
+
+    let needs_no_escape = |byte: u8| byte >= b' ' && byte != b'"' && byte != b'\\';
+    if value.bytes().all(needs_no_escape) {
         to.push(b'"');
         to.extend_from_slice(value.as_bytes());
         to.push(b'"');
@@ -415,16 +398,9 @@ fn field(to: &mut Head, name: &str, value: &str) {
 /// and the shared tail.
 #[inline]
 pub fn push_frame(seq: u64, granted: u64, tail: &PushTail) -> (PushHead, &str) {
-    (
-        PushHead::new(
-            &[
-                "{\"type\":\"push\",\"seq\":",
-                itoa::Buffer::new().format(seq),
-            ],
-            granted,
-        ),
-        &tail.text,
-    )
+    let mut digits = itoa::Buffer::new();
+    let start = ["{\"type\":\"push\",\"seq\":", digits.format(seq)];
+    (PushHead::new(&start, granted), &tail.text)
 }
 
 /// Like [`push_frame`], for a call. A call has no place in the sequence of pushes.
@@ -447,7 +423,10 @@ impl PushHead {
             text: [0; 80],
             length: 0,
         };
-        start.iter().for_each(|part| head.add(part));
+
+        for part in start {
+            head.add(part);
+        }
         head.add(",\"granted\":");
         head.add(itoa::Buffer::new().format(granted));
         head.add(",");

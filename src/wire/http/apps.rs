@@ -101,21 +101,15 @@ struct AppWebhookFields {
 impl TryFrom<AppWebhookFields> for AppWebhookBody {
     type Error = String;
 
-    fn try_from(
-        AppWebhookFields {
-            url,
-            headers,
-            events,
-            channel_prefix,
-            batch,
-        }: AppWebhookFields,
-    ) -> Result<Self, String> {
-        let url = with_headers(&url, &headers).map_err(|why| format!("headers: {why}"))?;
+    fn try_from(fields: AppWebhookFields) -> Result<Self, String> {
+        let url =
+            with_headers(&fields.url, &fields.headers).map_err(|why| format!("headers: {why}"))?;
+
         Ok(Self {
             url,
-            events,
-            channel_prefix,
-            batch,
+            events: fields.events,
+            channel_prefix: fields.channel_prefix,
+            batch: fields.batch,
         })
     }
 }

@@ -36,6 +36,7 @@ impl MessagesRestored {
         self.conflicting += more.conflicting;
         self.without_rule += more.without_rule;
         self.without_room += more.without_room;
+
         self.first_without_rule = self.first_without_rule.take().or(more.first_without_rule);
         self.room_error = self.room_error.take().or(more.room_error);
     }

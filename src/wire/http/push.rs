@@ -33,13 +33,13 @@ pub struct UserPushed {
     /// `unavailable`, `timeout` or `forbidden` as in the codes of errors.
     pub outcome: String,
     /// Number of connections that got the message.
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub delivered: u64,
     /// Number of connections that did not get the message.
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub failed: u64,
     /// Number of detached clients that get the message if they resume in time.
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub queued: u64,
     /// With `offline`: revision at which this is exact.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,7 +78,7 @@ pub struct PushAnswer {
     /// Number of connections that did not get the message.
     pub failed: u64,
     /// Number of detached clients that get the message if they resume in time.
-    #[serde(default, skip_serializing_if = "is_none")]
+    #[serde(default, skip_serializing_if = "is_zero")]
     pub queued: u64,
     /// Revision at which the targets were resolved.
     pub revision: u64,
@@ -150,13 +150,14 @@ fn describe_reply_error(schema: &mut schemars::Schema) {
         "invalid",
         "dropped",
     ];
+
     if let Some(properties) = schema.get_mut("properties") {
         properties["reply_error"] =
             serde_json::json!({ "type": "string", "enum": reasons, "description": description });
     }
 }
 
-fn is_none(count: &u64) -> bool {
+fn is_zero(count: &u64) -> bool {
     *count == 0
 }
 

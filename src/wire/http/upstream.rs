@@ -58,7 +58,6 @@ impl<'a> UpstreamBody<'a> {
         granted: u64,
         gateway: &'a str,
     ) -> Self {
-        let (event, data, remote, meta, former, reason, code, at) = Default::default();
         Self {
             kind,
             user,
@@ -66,14 +65,14 @@ impl<'a> UpstreamBody<'a> {
             connection,
             granted,
             gateway,
-            event,
-            data,
-            remote,
-            meta,
-            former,
-            reason,
-            code,
-            at,
+            event: None,
+            data: None,
+            remote: None,
+            meta: None,
+            former: None,
+            reason: None,
+            code: None,
+            at: None,
         }
     }
 }

@@ -76,24 +76,21 @@ impl Frame for DeliverFrame {
 
     fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
         let bytes = self.deliver.append_to(bytes)?;
-        self.trace
-            .iter()
-            .try_fold(bytes, |bytes, trace| to_extend(trace, bytes))
+        match &self.trace {
+            Some(trace) => to_extend(trace, bytes),
+            None => Ok(bytes),
+        }
     }
 
     fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
-        match Deliver::take_from(bytes)? {
-            (deliver, []) => Ok((deliver.into(), &[])),
-            (deliver, rest) => take_from_bytes(rest).map(|(trace, rest)| {
-                (
-                    Self {
-                        deliver,
-                        trace: Some(trace),
-                    },
-                    rest,
-                )
-            }),
+        let (deliver, rest) = Deliver::take_from(bytes)?;
+        if rest.is_empty() {
+            return Ok((deliver.into(), rest));
         }
+
+        let (trace, rest) = take_from_bytes(rest)?;
+        let trace = Some(trace);
+        Ok((Self { deliver, trace }, rest))
     }
 }
 

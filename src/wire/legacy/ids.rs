@@ -20,6 +20,7 @@ impl Link {
             .split_once('.')
             .filter(|(plain_id, _)| !plain_id.contains('@'))?;
         let (position, previous_tag) = link.split_once('.')?;
+
         Some(Self {
             position: position.parse().ok()?,
             previous_tag: tag_of(previous_tag)?,
@@ -29,55 +30,33 @@ impl Link {
 
 impl From<&forms::Message> for Message {
     fn from(message: &forms::Message) -> Self {
-        let forms::Message {
-            id,
-            topic,
-            event,
-            data,
-            ack,
-            timeout_ms,
-            keep_ms,
-        } = message.clone();
-        let plain = Self {
-            id: (*id).into(),
-            topic,
-            event,
-            data,
-            ack,
-            timeout_ms,
-            keep_ms,
-            ..Self::default()
-        };
-        let sender = id.split_once('@').map(|(_, sender)| sender.into());
+        let id = &*message.id;
         Self {
+            id: id.into(),
+            topic: message.topic.clone(),
+            event: message.event.clone(),
+            data: message.data.clone(),
+            ack: message.ack,
+            timeout_ms: message.timeout_ms,
+            keep_ms: message.keep_ms,
             is_keyed: id.starts_with(KEYED_PREFIX),
-            link: Link::of_message_id(&id),
-            sender,
-            ..plain
+            link: Link::of_message_id(id),
+            sender: id.split_once('@').map(|(_, sender)| sender.into()),
+            ..Self::default()
         }
     }
 }
 
 impl From<&Message> for forms::Message {
     fn from(message: &Message) -> Self {
-        let Message {
-            id,
-            topic,
-            event,
-            data,
-            ack,
-            timeout_ms,
-            keep_ms,
-            ..
-        } = message.clone();
         Self {
-            id: (*id).into(),
-            topic,
-            event,
-            data,
-            ack,
-            timeout_ms,
-            keep_ms,
+            id: (*message.id).into(),
+            topic: message.topic.clone(),
+            event: message.event.clone(),
+            data: message.data.clone(),
+            ack: message.ack,
+            timeout_ms: message.timeout_ms,
+            keep_ms: message.keep_ms,
         }
     }
 }
@@ -91,15 +70,12 @@ pub(crate) struct TailText {
 }
 
 impl From<TailText> for PushTail {
-    fn from(
-        TailText {
-            text,
-            id_end,
-            resolved,
-        }: TailText,
-    ) -> Self {
-        let fields: TailFields = serde_json::from_str(&format!("{{{text}")).unwrap_or_default();
-        let mut tail = Self::from_parts(text, id_end, resolved, TailFields::default());
+    fn from(old: TailText) -> Self {
+        // The text is a JSON object without its opening brace.
+        let json = format!("{{{}", old.text);
+        let fields: TailFields = serde_json::from_str(&json).unwrap_or_default();
+
+        let mut tail = Self::from_parts(old.text, old.id_end, old.resolved, TailFields::default());
         tail.fields = fields.with_id(tail.id());
         tail
     }

@@ -27,7 +27,8 @@ pub const CONNECTIONS_MAX: usize = FRAME_BYTES_MAX / 4 / 20 - 1000;
 
 /// Most bytes of an answer beside the texts of replies, for each result and for each receipt: in
 /// the positional form, and in the tagged one.
-const OVERHEAD: (usize, usize) = (12, 100);
+const POSITIONAL_OVERHEAD: usize = 12;
+const TAGGED_OVERHEAD: usize = 100;
 
 /// Id of the message that tells detached clients of a miss. Gateways never send it to them.
 const MISSED: &str = "m-missed";
@@ -116,31 +117,17 @@ impl LinkRequest {
     }
 }
 
-fn deliver(
-    id: u64,
-    Delivery {
-        message,
-        to,
-        resolved,
-        ..
-    }: &Delivery,
-) -> Deliver {
-    let (link, mut message) = (message.link, forms::Message::from(&**message));
-    let targets = match to.clone() {
+fn deliver(id: u64, delivery: &Delivery) -> Deliver {
+    let link = delivery.message.link;
+    let mut message = forms::Message::from(&*delivery.message);
+
+    let targets = match delivery.to.clone() {
         Recipients::Connections(connections) => Targets::Each(connections.into_vec()),
-        Recipients::Broadcast(filter) => {
-            let BroadcastFilter {
-                devices,
-                except,
-                rate_per_s,
-                ..
-            } = Arc::unwrap_or_clone(filter);
-            Targets::Many(Pick {
-                devices: devices.to_vec(),
-                except: except.to_vec(),
-                rate_per_s,
-            })
-        }
+        Recipients::Broadcast(filter) => Targets::Many(Pick {
+            devices: filter.devices.to_vec(),
+            except: filter.except.to_vec(),
+            rate_per_s: filter.rate_per_s,
+        }),
         Recipients::Detached(detached) => {
             if !detached.may_wait {
                 let id = link.map_or_else(|| MISSED.into(), |link| link.message_id(MISSED).into());
@@ -154,30 +141,23 @@ fn deliver(
             Targets::Away(detached.devices.to_vec(), detached.connections)
         }
     };
+
     Deliver {
         id,
         message: Arc::new(message),
         targets,
-        resolved: *resolved,
+        resolved: delivery.resolved,
     }
 }
 
 impl From<LinkRequest> for DeliveryBatch {
     fn from(request: LinkRequest) -> Self {
-        let DeliverFrame {
-            deliver:
-                Deliver {
-                    id,
-                    message,
-                    targets,
-                    resolved,
-                },
-            trace,
-        } = match request {
+        let DeliverFrame { deliver, trace } = match request {
             LinkRequest::Tagged(batch) => return with_senders(batch),
             LinkRequest::Positional(frame) => frame,
         };
-        let to = match targets {
+
+        let to = match deliver.targets {
             Targets::Each(connections) => Recipients::Connections(connections.into()),
             Targets::Many(Pick {
                 devices,
@@ -193,20 +173,20 @@ impl From<LinkRequest> for DeliveryBatch {
                 Recipients::Detached(Box::new(DetachedRecipients {
                     connections,
                     devices: devices.into(),
-                    may_wait: message.keep_ms > 0,
+                    may_wait: deliver.message.keep_ms > 0,
                 }))
             }
         };
-        let message = Arc::new(Message::from(&*message));
-        let deliveries = smallvec![Delivery {
-            message,
+
+        let delivery = Delivery {
+            message: Arc::new(Message::from(&*deliver.message)),
             to,
-            resolved,
-            granted: 0
-        }];
+            resolved: deliver.resolved,
+            granted: 0,
+        };
         with_senders(Self {
-            id,
-            deliveries,
+            id: deliver.id,
+            deliveries: smallvec![delivery],
             trace,
             ..Self::default()
         })
@@ -218,23 +198,24 @@ impl LinkAnswer {
     /// lacking: a sender that knows no errors of replies gets `Timeout` for these connections.
     pub fn new(version: u8, batch: &DeliveryBatch, mut results: Batch<DeliveryResult>) -> Self {
         let id = batch.id;
-        if let ([delivery], [result], true) =
-            (&*batch.deliveries, &mut *results, version < TAGGED_FRAMES)
+        if version < TAGGED_FRAMES
+            && let [delivery] = &*batch.deliveries
+            && results.len() == 1
         {
-            fit(
-                std::slice::from_mut(result),
-                FRAME_BYTES_MAX,
-                OVERHEAD.0,
-                |cut| cut.status = TargetStatus::Timeout,
-            );
-            return Self::Positional(Delivered {
-                id,
-                delivery: delivered(version, &delivery.to, result),
+            fit(&mut results, FRAME_BYTES_MAX, POSITIONAL_OVERHEAD, |cut| {
+                cut.status = TargetStatus::Timeout;
             });
+            let delivery = delivered(version, &delivery.to, &results[0]);
+            return Self::Positional(Delivered { id, delivery });
         }
-        fit(&mut results, tagged::FRAME_BYTES_MAX, OVERHEAD.1, |cut| {
-            cut.reply = Some(Err(ReplyError::TooLarge))
-        });
+
+        let too_large = |cut: &mut Receipt| cut.reply = Some(Err(ReplyError::TooLarge));
+        fit(
+            &mut results,
+            tagged::FRAME_BYTES_MAX,
+            TAGGED_OVERHEAD,
+            too_large,
+        );
         Self::Tagged(BatchResults {
             id,
             results,
@@ -285,6 +266,7 @@ fn fit(
 ) {
     let entries: usize = results.iter().map(|result| 2 + result.receipts.len()).sum();
     let mut room = bytes_max.saturating_sub(entries * overhead);
+
     for receipt in results.iter_mut().flat_map(|result| &mut result.receipts) {
         let Some(Ok(reply)) = &receipt.reply else {
             continue;
@@ -309,55 +291,43 @@ fn delivered(version: u8, to: &Recipients, result: &DeliveryResult) -> forms::De
         (None, TargetStatus::Queued) => Whereabouts::Away,
         (None, _) => Whereabouts::Unknown,
     };
-    let receipts = result.receipts.iter();
-    match (result.failure, result.totals.as_deref(), to) {
-        (Some(DeliveryFailure::Busy), ..) => forms::Delivery::Busy,
+
+    match result.failure {
+        Some(DeliveryFailure::Busy) => return forms::Delivery::Busy,
         // An empty list of statuses stands for a reused key.
-        (Some(_), ..) => forms::Delivery::Each(Vec::new()),
-        (
-            None,
-            Some(&BroadcastTotals {
-                delivered,
-                failed,
-                excepted,
-                queued,
-                ..
-            }),
-            _,
-        ) => {
-            let results = receipts
+        Some(_) => return forms::Delivery::Each(Vec::new()),
+        None => {}
+    }
+
+    let receipts = result.receipts.iter();
+    if let Some(totals) = &result.totals {
+        return forms::Delivery::Many(Reached {
+            delivered: totals.delivered,
+            failed: totals.failed,
+            excepted: totals.excepted,
+            queued: totals.queued,
+            results: receipts
                 .map(|receipt| (receipt.id, status(receipt)))
-                .collect();
-            forms::Delivery::Many(Reached {
-                delivered,
-                failed,
-                excepted,
-                queued,
-                results,
-            })
-        }
-        (None, None, Recipients::Detached(_)) => {
-            forms::Delivery::Away(receipts.map(whereabouts).collect())
-        }
-        (None, None, _) => {
-            let reply =
-                |(index, receipt): (u32, &Receipt)| Some((index, receipt.reply.clone()?.ok()?));
-            let (statuses, replies) = (
-                receipts.clone().map(status).collect(),
-                (0..).zip(receipts).filter_map(reply),
-            );
-            match replies.collect::<Vec<_>>() {
-                replies if replies.is_empty() || version < REPLIES => {
-                    forms::Delivery::Each(statuses)
-                }
-                replies => forms::Delivery::Replied { statuses, replies },
-            }
-        }
+                .collect(),
+        });
+    }
+    if matches!(to, Recipients::Detached(_)) {
+        return forms::Delivery::Away(receipts.map(whereabouts).collect());
+    }
+
+    let statuses = receipts.clone().map(status).collect();
+    let reply = |(index, receipt): (u32, &Receipt)| Some((index, receipt.reply.clone()?.ok()?));
+    let replies: Vec<_> = (0..).zip(receipts).filter_map(reply).collect();
+    if replies.is_empty() || version < REPLIES {
+        forms::Delivery::Each(statuses)
+    } else {
+        forms::Delivery::Replied { statuses, replies }
     }
 }
 
 fn result(delivery: forms::Delivery, connections: &[ConnectionId]) -> DeliveryResult {
     let receipt = |(id, status): (&ConnectionId, TargetStatus)| Receipt::new(*id, status);
+
     match delivery {
         forms::Delivery::Busy => DeliveryFailure::Busy.into(),
         forms::Delivery::Each(statuses) if statuses.is_empty() => DeliveryFailure::KeyReused.into(),
@@ -366,11 +336,9 @@ fn result(delivery: forms::Delivery, connections: &[ConnectionId]) -> DeliveryRe
             let mut result: DeliveryResult =
                 connections.iter().zip(statuses).map(receipt).collect();
             for (index, reply) in replies {
-                result
-                    .receipts
-                    .get_mut(index as usize)
-                    .into_iter()
-                    .for_each(|of| of.reply = Some(Ok(reply.clone())));
+                if let Some(receipt) = result.receipts.get_mut(index as usize) {
+                    receipt.reply = Some(Ok(reply));
+                }
             }
             result
         }
@@ -385,26 +353,24 @@ fn result(delivery: forms::Delivery, connections: &[ConnectionId]) -> DeliveryRe
             };
             connections.iter().zip(all).map(detached).collect()
         }
-        forms::Delivery::Many(Reached {
-            delivered,
-            failed,
-            excepted,
-            queued,
-            results,
-        }) => DeliveryResult {
-            receipts: results
+        forms::Delivery::Many(reached) => {
+            let totals = BroadcastTotals {
+                delivered: reached.delivered,
+                failed: reached.failed,
+                excepted: reached.excepted,
+                queued: reached.queued,
+                ..BroadcastTotals::default()
+            };
+            let receipts = reached
+                .results
                 .into_iter()
                 .map(|(id, status)| Receipt::new(id, status))
-                .collect(),
-            ..BroadcastTotals {
-                delivered,
-                failed,
-                excepted,
-                queued,
-                ..BroadcastTotals::default()
+                .collect();
+            DeliveryResult {
+                receipts,
+                ..totals.into()
             }
-            .into()
-        },
+        }
     }
 }
 
@@ -422,10 +388,12 @@ macro_rules! in_both_forms {
             }
 
             fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
-                match tagged::is_tagged(bytes) {
-                    true => Ok((Self::Tagged(tagged::read(bytes)?), &[])),
-                    false => Frame::take_from(bytes).map(|(frame, rest)| (Self::Positional(frame), rest)),
+                if tagged::is_tagged(bytes) {
+                    return Ok((Self::Tagged(tagged::read(bytes)?), &[]));
                 }
+
+                let (frame, rest) = Frame::take_from(bytes)?;
+                Ok((Self::Positional(frame), rest))
             }
         }
     )+};

@@ -38,8 +38,11 @@ in_both_forms!("queries": QueryRequest, QueryAnswer);
 impl QueryRequest {
     /// Creates the frame for a link with this version.
     pub fn new(version: u8, id: u64, ask: GatewayAsk) -> Self {
+        if version >= TAGGED_FRAMES {
+            return Self::Tagged(GatewayRequest { id, ask });
+        }
+
         let ask = match ask {
-            ask if version >= TAGGED_FRAMES => return Self::Tagged(GatewayRequest { id, ask }),
             GatewayAsk::LastEvent { topic, store } => GatewayAsk::Cache {
                 topic,
                 store: store.map(Into::into),
@@ -51,34 +54,28 @@ impl QueryRequest {
 }
 
 impl From<QueryRequest> for GatewayRequest {
-    fn from(
-        (QueryRequest::Tagged(Self { id, ask }) | QueryRequest::Positional(Self { id, ask })): QueryRequest,
-    ) -> Self {
-        match ask {
-            GatewayAsk::Cache { topic, store } => Self {
-                id,
-                ask: GatewayAsk::LastEvent {
-                    topic,
-                    store: store.map(Into::into),
-                },
-            },
-            ask => Self { id, ask },
+    fn from(frame: QueryRequest) -> Self {
+        let (QueryRequest::Tagged(mut request) | QueryRequest::Positional(mut request)) = frame;
+
+        if let GatewayAsk::Cache { topic, store } = request.ask {
+            let store = store.map(Into::into);
+            request.ask = GatewayAsk::LastEvent { topic, store };
         }
+        request
     }
 }
 
 impl QueryAnswer {
     /// Creates the frame for a link with this version.
     pub fn new(version: u8, id: u64, answer: GatewayAnswer) -> Self {
-        let frame = if version >= TAGGED_FRAMES {
-            Self::Tagged
+        let answer = answer.in_version(version);
+        let response = GatewayResponse { id, answer };
+
+        if version >= TAGGED_FRAMES {
+            Self::Tagged(response)
         } else {
-            Self::Positional
-        };
-        frame(GatewayResponse {
-            id,
-            answer: answer.in_version(version),
-        })
+            Self::Positional(response)
+        }
     }
 
     /// Number of the request.
@@ -92,8 +89,11 @@ impl GatewayAnswer {
     /// The same answer for a caller that speaks this version.
     #[must_use]
     pub fn in_version(self, version: u8) -> Self {
+        if version >= TAGGED_FRAMES {
+            return self;
+        }
+
         let answer = match self {
-            answer if version >= TAGGED_FRAMES => answer,
             Self::Offer(None) => Self::Resumable(None),
             // A topic with presence is named twice.
             Self::Offer(Some(ResumeOffer {
@@ -101,34 +101,19 @@ impl GatewayAnswer {
                 with_presence,
                 decisions,
             })) => Self::ResumableWith([topics, with_presence].concat(), decisions),
-            Self::HandOver(
-                Missed {
-                    complete,
-                    tails,
-                    since,
-                    known_at,
-                    before,
-                },
-                ClientState {
-                    has_missed,
-                    decisions,
-                    ..
-                },
-            ) => {
+            Self::HandOver(missed, state) => {
                 let missed = forms::Missed {
-                    complete,
-                    tails,
-                    since,
-                    known_at,
-                    before,
+                    complete: missed.complete,
+                    tails: missed.tails,
+                    since: missed.since,
+                    known_at: missed.known_at,
+                    before: missed.before,
                 };
-                Self::ResumedWith(
-                    missed,
-                    forms::ClientState {
-                        has_missed,
-                        decisions,
-                    },
-                )
+                let state = forms::ClientState {
+                    has_missed: state.has_missed,
+                    decisions: state.decisions,
+                };
+                Self::ResumedWith(missed, state)
             }
             Self::LastEvent(event) => Self::Cached(event.map(Into::into)),
             Self::Subscribers {
@@ -143,6 +128,7 @@ impl GatewayAnswer {
             },
             answer => answer,
         };
+
         match answer {
             Self::ResumableWith(topics, _) if version < CLIENT_STATES => {
                 Self::Resumable(Some(topics))
@@ -154,9 +140,9 @@ impl GatewayAnswer {
 }
 
 impl From<QueryAnswer> for GatewayAnswer {
-    fn from(
-        (QueryAnswer::Tagged(response) | QueryAnswer::Positional(response)): QueryAnswer,
-    ) -> Self {
+    fn from(frame: QueryAnswer) -> Self {
+        let (QueryAnswer::Tagged(response) | QueryAnswer::Positional(response)) = frame;
+
         match response.answer {
             Self::Resumable(named) => {
                 Self::Offer(named.map(|named| offer(named, TopicDecisions::new())))
@@ -189,10 +175,12 @@ impl From<QueryAnswer> for GatewayAnswer {
 }
 
 fn offer(named: Vec<Arc<str>>, decisions: TopicDecisions) -> ResumeOffer {
+    // The second mention of a topic says that it has presence.
     let mut met = HashSet::new();
     let (topics, with_presence) = named
         .into_iter()
         .partition(|topic| met.insert(Arc::clone(topic)));
+
     ResumeOffer {
         topics,
         with_presence,
@@ -200,35 +188,21 @@ fn offer(named: Vec<Arc<str>>, decisions: TopicDecisions) -> ResumeOffer {
     }
 }
 
-fn hand_over(
-    missed: forms::Missed,
-    forms::ClientState {
-        has_missed,
-        decisions,
-    }: forms::ClientState,
-) -> GatewayAnswer {
-    let forms::Missed {
-        complete,
-        tails,
-        since,
-        known_at,
-        before,
-    } = missed;
+fn hand_over(missed: forms::Missed, state: forms::ClientState) -> GatewayAnswer {
+    let missed = Missed {
+        complete: missed.complete,
+        tails: missed.tails,
+        since: missed.since,
+        known_at: missed.known_at,
+        before: missed.before,
+    };
     let state = ClientState {
-        has_missed,
-        decisions,
+        has_missed: state.has_missed,
+        decisions: state.decisions,
         keyed: Vec::new(),
     };
-    GatewayAnswer::HandOver(
-        Missed {
-            complete,
-            tails,
-            since,
-            known_at,
-            before,
-        },
-        state,
-    )
+
+    GatewayAnswer::HandOver(missed, state)
 }
 
 impl From<forms::CachedEvent> for CachedEvent {
