@@ -79,9 +79,9 @@ async fn lead(
     while queue.recv_many(&mut waiting, usize::MAX).await > 0 {
         let length: usize = waiting.iter().map(|(commands, _)| commands.len()).sum();
         let mut entry = (length as u32).to_be_bytes().to_vec();
-        waiting
-            .iter()
-            .for_each(|(commands, _)| entry.extend(commands));
+        for (commands, _) in waiting.iter() {
+            entry.extend(commands);
+        }
         for follower in &mut followers {
             follower.write_all(&entry).await?;
         }

@@ -63,7 +63,9 @@ async fn take_part(mut socket: Socket, start: Instant, is_volatile: bool) -> Tim
             text = socket.text() => {
                 let text = text.expect("the socket stays open");
                 let at_us = text.split_once(BEFORE_TIME).and_then(|(_, rest)| rest.split_once(',')?.0.parse().ok());
-                at_us.into_iter().for_each(|at_us| times.push(start.elapsed() - Duration::from_micros(at_us)));
+                if let Some(at_us) = at_us {
+                    times.push(start.elapsed() - Duration::from_micros(at_us));
+                }
             }
             () = sleep_until(end) => return times,
         }

@@ -74,12 +74,12 @@ impl Redis {
                 .flat_map(&commands)
                 .collect();
             self.send(&all.concat());
-            all.iter().for_each(|_| {
+            for _ in all.iter() {
                 assert!(
                     matches!(self.answer().as_bytes()[0], b'+' | b':'),
                     "Redis refuses"
                 )
-            });
+            }
         }
         let bytes = self.used_memory().saturating_sub(before);
         let beyond = bytes / count - user(0).len() as u64;

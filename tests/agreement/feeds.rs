@@ -94,7 +94,9 @@ impl FeedRun {
                 self.filter,
                 self.mark
             );
-            nodes.iter().for_each(|node| node.node.confirm());
+            for node in nodes.iter() {
+                node.node.confirm();
+            }
             if log
                 .told_after(self.mark)
                 .iter()

@@ -170,11 +170,11 @@ async fn slow_disks_delay_neither_heartbeats_nor_renewals() {
     for (whose, slow) in delays.into_iter().take(effort(1, usize::MAX)) {
         // The delay is longer than an election timeout, which is scaled, too.
         let slow = scaled(Duration::from_millis(slow));
-        whose.iter().for_each(|id| {
+        for id in whose.iter() {
             cluster
                 .disk(*id)
                 .obey(&format!("fsync delay {}", slow.as_millis()))
-        });
+        }
         // Both gateways renew five times per lease, so ten renewals take one lease.
         let before = cluster.renewals().await;
         let began = Instant::now();
@@ -187,7 +187,9 @@ async fn slow_disks_delay_neither_heartbeats_nor_renewals() {
             "in twice their time: {:?}",
             began.elapsed()
         );
-        whose.iter().for_each(|id| cluster.disk(*id).heal());
+        for id in whose.iter() {
+            cluster.disk(*id).heal();
+        }
         load.more(20).await;
     }
     let group = cluster.http.get(&nodes[0], "/v1/cluster").await.body;

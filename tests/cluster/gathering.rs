@@ -245,9 +245,9 @@ async fn after_a_lost_answer_only_calls_with_a_key_are_repeated_and_each_arrives
             requests.push(request);
         }
         assert!(requests.iter().any(|request| request.path == BATCH));
-        requests
-            .into_iter()
-            .for_each(|request| request.answer(StatusCode::BAD_GATEWAY));
+        for request in requests {
+            request.answer(StatusCode::BAD_GATEWAY);
+        }
     };
     let (results, ()) = tokio::join!(push_all(&client, push), lose_answers);
     for (n, result) in results.into_iter().enumerate() {

@@ -67,9 +67,9 @@ impl Documents {
         match format {
             "json" => {
                 let value = serde_json::from_str(output).unwrap();
-                texts
-                    .iter()
-                    .for_each(|(text, _)| assert!(has_text(&value, text), "{text:?} in {output}"));
+                for (text, _) in texts.iter() {
+                    assert!(has_text(&value, text), "{text:?} in {output}");
+                }
             }
             "yaml" => self.0.push((
                 output.to_owned(),
@@ -77,9 +77,9 @@ impl Documents {
             )),
             _ => {
                 check_for_people(output);
-                texts.iter().for_each(|(_, shown)| {
+                for (_, shown) in texts.iter() {
                     assert!(output.contains(shown), "{shown:?} in {output}")
-                });
+                }
             }
         }
     }
@@ -114,9 +114,9 @@ impl Documents {
             serde_json::from_str(&piped(python.args(["-c", WITH_PYYAML]), &stream).await).unwrap();
         assert_eq!(values.len(), self.0.len());
         for (value, (yaml, texts)) in values.iter().zip(&self.0) {
-            texts
-                .iter()
-                .for_each(|text| assert!(has_text(value, text), "{text:?} in {yaml}"));
+            for text in texts.iter() {
+                assert!(has_text(value, text), "{text:?} in {yaml}");
+            }
         }
     }
 }

@@ -148,7 +148,9 @@ async fn measure(work: impl Future<Output = ()>) -> Duration {
 /// Sends SIGTERM to these processes, and returns the time until all have ended.
 async fn stop_all<'a>(processes: impl Iterator<Item = &'a mut Process>) -> Duration {
     let mut running: Vec<&mut Process> = processes.filter(|process| process.is_running()).collect();
-    running.iter().for_each(|process| process.terminate());
+    for process in running.iter() {
+        process.terminate();
+    }
     measure(async {
         for process in &mut running {
             assert_eq!(
@@ -194,9 +196,10 @@ async fn a_whole_cluster_ends_in_time_with_clients_connected() {
         let Cluster {
             nodes, gateways, ..
         } = &mut cluster;
-        let took = match nodes_first {
-            true => stop_all(nodes.values_mut().chain(gateways.values_mut())).await,
-            false => stop_all(gateways.values_mut().chain(nodes.values_mut())).await,
+        let took = if nodes_first {
+            stop_all(nodes.values_mut().chain(gateways.values_mut())).await
+        } else {
+            stop_all(gateways.values_mut().chain(nodes.values_mut())).await
         };
         eprintln!("nodes first: {nodes_first}, the cluster ended after {took:?}");
         assert!(

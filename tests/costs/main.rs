@@ -107,9 +107,9 @@ fn begin_watch(node: &LoneNode, replica: &mut LoneReplica) -> LoneFilter {
 fn answer_all(node: &LoneNode, filter: &mut LoneFilter, replica: &mut LoneReplica) {
     while let Some(request) = replica.next_request() {
         let answers = node.take(filter, request, usize::MAX);
-        answers
-            .into_iter()
-            .for_each(|answer| assert!(replica.take(WatchItem::Answer(answer))));
+        for answer in answers {
+            assert!(replica.take(WatchItem::Answer(answer)));
+        }
     }
 }
 

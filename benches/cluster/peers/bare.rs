@@ -94,9 +94,9 @@ impl Server {
     async fn push(&self, pushes: &[(&str, &str)]) {
         let Some(link) = &self.link else {
             let (share, written) = self.begin_request();
-            pushes
-                .iter()
-                .for_each(|(user, message)| self.deliver(user, message, share.clone()));
+            for (user, message) in pushes.iter() {
+                self.deliver(user, message, share.clone());
+            }
             drop(share);
             return until_written(written).await;
         };

@@ -225,9 +225,10 @@ impl Audience {
                     )
                     .await;
                     waits.note("push", began);
-                    match answer.starts_with("HTTP/1.1 20") && !answer.contains("\"stale\":true") {
-                        true => clients[n].note(|of| of.accepted.push((id, began))),
-                        false => drop(refused.fetch_add(1, Ordering::Relaxed)),
+                    if answer.starts_with("HTTP/1.1 20") && !answer.contains("\"stale\":true") {
+                        clients[n].note(|of| of.accepted.push((id, began)))
+                    } else {
+                        drop(refused.fetch_add(1, Ordering::Relaxed))
                     }
                     sleep(PUSH_PAUSE).await;
                 }

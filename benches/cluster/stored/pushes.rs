@@ -257,9 +257,12 @@ pub(super) async fn run(table: &mut Table, services: &[Service], clients: usize)
         let (receivers, is_topic) = (clients / fan_out, fan_out > 1);
         let mut audiences = Vec::new();
         for service in services {
-            let query = |n| match is_topic {
-                true => format!("user=member-{n}&topics=t{}&recover=true", n % receivers),
-                false => format!("user=u{n}&recover=true"),
+            let query = |n| {
+                if is_topic {
+                    format!("user=member-{n}&topics=t{}&recover=true", n % receivers)
+                } else {
+                    format!("user=u{n}&recover=true")
+                }
             };
             audiences.push(Audience::gather(&service.exit.clients, clients, query).await);
         }

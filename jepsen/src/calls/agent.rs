@@ -188,12 +188,11 @@ impl Visit {
         (run["call"], run["id"]) = (order["call"].clone(), frame["id"].clone());
         self.ears.observe("run", &self.user.name, run);
         let mut answer = json!({ "type": "answer", "re": frame["id"] });
-        match order["fails"] == true {
-            true => {
-                answer["error"] =
-                    json!({ "code": "declined", "message": "as ordered", "data": order["call"] })
-            }
-            false => answer["data"] = order["call"].clone(),
+        if order["fails"] == true {
+            answer["error"] =
+                json!({ "code": "declined", "message": "as ordered", "data": order["call"] })
+        } else {
+            answer["data"] = order["call"].clone()
         }
         for delay_ms in order["answer_after_ms"]
             .as_array()

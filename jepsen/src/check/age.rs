@@ -64,15 +64,16 @@ pub fn check(history: &History) -> CheckResult {
     let is_old = positions
         .first()
         .is_some_and(|first| first.term > past.term && first.revision > past.revision);
-    let summary = match is_old {
-        true => format!(
+    let summary = if is_old {
+        format!(
             "The cluster began just below 2^{}; seen on both sides: {crossed}.",
             past.border.ilog2()
-        ),
-        false => format!(
+        )
+    } else {
+        format!(
             "The cluster was to begin after {past:?}, but began at {:?}.",
             positions.first()
-        ),
+        )
     };
     let mut checked = CheckResult::new("age", &[], summary, Vec::new());
     if !is_old {

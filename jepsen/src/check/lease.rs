@@ -139,9 +139,9 @@ pub(super) fn sessions(operations: &[Operation<'_>]) -> BTreeMap<Epoch, Session>
             _ => {}
         }
     }
-    sessions
-        .values_mut()
-        .for_each(|session| session.renewed.sort_unstable());
+    for session in sessions.values_mut() {
+        session.renewed.sort_unstable();
+    }
     sessions
 }
 
@@ -187,9 +187,9 @@ fn held(operations: &[Operation<'_>]) -> BTreeMap<ConnectionId, HeldConnection> 
                     hold(id, gateway);
                     now.insert(operation.key(), id)
                 });
-                former
-                    .into_iter()
-                    .for_each(|former| end(&mut held, former, known));
+                if let Some(former) = former {
+                    end(&mut held, former, known);
+                }
             }
             "closed" => now
                 .remove(operation.key())

@@ -377,9 +377,10 @@ impl WriteJudge {
                 }
                 (Some("unregister"), Some(revision)) if !refused => {
                     let closed = format!("connection.closed of {id}");
-                    match done.is_some_and(|done| done["existed"] == true) {
-                        true => self.once(revision, &closed, event),
-                        false => self.absent(revision, &closed, event),
+                    if done.is_some_and(|done| done["existed"] == true) {
+                        self.once(revision, &closed, event)
+                    } else {
+                        self.absent(revision, &closed, event)
                     }
                 }
                 (Some("meta"), Some(revision)) if !refused => {

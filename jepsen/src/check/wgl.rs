@@ -153,9 +153,8 @@ pub(super) fn search(user: &User) -> SearchResult {
             continue;
         }
         let slot = pending.slot_of(step);
-        let next = match extend(&pending, &configurations, slot, &mut looked_at) {
-            Some(next) => next,
-            None => return SearchResult::TooMuch,
+        let Some(next) = extend(&pending, &configurations, slot, &mut looked_at) else {
+            return SearchResult::TooMuch;
         };
         if next.is_empty() {
             let states = configurations.into_iter().map(|(state, _)| state).collect();

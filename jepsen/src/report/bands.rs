@@ -58,9 +58,9 @@ pub(super) fn bands(history: &History) -> Vec<Band> {
             bands.push(begun(&operation));
         }
     }
-    bands
-        .iter_mut()
-        .for_each(|band| band.end = band.end.min(over));
+    for band in bands.iter_mut() {
+        band.end = band.end.min(over);
+    }
     bands
 }
 

@@ -37,7 +37,9 @@ pub(super) fn html(
         .iter()
         .for_each(|checked| body.push_str(&checker(checked, &addresses)));
     body.push_str("<h2>Over time</h2>\n");
-    plots.iter().for_each(|plot| body.push_str(plot));
+    for plot in plots.iter() {
+        body.push_str(plot);
+    }
     body.push_str(
         "<p><a href=\"timeline.html\">The timeline</a> shows the operations of each process.</p>\n",
     );
@@ -159,9 +161,9 @@ fn figures(history: &History, bands: &[Band], results: &Results) -> String {
             .or_default()
             .extend(took(operation));
     }
-    took_by
-        .values_mut()
-        .for_each(|took| took.sort_unstable_by(f64::total_cmp));
+    for took in took_by.values_mut() {
+        took.sort_unstable_by(f64::total_cmp);
+    }
     let of = |f: &str, thousandth: usize| {
         let sorted = took_by.get(f).map(Vec::as_slice).unwrap_or_default();
         let nth = (sorted.len() * thousandth / 1_000).min(sorted.len().saturating_sub(1));

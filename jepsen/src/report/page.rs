@@ -51,13 +51,14 @@ pub(super) fn table(heads: &[&str], rows: &[Vec<String>]) -> String {
         html.write_fmt(text)
             .expect("writing to a string can't fail")
     };
-    heads
-        .iter()
-        .for_each(|head| put(format_args!("<th>{}</th>", escape(head))));
+    for head in heads.iter() {
+        put(format_args!("<th>{}</th>", escape(head)));
+    }
     for row in rows {
         put(format_args!("</tr>\n<tr>"));
-        row.iter()
-            .for_each(|cell| put(format_args!("<td>{cell}</td>")));
+        for cell in row.iter() {
+            put(format_args!("<td>{cell}</td>"));
+        }
     }
     put(format_args!("</tr>\n</table>\n"));
     html

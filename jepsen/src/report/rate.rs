@@ -99,9 +99,9 @@ pub(super) fn parts(history: &History, bands: &[Band]) -> Vec<Part> {
         faults.last().map_or(over, |f| f.1),
     );
     let mut long = [first, 0, 0, over - last];
-    faults
-        .iter()
-        .for_each(|(begin, end)| long[1] += end - begin);
+    for (begin, end) in faults.iter() {
+        long[1] += end - begin;
+    }
     faults
         .windows(2)
         .for_each(|two| long[2] += two[1].0 - two[0].1);

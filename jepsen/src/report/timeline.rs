@@ -185,9 +185,9 @@ fn operation(placed: &PlacedOperation<'_>, wrong: &AnomalyNames<'_>) -> String {
     if let Some(took) = took(operation) {
         title.push_str(&format!("\ntook {}", unit(took)));
     }
-    names
-        .iter()
-        .for_each(|name| title.push_str(&format!("\nANOMALY: {name}")));
+    for name in names.iter() {
+        title.push_str(&format!("\nANOMALY: {name}"));
+    }
     format!(
         "<a class=\"o {class}{bad}\" id=\"e{}\" style=\"left:{}px;top:{top}px;height:{}px\" title=\"{}\">{}</a>\n",
         operation.invoked.index,

@@ -254,9 +254,9 @@ impl Cluster {
         });
         let mut gateways: Vec<SimulatedProcess<_>> = gateways.collect();
         if let Some(drift_ppm) = planted.drift_ppm() {
-            gateways
-                .iter_mut()
-                .for_each(|seat| seat.machine.drift_ppm = drift_ppm);
+            for seat in gateways.iter_mut() {
+                seat.machine.drift_ppm = drift_ppm;
+            }
         }
         let servers = (0..shape.servers).map(|at| {
             let host = shape.nodes + shape.gateways + at;

@@ -38,15 +38,16 @@ impl Prober {
 
     async fn probe(&mut self, name: &str) -> Option<()> {
         let is_user = self.rng.bool();
-        let (path, other) = match is_user {
-            true => (
+        let (path, other) = if is_user {
+            (
                 format!("/v1/users/{name}/push"),
                 format!("user={name}&device=desk"),
-            ),
-            false => (
+            )
+        } else {
+            (
                 format!("/v1/topics/{name}/push"),
                 format!("user={name}-b&topics={name}"),
-            ),
+            )
         };
         let api = self.rng.choice(&self.apis)?.clone();
         let _first = self

@@ -115,9 +115,10 @@ impl Resumer {
         ));
         self.ledger().greeted(frame);
         position.token = frame["resume"].as_str().map(str::to_owned);
-        match *resumed == true {
-            true => self.book.count("resumes"),
-            false => position.seq = 0,
+        if *resumed == true {
+            self.book.count("resumes")
+        } else {
+            position.seq = 0
         }
     }
 

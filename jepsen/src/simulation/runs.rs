@@ -110,7 +110,9 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     );
     let lines = verdict.book.lines();
     if arguments.trace {
-        lines.iter().for_each(|line| println!("{line}"));
+        for line in lines.iter() {
+            println!("{line}");
+        }
     } else if verdict.violation.is_some() {
         lines[lines.len().saturating_sub(LAST_LINES)..]
             .iter()

@@ -140,7 +140,9 @@ async fn the_directory_carries_the_schedule_across_restarts_and_nodes() {
         );
     }
     // Without a majority the backup is overdue, but stays.
-    [1, 2].into_iter().for_each(|id| kill(&mut cluster, id));
+    for id in [1, 2] {
+        kill(&mut cluster, id);
+    }
     cluster.start_node_with(1, &flags(&dir, "1s", "1")).await;
     above(&cluster, 1, FAILURES, 0.0).await;
     assert_eq!(

@@ -318,7 +318,9 @@ async fn messages_wait_for_a_majority_and_for_redis() {
         .filter(|(id, _)| **id != leader)
         .map(|(_, node)| node)
         .collect();
-    frozen.iter().for_each(|node| node.freeze());
+    for node in frozen.iter() {
+        node.freeze();
+    }
     // Nobody knows whether zoe is connected. That holds up no other user.
     redis.append("orders", &["zoe", "ann"], 0..10).await;
     expect_orders(&mut ann, 0..10).await;
@@ -328,7 +330,9 @@ async fn messages_wait_for_a_majority_and_for_redis() {
     })
     .await;
     assert_eq!(cluster.outcomes(&bridge, "offline").await, 0.0);
-    frozen.iter().for_each(|node| node.thaw());
+    for node in frozen.iter() {
+        node.thaw();
+    }
     eventually("zoe is offline", async || {
         (cluster.outcomes(&bridge, "offline").await == 10.0).then_some(())
     })

@@ -21,15 +21,16 @@ async fn authorize(
         .iter()
         .any(|text| **text == "name=ada");
     posts.send(body).unwrap();
-    match known {
-        true => (
+    if known {
+        (
             StatusCode::OK,
             Json(json!({ "mid": 7, "key": "ada-1", "room": "live://9", "accepts": [1001] })),
-        ),
-        false => (
+        )
+    } else {
+        (
             StatusCode::UNAUTHORIZED,
             Json(json!({ "error": { "message": "who?" } })),
-        ),
+        )
     }
 }
 

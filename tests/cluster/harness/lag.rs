@@ -66,9 +66,9 @@ async fn pass_on(
         holding.clone().wait_for(is_free).await.is_ok()
     };
 
-    [&client, &server]
-        .into_iter()
-        .for_each(|stream| stream.set_nodelay(true).unwrap());
+    for stream in [&client, &server] {
+        stream.set_nodelay(true).unwrap();
+    }
     let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
         (client.split(), server.split());
     let (on_the_way, mut arrivals) = mpsc::unbounded_channel();

@@ -157,9 +157,9 @@ impl Prometheus {
             .collect();
         let count = |mark: &str| shipped("alerts.yaml").matches(mark).count();
         assert_eq!(rules.len(), count("- alert: ") + count("- record: "));
-        rules
-            .iter()
-            .for_each(|rule| assert_eq!(rule["health"], "ok", "{rule}"));
+        for rule in rules.iter() {
+            assert_eq!(rule["health"], "ok", "{rule}");
+        }
         assert_eq!(
             self.http
                 .metric(&self.url, "prometheus_rule_evaluation_failures_total")

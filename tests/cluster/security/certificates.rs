@@ -391,15 +391,16 @@ async fn curl_accepts_the_certificates_and_refuses_another_name() {
             else {
                 return;
             };
-            match is_accepted {
-                true => assert!(
+            if is_accepted {
+                assert!(
                     done.status.success(),
                     "{url} at {ip}, TLS {version}: {done:?}"
-                ),
-                false => assert!(
+                )
+            } else {
+                assert!(
                     CURL_REFUSES.contains(&done.status.code()),
                     "{url} at {ip} is refused: {done:?}"
-                ),
+                )
             }
         }
     }

@@ -117,12 +117,13 @@ async fn processes_of_a_secured_cluster_send_nothing_in_plain_text() {
         .with_defaults();
         cluster.start_all(&[], 0).await;
         let wiretap = Wiretap::start(cluster.peer(1)).await;
-        let flags = match is_secured {
-            true => vec![
+        let flags = if is_secured {
+            vec![
                 "--cluster-secret-file",
                 variable(&cluster, "SWITCHBOARD_CLUSTER_SECRET_FILE"),
-            ],
-            false => Vec::new(),
+            ]
+        } else {
+            Vec::new()
         };
         let mut process = gateway(&cluster, "gw-with-a-long-name", &[&wiretap.address], &flags);
         while process.line().await["ready"] != true {}

@@ -112,9 +112,12 @@ impl Services {
     async fn start() -> Self {
         let accepts = Arc::<AtomicBool>::default();
         let accepting = Arc::clone(&accepts);
-        let webhook = async move || match accepting.load(Ordering::Relaxed) {
-            true => StatusCode::OK,
-            false => StatusCode::INTERNAL_SERVER_ERROR,
+        let webhook = async move || {
+            if accepting.load(Ordering::Relaxed) {
+                StatusCode::OK
+            } else {
+                StatusCode::INTERNAL_SERVER_ERROR
+            }
         };
         let routes = Router::new()
             .route(&format!("/{MARKER}"), post(webhook))
@@ -389,12 +392,13 @@ fn files(folder: &Path) -> Vec<(String, String)> {
         .unwrap()
         .map(|entry| entry.unwrap().path())
     {
-        match entry.is_dir() {
-            true => found.extend(files(&entry)),
-            false => found.push((
+        if entry.is_dir() {
+            found.extend(files(&entry))
+        } else {
+            found.push((
                 entry.display().to_string(),
                 String::from_utf8_lossy(&std::fs::read(&entry).unwrap()).into_owned(),
-            )),
+            ))
         }
     }
     found

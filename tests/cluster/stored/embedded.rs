@@ -162,8 +162,9 @@ async fn a_file_that_is_overwritten_in_place_shows_a_gap_although_all_processes_
     ] {
         cluster.gateways.get_mut("gw-1").unwrap().kill();
         cluster.nodes.get_mut(&1).unwrap().kill();
-        copy.into_iter()
-            .for_each(|copy| fs::write(file(&cluster, 1), copy).unwrap());
+        if let Some(copy) = copy {
+            fs::write(file(&cluster, 1), copy).unwrap();
+        }
         cluster.start_node(1).await;
         cluster.start_gateway("gw-1").await;
         assert_eq!(read(&cluster, &since).await, wanted);

@@ -271,12 +271,15 @@ impl Client {
         self.pool
             .request(request)
             .await
-            .map_err(|error: PoolError| match error.is_connect() {
-                true => RequestError::Connect {
-                    address: address.to_owned(),
-                    why: cause(&error),
-                },
-                false => broken(address, &error),
+            .map_err(|error: PoolError| {
+                if error.is_connect() {
+                    RequestError::Connect {
+                        address: address.to_owned(),
+                        why: cause(&error),
+                    }
+                } else {
+                    broken(address, &error)
+                }
             })
     }
 }

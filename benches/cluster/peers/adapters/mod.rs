@@ -192,9 +192,9 @@ impl Comparison<'_> {
             cpu_target,
         );
         self.drop_floor();
-        [&mut p50, &mut p99]
-            .into_iter()
-            .for_each(|times| times.retain(|(setup, _)| !setup.is_floor));
+        for times in [&mut p50, &mut p99] {
+            times.retain(|(setup, _)| !setup.is_floor);
+        }
         for (percentile, times) in [("p50", p50), ("p99", p99)] {
             self.lines(
                 &format!("latency to another server, {pace}, {percentile}"),

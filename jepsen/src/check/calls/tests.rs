@@ -73,7 +73,9 @@ fn anomalies(story: &SequentialHistory) -> Vec<String> {
 fn answered(asked: Value, runs: &[Value], response: Value) -> Vec<String> {
     let mut story = story();
     let process = story.begin("call", "ann", asked);
-    runs.iter().for_each(|at| run(&mut story, "a", at.clone()));
+    for at in runs.iter() {
+        run(&mut story, "a", at.clone());
+    }
     story.end(process, Kind::Ok, response, None);
     anomalies(&story)
 }
@@ -189,9 +191,9 @@ fn offline_is_false_only_for_a_connection_that_was_seen_before_and_after() {
     ] {
         let mut story = story();
         let process = story.begin("call", "ann", asked.clone());
-        during
-            .into_iter()
-            .for_each(|id| look(&mut story, "node-1", 8, Some(id)));
+        if let Some(id) = during {
+            look(&mut story, "node-1", 8, Some(id));
+        }
         fail(&mut story, process, Kind::Fail, "offline");
         look(&mut story, "node-2", 9, after);
         assert_eq!(

@@ -154,9 +154,9 @@ impl<'a> Readers<'a> {
                 },
                 Observation::End => {
                     ended.insert(client);
-                    cursors
-                        .iter()
-                        .for_each(|(stream, cursor)| readers.end(cursor, stream, event));
+                    for (stream, cursor) in cursors.iter() {
+                        readers.end(cursor, stream, event);
+                    }
                 }
             }
         }

@@ -65,12 +65,13 @@ impl Cluster {
         if name.starts_with("srv-") {
             return self.launch_server(host);
         }
-        let (arguments, peer) = match name.starts_with("node-") {
-            true => (
+        let (arguments, peer) = if name.starts_with("node-") {
+            (
                 self.node_arguments(host),
                 format!("node/{}", self.group.id(name)),
-            ),
-            false => (self.gateway_arguments(host), format!("gateway/{name}")),
+            )
+        } else {
+            (self.gateway_arguments(host), format!("gateway/{name}"))
         };
         self.launch_with(host, arguments, &peer)
     }

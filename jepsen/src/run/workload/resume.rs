@@ -176,16 +176,15 @@ impl Subscriber {
             }
             self.seq = frame["seq"].as_u64().unwrap_or_default();
             let (seq, data) = (&frame["seq"], &frame["data"]);
-            match data["caller"].is_null() {
-                true => {
-                    self.client
-                        .observe("note", &self.name, json!({ "seq": seq, "n": data["n"] }))
-                }
-                false => self.client.observe(
+            if data["caller"].is_null() {
+                self.client
+                    .observe("note", &self.name, json!({ "seq": seq, "n": data["n"] }))
+            } else {
+                self.client.observe(
                     "news",
                     &self.name,
                     json!({ "seq": seq, "caller": data["caller"], "n": data["n"] }),
-                ),
+                )
             }
             if self.rng.u8(..8) == 0
                 && socket

@@ -276,9 +276,10 @@ async fn read(
         }
         // Server-sent events report errors in the stream, which then continues elsewhere.
         if let Some(error) = &lines.error {
-            match lines.whole.is_empty() {
-                true => return refusal(error),
-                false => break format!("an error: {error}"),
+            if lines.whole.is_empty() {
+                return refusal(error);
+            } else {
+                break format!("an error: {error}");
             }
         }
         // A slow reader always finds a line, so the timeout above never ends its watch.

@@ -285,9 +285,10 @@ impl Faults {
     ) {
         let nodes = cluster.nodes.len();
         let leader = cluster.leader().map_or(node, |(leader, _)| leader);
-        let (node, other) = match self.rng.bool() {
-            true => (leader, nodes + gateway),
-            false => (node, (node + self.rng.usize(1..nodes)) % nodes),
+        let (node, other) = if self.rng.bool() {
+            (leader, nodes + gateway)
+        } else {
+            (node, (node + self.rng.usize(1..nodes)) % nodes)
         };
         if other < nodes {
             checks.disturbed = now;
@@ -321,9 +322,10 @@ impl Faults {
     }
 
     fn slow_disk(&mut self, cluster: &mut Cluster, checks: &mut Checks, at: usize, now: Duration) {
-        let pace = match self.rng.bool() {
-            true => (Duration::from_millis(20), Duration::from_millis(400)),
-            false => (Duration::from_secs(2), Duration::from_secs(6)),
+        let pace = if self.rng.bool() {
+            (Duration::from_millis(20), Duration::from_millis(400))
+        } else {
+            (Duration::from_secs(2), Duration::from_secs(6))
         };
         cluster.set_flush(at, pace);
         checks.disturbed = now;
@@ -433,9 +435,10 @@ impl Faults {
     /// Sets the wall clock of a machine.
     fn jump(&mut self, cluster: &mut Cluster, node: usize, gateway: usize) {
         let ahead_ms = self.rng.i64(-7_200_000..7_200_000);
-        let machine = match self.rng.bool() {
-            true => &mut cluster.nodes[node].machine,
-            false => &mut cluster.gateways[gateway].machine,
+        let machine = if self.rng.bool() {
+            &mut cluster.nodes[node].machine
+        } else {
+            &mut cluster.gateways[gateway].machine
         };
         machine.wall_ahead_ms = ahead_ms;
         let name = machine.name.clone();

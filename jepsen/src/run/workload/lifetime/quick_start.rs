@@ -18,14 +18,15 @@ pub(super) async fn follow(operator: &Operator<'_>) -> Result<Value, StageError>
     let frame = timeout(ANSWER_WITHIN * 2, connect_and_push(operator)).await;
     let frame = frame.map_err(|_| "no push arrives".to_owned())??;
     let expected = json!({ "type": "push", "seq": 1, "event": "hello", "data": "from afar" });
-    match expected
+    if expected
         .as_object()
         .into_iter()
         .flatten()
         .all(|(name, value)| frame[name] == *value)
     {
-        true => Ok(frame),
-        false => Err(format!("alice got {frame}").into()),
+        Ok(frame)
+    } else {
+        Err(format!("alice got {frame}").into())
     }
 }
 

@@ -44,11 +44,12 @@ pub(super) async fn rotate_all(operator: &mut Operator<'_>) -> Result<Value, Sta
     replace_files(operator, first, &[SECRETS, PEERS, LISTENERS]).await?;
     let before = stored_at(operator).await?;
     replace_files(operator, Credentials::switch_trust, &[SECRETS, PEERS]).await?;
-    until(async || match stored_at(operator).await? == before {
-        true => {
+    until(async || {
+        if stored_at(operator).await? == before {
             Err("the secret of the app is not encrypted with the new cluster secret".to_owned())
+        } else {
+            Ok(())
         }
-        false => Ok(()),
     })
     .await?;
     replace_files(operator, Credentials::drop_old_trust, &[SECRETS, PEERS]).await?;
@@ -77,9 +78,10 @@ async fn replace_files(
     }
     for (name, before, line) in reports {
         until(async || {
-            match operator.cluster.process(&name).log().matches(&line).count() > before {
-                true => Ok(()),
-                false => Err(format!("{name} does not log that {line}")),
+            if operator.cluster.process(&name).log().matches(&line).count() > before {
+                Ok(())
+            } else {
+                Err(format!("{name} does not log that {line}"))
             }
         })
         .await?;

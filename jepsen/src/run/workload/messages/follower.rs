@@ -293,17 +293,16 @@ impl Follower {
     }
 
     async fn dial(&self, address: &str, query: &str, is_sse: bool) -> Option<Connection> {
-        match is_sse {
-            true => {
-                Connection::events(
-                    &self.context.http,
-                    address,
-                    query,
-                    self.last_event_id.as_deref(),
-                )
-                .await
-            }
-            false => Connection::web_socket(address, query).await,
+        if is_sse {
+            Connection::events(
+                &self.context.http,
+                address,
+                query,
+                self.last_event_id.as_deref(),
+            )
+            .await
+        } else {
+            Connection::web_socket(address, query).await
         }
     }
 
